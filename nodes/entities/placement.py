@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, Up, on
-from zactor.entities.copies import DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
+from zactor.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
@@ -24,7 +24,7 @@ from .census import Census, number_in
 from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, ShardCopy
 from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
-from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open
+from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open, obstacle
 from .recovery import plan_recovery
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
 
@@ -436,6 +436,15 @@ class ShardPlacement(Actor):
             if text := self._delays.get(shard) or text or verdicts.disk_trouble(census, shard):
                 troubles[shard] = text
         self._warnings = None
+
+    @property
+    def beginning(self) -> Beginning:
+        """How far the node has come since this process started."""
+        if not self._is_running:
+            return "in progress"
+        if self.memory.is_open:
+            return "done"
+        return "held up" if obstacle(self.census) else "in progress"
 
     def status(self) -> str:
         """Show how many copies it has, and a line for each shard that it leads and that lags or moves."""

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.hosts.lab import ROOT, Lab, lab, missing
+from tests.hosts.lab import Lab, lab, missing
 from tests.hosts.topologies import store_on
+from tests.support.older import python_with
 from zactor.version import VERSION
-
-OLDER = "294d9b2"
 
 pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
 
@@ -22,15 +20,7 @@ pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=miss
 @pytest.fixture(scope="module")
 def older(tmp_path_factory: pytest.TempPathFactory) -> str:
     """A Python that has the older zactor, from the history of this checkout."""
-    folder = tmp_path_factory.mktemp("older")
-    archive = subprocess.run(["git", "-C", ROOT, "archive", OLDER, "zactor", "nodes"], capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {OLDER}")
-    subprocess.run(["tar", "-xC", folder], input=archive.stdout, check=True)
-    python = folder / "python"
-    python.write_text(f'#!/bin/sh\nPYTHONPATH={folder} exec {sys.executable} "$@"\n')
-    python.chmod(0o755)
-    return str(python)
+    return python_with("0.1.0", tmp_path_factory)
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from zactor.live import disk
 from zactor.live.process import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, ProcessReport
 from zactor.live.world import Book, BookEntry
 from zactor.recording import file as recording
-from zactor.storage.statefolder import STATE_FORMAT, StateNote
+from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 from zactor.version import VERSION
 
@@ -87,7 +87,7 @@ def refusal(folder: Path, runtime: Path, **given: Any) -> str:
 def test_a_state_folder_says_whose_it_is(tmp_path: Path, runtime: Path) -> None:
     note = write_state(tmp_path, runtime)
 
-    assert note == StateNote(STATE_FORMAT, "node", kind("Writer").strip("'"), "c1")
+    assert note == StateNote(PLAIN_FORMAT, "node", kind("Writer").strip("'"), "c1")
     assert write_state(tmp_path, runtime) == note
     assert (tmp_path / "node" / "file").read_bytes() == b"xx"
     assert (tmp_path / "node").stat().st_mode & 0o777 == 0o700

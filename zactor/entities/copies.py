@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Literal, TypeAlias
+
 import msgspec
 
 from zactor.message import Message
 from zactor.replication.resizing import ResizeVerdict
 
 __wire__ = "zactor"
+
+Beginning: TypeAlias = Literal["in progress", "held up", "done"]
+"""Whether the shards of a node have begun, as one process sees it. `held up`: a process or a folder is missing."""
 
 
 class CopyStatus(msgspec.Struct, frozen=True):

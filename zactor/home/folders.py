@@ -29,9 +29,10 @@ import msgspec
 
 from zactor.errors import UserError, ZactorError
 from zactor.live.net.unixpath import trouble_with_sockets
-from zactor.live.statenote import cluster_of
+from zactor.live.statenote import cluster_of, prepare_folder, read_note
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
+from zactor.storage.statefolder import STATE_FORMAT
 from zactor.topology.model import Instance, Topology
 
 if TYPE_CHECKING:
@@ -56,6 +57,9 @@ FILE_SUFFIXES = (".yaml", ".yml")
 """The suffixes by which a topology's file is told from a name."""
 
 ATTEMPTS, ATTEMPT_S = 10, 0.01
+
+FIRST_FOLDER = ".format"
+"""A folder in the state that has only a note. Its name sorts before those of all nodes."""
 
 _CLUSTER = re.compile(r"[0-9a-f]{16}")
 
@@ -283,9 +287,27 @@ class Home:
 
     def known_cluster(self) -> str:
         """Return the id in this topology's state folders, or "". If its file was lost, the state folders have it."""
-        path = self.state / CLUSTER
-        known = path.read_text(errors="replace").strip() if path.exists() else ""
+        known, _, format_line = self._cluster_text().partition("\n")
+        if format_line:
+            read_note(self.state / FIRST_FOLDER)  # it refuses the state of a later version
         return known if _CLUSTER.fullmatch(known) else cluster_of(self.state) or ""
+
+    def _cluster_text(self) -> str:
+        path = self.state / CLUSTER
+        return path.read_text(errors="replace").strip() if path.exists() else ""
+
+    def bar_older_versions(self) -> None:
+        """Make zactor 0.1.0 and 0.2.0 refuse all state here, whichever nodes their topology has. Raises OSError.
+
+        A note in a node's folder is not enough: after a migration, an older version looks for the node in another
+        folder, and starts it empty. But every version reads the id of the topology first. If the file of the id has a
+        second line, an older version takes the id from the first note instead, and stops at the format of that note.
+        """
+        cluster = self.known_cluster()
+        text = f"{cluster}\nformat {STATE_FORMAT}"
+        if cluster and (self._cluster_text() != text or read_note(self.state / FIRST_FOLDER) is None):
+            prepare_folder(self.state / FIRST_FOLDER, FIRST_FOLDER, "@format", cluster)
+            write_whole(self.state / CLUSTER, text.encode())
 
     def curve(self, given: str = "") -> str:
         """Return the secret key that encrypts connections between hosts: the given one, or one that is created once."""
@@ -299,9 +321,8 @@ class Home:
     def cluster(self, given: str = "") -> str:
         """Return the id for this topology's state folders. A new topology gets the given one, or a new one."""
         known = self.known_cluster() or given or secrets.token_hex(8)
-        path = self.state / CLUSTER
-        if not path.exists() or path.read_text(errors="replace").strip() != known:
-            write_whole(path, known.encode())
+        if self._cluster_text().partition("\n")[0] != known:
+            write_whole(self.state / CLUSTER, known.encode())
         return known
 
     def read_run(self, run: str) -> Topology:

@@ -33,6 +33,7 @@ from zactor.live.faults import Kind, ProcessFault
 from zactor.live.net.unixpath import reachable
 from zactor.live.orphans import Pidfd
 from zactor.live.process import encode_line
+from zactor.storage.statefolder import STATE_FORMAT
 from zactor.topology.model import Process, Topology
 from zactor.units import format_size
 
@@ -106,6 +107,9 @@ class Apply(msgspec.Struct, frozen=True, tag="apply", forbid_unknown_fields=True
 class TakeImage(msgspec.Struct, frozen=True, tag="image", forbid_unknown_fields=True, omit_defaults=True):
     """Take a snapshot of the state of all nodes at one moment. It exists until the client closes its side."""
 
+    may_leave_out: bool = False
+    """The client heeds `SnapshotNumber.left_out`. An older launcher refuses this field."""
+
 
 class Admit(msgspec.Struct, frozen=True, tag="admit", forbid_unknown_fields=True, omit_defaults=True):
     """Allow the client with this public key to join, with these rights."""
@@ -154,6 +158,8 @@ class SnapshotNumber(msgspec.Struct, frozen=True, tag="taken"):
     """The number of a snapshot, which can be read from now on (`zactor.live.cow_snapshot`)."""
 
     number: int
+    left_out: dict[str, str] = {}
+    """The processes whose folders are no part of the snapshot, each with the reason."""
 
 
 class ControlDone(msgspec.Struct, frozen=True, tag="done"):
@@ -230,7 +236,7 @@ class Control:
             if isinstance(request, Apply):
                 return await self._apply(request, writer)
             if isinstance(request, TakeImage):
-                return await self._take_image(reader, writer)
+                return await self._take_image(request, reader, writer)
             if isinstance(request, Admit | RevokeRequest):
                 return await self._change_programs(request)
             if isinstance(request, Nodes) and request.verb == "restart":
@@ -293,14 +299,16 @@ class Control:
         await self._run.use_programs(known)
         return ControlDone(RequestOutcome())
 
-    async def _take_image(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> ControlDone:
+    async def _take_image(
+        self, request: TakeImage, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> ControlDone:
         if self._run.is_moving_state:
             raise UserError("the state of a node is being moved; try again when `up` has ended")
         images = self._run.images
-        number = await images.take()
+        number = await images.take(self._run.topology if request.may_leave_out else None)
         waits: list[asyncio.Task[Any]] = []
         try:
-            writer.write(encode_line(SnapshotNumber(number)))
+            writer.write(encode_line(SnapshotNumber(number, images.left_out)))
             waits = [asyncio.create_task(reader.read(1)), asyncio.create_task(images.until_lost())]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -378,20 +386,34 @@ def ask_launcher(
 IsThere = Callable[[float], bool]
 
 
-def with_image(home: Home, work: Callable[[int, IsThere], None]) -> None:
+def with_image(home: Home, work: Callable[[int, IsThere], None], left_out: dict[str, str] | None = None) -> None:
     """Have the launcher take a snapshot of the state of a running topology, and call `work` while the snapshot exists.
 
     `work` gets the snapshot's number, and a function that waits so many seconds and returns whether the snapshot still
-    exists. Raises the errors of `ask_launcher`, and `UserError` when the snapshot was lost meanwhile.
+    exists. With `left_out`, the snapshot may lack a minority of each group: those processes are added there before
+    `work` is called. Raises the errors of `ask_launcher`, and `UserError` when the snapshot was lost meanwhile.
     """
+    if left_out is not None:
+        try:
+            _with_image(home, TakeImage(may_leave_out=True), work, left_out)
+        except UserError as problem:
+            if "unknown field `may_leave_out`" not in str(problem):
+                raise
+        else:
+            return
+    _with_image(home, TakeImage(), work, {})
+
+
+def _with_image(home: Home, request: TakeImage, work: Callable[[int, IsThere], None], left_out: dict[str, str]) -> None:
     with _connected(home) as connection:
         connection.settimeout(GRACE_S + TAKE_S)
 
         def on_taken(reply: SnapshotNumber) -> None:
+            left_out.update(reply.left_out)
             work(reply.number, lambda wait_s: not select.select([connection], [], [], wait_s)[0])
             connection.shutdown(socket.SHUT_WR)
 
-        outcome = _answer(connection, home, encode_line(TakeImage()), on_taken)
+        outcome = _answer(connection, home, encode_line(request), on_taken)
     if outcome.failed:
         raise UserError("\n".join(f"{name}: {because}" for name, because in outcome.failed.items()))
 
@@ -426,13 +448,21 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
                 if isinstance(answer, ControlDone):
                     return answer.outcome
                 if isinstance(answer, Refusal):
-                    raise Late(answer.because) if answer.late else UserError(answer.because)
+                    raise Late(answer.because) if answer.late else UserError(_with_advice(answer.because))
                 on_reply(answer)
     except TimeoutError:
         raise Unreachable(f"the launcher of {home.name} does not answer: it is busy or hangs") from None
     except (ConnectionError, msgspec.DecodeError):
         pass  # the launcher ended, perhaps within a line
     raise Unreachable(f"{home.name} went down before that was done")
+
+
+def _with_advice(refusal: str) -> str:
+    """Add the fix for a launcher of an older version that cannot read the state of its upgraded processes."""
+    if f"the state has format {STATE_FORMAT}, this zactor reads" not in refusal:
+        return refusal
+    command = command_name()
+    return f"{refusal}\n  the launcher or a host still runs the older zactor; upgrade it, then: {command} down, and up"
 
 
 def _connected(home: Home) -> socket.socket:

@@ -9,8 +9,9 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 from time import monotonic
+from typing import Any, cast
 
-from zactor.kernel.queries.inspection import degradation, early_warnings
+from zactor.kernel.queries.inspection import degrading_warnings, early_warnings
 from zactor.kernel.scheduler import Kernel
 from zactor.live.diskwarnings import DiskWarnings
 
@@ -18,6 +19,11 @@ LOOK_S = 1.0
 
 LOOKS_MIN = 3
 """Checks in a row that must find a warning. A start or a quick restart is then no reason for one."""
+
+BEGINNING_S = {"in progress": 10.0, "held up": 3.0, "done": 0.0}
+"""Seconds for which a process waits for its shards to begin, by their `Beginning`. After that it is `degraded`."""
+
+BEGINNING_LOOK_S = 0.01
 
 FREE_SHARE_MIN, FREE_BYTES_MIN = 0.1, 5 << 30
 """A disk is nearly full when it has less than both."""
@@ -34,7 +40,17 @@ class HealthCheck:
     def degradation(self, node: str) -> str:
         """Return why a node is `degraded` now, or ""."""
         cell = self._kernel.cells.get(node)
-        return "" if cell is None else degradation(early_warnings(cell))
+        return "" if cell is None else next(iter(degrading_warnings(cell).values()), "")
+
+    def is_beginning(self, node: str, waited_s: float) -> bool:
+        """Return whether a node with shards should not be called ready yet, since its shards are about to begin."""
+        from zactor.entities.store import PLACEMENT_NAME  # a process without shards never loads it
+
+        placement = self._kernel.cells.get(f"{node}/{PLACEMENT_NAME}")
+        if placement is None:
+            return False
+        beginning = cast("Any", placement.actor).beginning if placement.state == "ready" else "in progress"
+        return waited_s < BEGINNING_S[beginning]
 
     def look(self, nodes: Collection[str], keeping: Collection[str]) -> None:
         """Check once. The disk concerns the nodes that are `keeping` files."""

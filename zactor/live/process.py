@@ -28,7 +28,7 @@ from zactor.live.book import Book
 from zactor.live.collector import COLLECT_AFTER
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.health import LOOK_S, HealthCheck
+from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
 from zactor.live.sharded_state import check_sharding
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
@@ -174,6 +174,7 @@ class NodeProcess:
         self._keeping: set[str] = set()  # those with a state folder
         self._degraded: dict[str, str] = {}  # as last reported for each node that is ready
         self._loop = asyncio.get_running_loop()
+        self._beginning: dict[str, asyncio.TimerHandle] = {}  # nodes whose shards are awaited
         self._layouts: dict[str, Layout] = {}  # of their messages
         self._image = 0  # the number of the last one in which it took part
         self._thread = threading.get_ident()
@@ -353,14 +354,21 @@ class NodeProcess:
         if cell is not None and cell.state == "ready":
             self._observe(node, "ready", "")
 
-    def _observe(self, node: str, state: str, because: str) -> None:
+    def _observe(self, node: str, state: str, because: str, since_s: float = 0.0) -> None:
+        """Report a node's state. `ready` waits for the node's shards to begin, since the loop's time `since_s`."""
         if state == "failed":
             self.failure = because
             self._ended.set()
         if node not in self._instances:
             return
         sharding = self._instances[node].sharding
+        if (timer := self._beginning.pop(node, None)) is not None:
+            timer.cancel()
         if state == "ready" and sharding and node not in self._degraded:
+            since_s = since_s or self._loop.time()
+            if self._health.is_beginning(node, self._loop.time() - since_s):
+                self._beginning[node] = self._loop.call_later(BEGINNING_LOOK_S, self._observe, node, state, "", since_s)
+                return
             # The shards themselves log at the level debug.
             self.world.log("info", node, "shards_ready", {"shards": sharding.shards, "copies": sharding.copies})
         degraded = self._degraded[node] = self._health.degradation(node)
@@ -486,7 +494,8 @@ class NodeProcess:
 
     async def close(self) -> None:
         """Free everything, without goodbyes: for others this is a crash, unless `stop` came before."""
-        self._looking.cancel()
+        for timer in (self._looking, *self._beginning.values()):
+            timer.cancel()
         self._watchdog.close()
         await self.world.close()
         self._stamps.close()

@@ -10,7 +10,7 @@ from zactor.errors import UserError
 from zactor.live.disk import LiveFolder
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import SETBACK, Setback
-from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
+from zactor.storage.statefolder import DURABLE, STATE_NOTE, StateNote, carry_out, note_for, noting, parse_note
 
 
 def read_note(folder: Path) -> StateNote | None:
@@ -72,7 +72,7 @@ def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:
     make_folders(folder)
     files = LiveFolder(folder, lambda: None)
     try:
-        carry_out(noting(node, StateNote(STATE_FORMAT, node, kind, cluster)), files.perform)
+        carry_out(noting(node, note_for(node, kind, cluster)), files.perform)
     finally:
         files.close()
 

@@ -66,6 +66,7 @@ class Member(Actor, Generic[C]):
     inherits_state = True
     repairs_itself: ClassVar[bool] = True
     is_proposer: ClassVar[bool] = True
+    _is_member: ClassVar[bool] = True  # for `joins_only_copies`
     _is_shard: ClassVar[bool] = False
     _roster_class: ClassVar[type[Roster]] = Roster
     _timer_class: ClassVar[type[CoreTimer]] = CoreTimer

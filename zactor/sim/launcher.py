@@ -17,7 +17,7 @@ from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.heap import MILLISECOND_NS, IntegerRng
 from zactor.sim.world import ProcessWorld, Simulation
-from zactor.storage.statefolder import STATE_FORMAT, StateNote
+from zactor.storage.statefolder import PLAIN_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.following import followed_links
 from zactor.topology.hosts import at_place
@@ -174,7 +174,7 @@ class SimLauncher:
         world = self._sim.boot(member.process.name, member.process.number, member.incarnation, member.process.host)
         member.world, member.bound = world, True
         world.notes = {
-            each.name: StateNote(STATE_FORMAT, each.name, each.kind, "sim") for each in member.process.instances
+            each.name: StateNote(PLAIN_FORMAT, each.name, each.kind, "sim") for each in member.process.instances
         }
         self._fill(world.kernel, member.process)
         if all(each.bound or each.incarnation != 1 for each in self.members.values()):  # all that start together

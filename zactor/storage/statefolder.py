@@ -17,8 +17,12 @@ from zactor.errors import UserError
 from zactor.version import VERSION
 from zactor.world import DiskOperation, Read, Rename, Sync, SyncFolder, Truncate, Write
 
-STATE_FORMAT = 1
-"""The format of all state folders; a newer one is refused."""
+STATE_FORMAT = 2
+"""The newest format of state folders; a newer one is refused. Format 2 has the records of durable actors, entities and
+runs that zactor 0.2.0 would misread."""
+
+PLAIN_FORMAT = 1
+"""The format of a folder whose files the node writes itself. Every version of zactor may open such a folder."""
 
 STATE_NOTE = "@node.json"
 
@@ -39,6 +43,11 @@ class StateNote(msgspec.Struct, frozen=True):
     kind: str
     cluster: str
     zactor: str = VERSION
+
+
+def note_for(node: str, kind: str, cluster: str) -> StateNote:
+    """Return the note for a node's folder. The kinds of the states that zactor writes for a node begin with `@`."""
+    return StateNote(STATE_FORMAT if kind.startswith("@") else PLAIN_FORMAT, node, kind, cluster)
 
 
 def replacing(folder: str, file: str, data: bytes, unfinished: str) -> Iterator[DiskOperation]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from collections.abc import Collection
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -29,7 +30,8 @@ from zactor.launchers.backup.archive import (
     new_save,
     read_save,
 )
-from zactor.launchers.backup.dealing import DealtSave, damaged_shards
+from zactor.launchers.backup.dealing import DealtSave, damaged_shards, shards_without_majority
+from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import places_of, sources, targets
 from zactor.launchers.changes import listing
@@ -74,37 +76,62 @@ def save(
             raise UserError(f"{home.name} does not run, and has no state") from None
     head = head_of(about, home)
     known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
+    left_out: dict[str, str] = {}
     with new_save(folder, head) as writer, ExitStack() as opened:
-        copy = partial(_copy, about, home, head, writer, opened)
+        copy = partial(_copy, about, home, head, writer, opened, left_out)
         if is_running:
-            with_image(home, copy)
+            with_image(home, copy, left_out)
         else:
-            _free_hosts(about, home)
+            left_out |= _free_hosts(about, home, with_state=known)
             copy(0, lambda _wait_s: True)
         end = writer.finish()
     typer.echo(f"{home.name}: saved {_counted(end.files, end.bytes)} in {time.monotonic() - started_s:.2f} s")
-    saved = states_in(folder / STATE)
-    damaged = list(damaged_shards(folder / STATE, saved))
+    for process, because in left_out.items():
+        say(f"{process} was left out, since {because}")
+    _check_saved(folder / STATE, about, known)
+
+
+def _check_saved(state: Path, topology: Topology, known: list[str]) -> None:
+    """Say what a save lacks of the `known` states. Exit with an error unless it has all that was answered."""
+    saved = states_in(state)
+    damaged = list(damaged_shards(state, saved))
     for damage in damaged:
         say(f"the state was damaged before it was saved, so keep an earlier save: {damage}")
-    if missing := [name for name in known if name not in saved.plain and name not in saved.durable]:
+    absent = [name for name in known if name not in saved.plain and name not in saved.durable]
+    missing = needed(topology, absent)
+    spared = [name for name in absent if name not in missing]
+    for lack in shards_without_majority(state, saved, spared):
+        say(f"the save may lack answered changes, so keep an earlier save: {lack}")
+        missing = absent
+    if spared and not missing:
+        say(f"the save is whole without {listing(spared)}: the other copies are a majority")
+    if missing:
         say(f"the save lacks the state of {listing(missing)}: it is missing, or on a host that the file has no more")
     if missing or damaged:
         raise typer.Exit(FAILED)
 
 
 def _copy(
-    topology: Topology, home: Home, head: SaveHead, writer: SaveWriter, opened: ExitStack, image: int, is_there: IsThere
+    topology: Topology,
+    home: Home,
+    head: SaveHead,
+    writer: SaveWriter,
+    opened: ExitStack,
+    left_out: Collection[str],
+    image: int,
+    is_there: IsThere,
 ) -> None:
     """Copy the state from all its places, as long as the image is there: else its launcher says why."""
     owners: dict[str, object] = {}
+    skipped = tuple(f"{name}/" for name in _instances_in(topology, left_out))
     try:
-        for place in [opened.enter_context(each) for each in sources(topology, home, image)]:
+        for place in [opened.enter_context(each) for each in sources(topology, home, image, left_out)]:
             for path, pieces in place.files():
                 if not is_there(0.0):
                     return
                 # After a restore each host has the journals of a process that the topology no longer has.
-                if path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place:
+                is_second = path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place
+                if is_second or path.startswith(skipped):
                     deque(pieces, 0)
                 else:
                     writer.add(path, pieces)
@@ -166,6 +193,8 @@ def restore(
             place.done()
         make_folder(home.folder)
         write_memory(home, memory)
+        if given.is_dealt:
+            home.bar_older_versions()
     size = sum(file.size for file in files)
     typer.echo(f"{home.name}: restored {_counted(len(files), size)}, saved at {head.time}")
     for note in given.notes:
@@ -179,11 +208,24 @@ def _check_folder(folder: Path) -> None:
         raise UserError("a save is a folder, so it cannot go through a pipe; name a folder, and pack it with tar")
 
 
-def _free_hosts(topology: Topology, home: Home) -> None:
-    """End the idle hands of a topology. Raises `UserError` when it runs, or when a host does not answer."""
-    if topology.hosts:
-        check_free(topology.name, asyncio.run(survey(topology, home.folder.parent)))
-        end_all(topology, home)
+def _free_hosts(topology: Topology, home: Home, with_state: Collection[str] = ()) -> dict[str, str]:
+    """End the idle agents of a topology. Raises `UserError` when it runs, or when a host does not answer.
+
+    If the nodes `with_state` are known, hosts with a minority of each group may be away. Return their processes.
+    """
+    if not topology.hosts:
+        return {}
+    found = asyncio.run(survey(topology, home.folder.parent))
+    away = {each.name: f"host {each.host} does not answer" for each in topology.processes if each.host in found.away}
+    if with_state and not needed(topology, [name for name in _instances_in(topology, away) if name in with_state]):
+        found = msgspec.structs.replace(found, away={})
+    check_free(topology.name, found)
+    end_all(topology, home)
+    return away
+
+
+def _instances_in(topology: Topology, processes: Collection[str]) -> list[str]:
+    return [each.name for process in topology.processes if process.name in processes for each in process.instances]
 
 
 def _counted(files: int, size: int) -> str:

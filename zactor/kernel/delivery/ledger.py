@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from zactor.kernel.addresses import ROUTED, WhoLeads
 from zactor.kernel.cell import RemoteAsk, Wait, chain_of
 from zactor.kernel.connections.lane import Lane
+from zactor.kernel.delivery.between_copies import BETWEEN_COPIES
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
@@ -35,6 +36,8 @@ _REPEATED_AFTER = {FIRST: _AWAY, AGAIN: _AWAY, TOLD: (*_AWAY, "full", "expired")
 
 def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> str:
     """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again."""
+    if reason in _REPEATED_AFTER[TOLD] and wire.partition(MARK)[0] in BETWEEN_COPIES:
+        return TAKEN_BACK
     if ask is None:
         return reason
     if wire in (IsDurable.wire, WhoLeads.wire):

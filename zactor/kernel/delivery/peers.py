@@ -36,6 +36,7 @@ from zactor.kernel.connections.link import (
     SessionLost,
 )
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery.between_copies import joins_only_copies
 from zactor.kernel.delivery.busy import BUSY, BusyPeers, BusySign
 from zactor.kernel.delivery.ledger import reason_of, sent_again
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES
@@ -555,7 +556,8 @@ class Peers:
             if not is_usual:
                 self.warned_of.add(process)
             unsure = self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
-            at_most = max(0, lost.in_flight - sent_again(asks, lost.lanes)) + sum(unsure.values())
+            in_flight = 0 if joins_only_copies(kernel, process) else lost.in_flight
+            at_most = max(0, in_flight - sent_again(asks, lost.lanes)) + sum(unsure.values())
             peer = PROGRAM if link.is_client else process
             if at_most:
                 self.lost_messages[peer] += at_most

@@ -86,7 +86,7 @@ def _about(cell: Cell) -> dict[str, Any]:
         target = busy.wait.target
         waits_for = "itself" if target is None else target.name
     # Other warnings count after some seconds, since a start or a quick restart is no reason for one.
-    warnings = {name: text for name, text in early_warnings(cell).items() if name in WITHOUT_STATE}
+    warnings = degrading_warnings(cell)
     state = "degraded" if warnings else cell.state
     warnings |= {
         name: text for name, text in cell.kernel.warnings.get(cell.name, {}).items() if name not in WITHOUT_STATE
@@ -173,9 +173,11 @@ def early_warnings(cell: Cell) -> dict[str, str]:
     return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
 
 
-def degradation(warnings: dict[str, str]) -> str:
-    """Return why an actor with these early warnings is `degraded`, or "" if it is not."""
-    return next((warnings[name] for name in WITHOUT_STATE if name in warnings), "")
+def degrading_warnings(cell: Cell) -> dict[str, str]:
+    """Return the early warnings that make an actor `degraded`. So is a node whose shards have not begun."""
+    warnings = early_warnings(cell)
+    names = (*WITHOUT_STATE, "no_group") if cell.sharding else WITHOUT_STATE
+    return {name: warnings[name] for name in names if name in warnings}
 
 
 def _short(text: str) -> str:

@@ -23,12 +23,14 @@ from crc32c import crc32c
 from zactor.errors import UserError
 from zactor.home.folders import UNFINISHED, Home, make_folder
 from zactor.live.cow_snapshot import PIECE_SIZE
+from zactor.live.statenote import read_note
 from zactor.storage.atomic import sync, sync_all
+from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
 from zactor.topology.model import Topology
 from zactor.version import VERSION
 
-FORMAT = 1
-"""The version of the format. Newer ones are refused."""
+FORMAT = STATE_FORMAT
+"""The newest format; newer ones are refused. A save has the highest format of the state folders in it."""
 
 ABOUT, STATE = "save.jsonl", "state"
 
@@ -36,7 +38,7 @@ ABOUT, STATE = "save.jsonl", "state"
 class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
     """The first line of a save. `zactor` is the version that wrote it; `nodes` has the kinds of the nodes."""
 
-    format: int = FORMAT
+    format: int = PLAIN_FORMAT
     zactor: str
     topology: str
     file: str
@@ -84,7 +86,8 @@ class SaveWriter:
     def __init__(self, folder: Path, head: SaveHead) -> None:
         self._folder = folder
         self._about = (folder / ABOUT).open("xb", buffering=0)
-        self._files = self._bytes = self._checksum = 0
+        self._head = head
+        self._files = self._bytes = 0
         self._line(head)
 
     def add(self, path: str, pieces: Iterable[bytes]) -> None:
@@ -93,24 +96,32 @@ class SaveWriter:
         self._line(file)
         self._files += 1
         self._bytes += file.size
+        folder, _, name = path.rpartition("/")
+        note = read_note(self._folder / STATE / folder) if name == STATE_NOTE else None
+        if note is not None and note.format > self._head.format:
+            # An older zactor has to refuse this save before it replaces a state. The line keeps its length.
+            self._head = msgspec.structs.replace(self._head, format=note.format)
+            os.pwrite(self._about.fileno(), _line_of(self._head), 0)
 
     def finish(self) -> SaveTrailer:
         """Write the last line, after everything else is on the disk."""
         sync_all(self._folder)
-        end = SaveTrailer(self._files, self._bytes, self._checksum)
+        end = SaveTrailer(self._files, self._bytes, crc32c((self._folder / ABOUT).read_bytes()))
         self._line(end)
         os.fsync(self._about.fileno())
         return end
 
     def _line(self, value: Any) -> None:
-        # In ASCII, since file names may not be UTF-8.
-        line = json.dumps(msgspec.to_builtins(value), separators=(",", ":")).encode() + b"\n"
-        self._checksum = crc32c(line, self._checksum)
-        _write(self._about, line)
+        _write(self._about, _line_of(value))
 
     def close(self) -> None:
         """Stop writing."""
         self._about.close()
+
+
+def _line_of(value: object) -> bytes:
+    # In ASCII, since file names may not be UTF-8.
+    return json.dumps(msgspec.to_builtins(value), separators=(",", ":")).encode() + b"\n"
 
 
 def _write(file: io.FileIO, content: bytes) -> None:

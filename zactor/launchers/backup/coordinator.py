@@ -3,7 +3,7 @@
 Nodes that agree on something must be saved together. Else one of two Raft peers could forget a vote by which the other
 one won, and vote again. So first all disks are halted. The moment of the snapshot is when the last one stands still.
 Then all go on. This takes a message to each process and back. Actors are not stopped: they only wait a little longer
-for their disk.
+for their disk. A process that does not answer may be left out, if others have all its state (`minorities`).
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.home.folders import Late
+from zactor.launchers.backup.minorities import needed
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.live.cow_snapshot import ImageStep, forget_all_images
 from zactor.live.process import ProcessReport
+from zactor.topology.model import Topology
 
 PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Seconds for all disks to stand still, for each attempt. When a process is busy for longer, the others go on, and the
@@ -27,7 +29,10 @@ snapshot is tried again."""
 SETTLE_S = 30.0
 """Seconds for operations that were in flight at the moment of a snapshot: a disk may be slow."""
 
-TAKE_S = SETTLE_S + 2 * sum(PATIENCE_S)
+STALLED_S = 3.0
+"""Seconds after which a process that still waits for its disk is left out, if that is possible."""
+
+TAKE_S = SETTLE_S + STALLED_S + 2 * sum(PATIENCE_S)
 """Seconds for a snapshot to be taken or to fail."""
 
 END_S = 10.0
@@ -56,6 +61,8 @@ class Images:
         self._lost: dict[str, str] = {}  # by process: why it could not keep what the snapshot needs
         self.number = 0
         """The number of the present snapshot, or 0. A process that starts now must know it."""
+        self.left_out: dict[str, str] = {}
+        """The processes that the present snapshot lacks, each with the reason."""
 
     @property
     def is_busy(self) -> bool:
@@ -67,22 +74,23 @@ class Images:
         if report.number != self._last:
             if report.state != "ended":  # a report of an earlier launcher, or of an attempt that was given up
                 _tell(member, ImageStep("end", report.number))
-        elif report.state == "lost":
+        elif report.state == "lost" and member.process.name not in self.left_out:
             self._lost[member.process.name] = report.because
         else:
             self._steps[member.process.name] = report.state
 
-    async def take(self) -> int:
+    async def take(self, topology: Topology | None = None) -> int:
         """Take a snapshot of all nodes at one moment, and return its number. Call `end` when it is no longer needed.
 
-        Raises `UserError` while there is another snapshot, and `Late` when a process does not answer.
+        With the `topology`, a minority of each group may be left out. Raises `UserError` while there is another
+        snapshot, and `Late` when a process that is needed does not answer.
         """
         if self._is_busy:
             raise UserError("its state is being saved already")
         self._is_busy = True
         try:
             for patience_s in PATIENCE_S:
-                if not (late := await self._try(patience_s)):
+                if not (late := await self._try(patience_s, topology)):
                     return self.number
                 self._end()
             raise Late("\n".join(f"{name}: {why}" for name, why in late.items()))
@@ -91,19 +99,51 @@ class Images:
             await self._clean()
             raise
 
-    async def _try(self, patience_s: float) -> dict[str, str]:
+    async def _try(self, patience_s: float, topology: Topology | None) -> dict[str, str]:
         """Try to take a snapshot. Return the processes that did not take part, and why."""
         number = self._last = time.time_ns()
-        self._lost, self._steps = {}, {}
-        for member in self._members():
+        self._lost = {}
+        self._steps = {}
+        self.left_out = {}
+        self._leave_out(self._silent(filter(self._is_known_silent, self._members())), topology)
+        for member in self._taking_part():
             _tell(member, ImageStep("hold", number))
-        if late := await self._behind("held", patience_s):
-            return self._silent(late)
+        silent = self._silent(await self._behind("held", patience_s))
+        is_last_attempt = patience_s == PATIENCE_S[-1]
+        if silent and not (is_last_attempt and self._leave_out(silent, topology)):
+            return self.left_out | silent
         self.number = number  # all of them stand still: this is the moment
-        for member in self._members():
+        for member in self._taking_part():
             _tell(member, ImageStep("join" if member.endpoint is None else "take", number))
-        late = await self._behind("taken", SETTLE_S)
-        return self._lost or {member.process.name: "it still waits for its disk" for member in late}
+        if not self._leave_out(await self._unsettled(STALLED_S), topology):
+            unsettled = await self._unsettled(SETTLE_S)
+            return self._lost or unsettled
+        return self._lost
+
+    async def _unsettled(self, patience_s: float) -> dict[str, str]:
+        late = await self._behind("taken", patience_s)
+        return {member.process.name: "it still waits for its disk" for member in late}
+
+    def _is_known_silent(self, member: LaunchedProcess) -> bool:
+        return member.process.host in self._away() or any(fault.do == "pause" for fault in member.faults.values())
+
+    def _taking_part(self) -> list[LaunchedProcess]:
+        return [member for member in self._members() if member.process.name not in self.left_out]
+
+    def _leave_out(self, silent: dict[str, str], topology: Topology | None) -> bool:
+        """Go on without these processes, if the others have all their state. Return whether that is so."""
+        if topology is None or not silent:
+            return not silent
+        left_out = self.left_out | silent
+        members = [member for member in self._members() if member.process.name in left_out]
+        missing = {name for member in members for name, node in member.nodes.items() if node.keeps}
+        degraded = {name for member in self._members() for name, node in member.nodes.items() if node.degraded}
+        if not missing.isdisjoint(needed(topology, missing | degraded)):
+            return False
+        self.left_out = left_out
+        for member in members:
+            _tell(member, ImageStep("end", self._last))  # its disk must not stand still when the process goes on
+        return True
 
     def renew(self, member: LaunchedProcess, number: int) -> None:
         """Tell a process that was started with an older snapshot's number the present one."""
@@ -148,7 +188,7 @@ class Images:
         def behind() -> list[LaunchedProcess]:
             return [
                 member
-                for member in self._members()
+                for member in self._taking_part()
                 if member.handle is not None
                 and member.endpoint is not None
                 and self._steps.get(member.process.name) != state

@@ -56,6 +56,11 @@ class DealtSave:
         for _, because in misfits(records, wanted):
             raise UserError(f"nothing was restored: {because}")
 
+    @property
+    def is_dealt(self) -> bool:
+        """Whether any node gets other files than those that were saved."""
+        return bool(self._dealt)
+
     def _sources(self, node: NodeSpec) -> list[str]:
         """Return the saved folders of a node. One that the saved file lacks counts if it was not emptied."""
         names = [name for name in self.saved.plain if _stem(name) == node.name]
@@ -137,13 +142,28 @@ class DealtSave:
 
 def damaged_shards(state: Path, saved: StateSurvey) -> Iterator[str]:
     """Yield a text for each shard of which a save has only damaged copies."""
+    for (node, kind), own in _sharded_folders(state, saved).items():
+        for damage in shard_files().damage_in(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)):
+            yield f"{node}, {damage}"
+
+
+def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[str]) -> Iterator[str]:
+    """Yield a text for each node with a shard that has no majority in a save, which lacks the `absent` folders."""
+    for (node, kind), own in _sharded_folders(state, saved).items():
+        if node in map(_stem, absent):
+            try:
+                deque(shard_files().read_own_rows(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)), 0)
+            except Corrupt as problem:
+                yield f"{node}, {problem}"
+
+
+def _sharded_folders(state: Path, saved: StateSurvey) -> dict[tuple[str, str], list[Path]]:
+    """Return the folders of processes with shards, by their node and the kind of their state."""
     folders: dict[tuple[str, str], list[Path]] = {}
     for name, found in sorted(saved.plain.items()):
         if stored_shards(found.kind):
             folders.setdefault((_stem(name), found.kind), []).append(state / name)
-    for (node, kind), own in folders.items():
-        for damage in shard_files().damage_in(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)):
-            yield f"{node}, {damage}"
+    return folders
 
 
 def _shards_of(shards: int, row: tuple[bytes, bytes]) -> Sequence[int]:

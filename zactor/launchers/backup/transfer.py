@@ -13,7 +13,7 @@ import os
 import struct
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Protocol, Self
@@ -21,7 +21,7 @@ from typing import IO, Protocol, Self
 import msgspec
 
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home
+from zactor.home.folders import FIRST_FOLDER, Home
 from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.connection import is_this_computer, words_for
@@ -134,8 +134,11 @@ class LocalState:
 
     def files(self) -> Files:
         """Yield each file's path, with its content in pieces. Read each one before the next."""
-        files = Image(self._home.state, self._image).files()
-        return (each for each in files if each[0].rpartition("/")[2] not in (STAMP, SETBACK))  # they are of this place
+        for path, pieces in Image(self._home.state, self._image).files():
+            folder, _, name = path.rpartition("/")
+            is_of_this_place = name in (STAMP, SETBACK) or folder == FIRST_FOLDER
+            if not is_of_this_place:
+                yield path, pieces
 
 
 class RemoteState:
@@ -323,11 +326,18 @@ def _replace(home: Home, frames: Frames) -> None:
         frames.say()
 
 
-def sources(topology: Topology, home: Home, image: int) -> Sequence[AbstractContextManager[Source]]:
-    """Return the places to read a topology's state from: as in a snapshot, or with 0 as it is now."""
+def sources(
+    topology: Topology, home: Home, image: int, left_out: Collection[str] = ()
+) -> Sequence[AbstractContextManager[Source]]:
+    """Return the places to read a topology's state from: as in a snapshot, or with 0 as it is now.
+
+    A host whose processes are all `left_out` is not asked, since it may be gone.
+    """
     if not topology.hosts:
         return [LocalState(home, image)]
     living = _nodes_of(topology) | {durable_folder(process.name): process.host for process in topology.processes}
+    silent = {process.host for process in topology.processes if process.name in left_out}
+    silent -= {process.host for process in topology.processes if process.name not in left_out}
     return [
         _there(
             topology,
@@ -336,6 +346,7 @@ def sources(topology: Topology, home: Home, image: int) -> Sequence[AbstractCont
             TransferRequest(image=image, without=tuple(node for node in living if living[node] != name)),
         )
         for name in topology.hosts
+        if name not in silent
     ]
 
 

@@ -42,7 +42,7 @@ from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
-from zactor.topology.statekinds import state_kind
+from zactor.topology.statekinds import COPIES, state_kind, stored_shards
 
 T = TypeVar("T")
 
@@ -89,6 +89,7 @@ class StateCustodian:
             self._adopt(wanted, look)
         records, last = self.memory.records, self.memory.last or wanted
         _surveyed(look, [records[name].place for name in placed(wanted) if name in records])
+        self._note_second_states(look)
         there, discarded = placed(wanted), self.named(consent.discard, wanted)
         found = {
             node: Resize(tuple(each for each in resize.going if each in records), resize.coming)
@@ -161,11 +162,22 @@ class StateCustodian:
             nodes = {name: replace(node, asked=name in asked) for name, node in last.nodes.items()}
             self.memory.last = circles_of(replace(last, nodes=nodes))
 
+    def _note_second_states(self, look: Look) -> None:
+        """Note the state that zactor 0.1.0 has begun for a node that had copies already. The operator has to choose."""
+        records = self.memory.records
+        for name, record in list(records.items()):
+            node = name.partition("/")[0]
+            survey = look(record.place) if record.kind == COPIES and record.is_active else ""
+            if isinstance(survey, StateSurvey) and node in survey.durable:
+                records.setdefault(node, Record(record.place, survey.durable[node].folder, ""))
+
     # --- steps
     async def carry_out(self, plan: StatePlan, wanted: Topology) -> None:
         """Do the steps of a plan, while its nodes do not run. Raises `UserError`."""
         there = placed(wanted)
         kinds = {name: state_kind(instance) for name, (_, instance) in there.items()}
+        if plan.renames or plan.imports or plan.moves or plan.relocations:
+            _explained(self._home.bar_older_versions)
         await self._discard(plan, there)
         await self._rename(plan.renames, kinds)
         for old, new in plan.imports.items():
@@ -365,6 +377,9 @@ class StateCustodian:
         self.close()
         write_memory(self._home, self.memory)
         self._is_new = False
+        here = (record for record in self.memory.records.values() if record.place.host is None)
+        if any(record.is_durable or stored_shards(record.kind) for record in here):
+            self._home.bar_older_versions()
 
     def close(self) -> None:
         """Write no more."""

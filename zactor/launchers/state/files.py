@@ -30,12 +30,16 @@ from zactor.live.statenote import leave_setback, prepare_folder, read_note
 from zactor.message import encode
 from zactor.storage.atomic import make_folders, sync, sync_all, write_whole
 from zactor.storage.setbacks import Setback
-from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote
+from zactor.storage.statefolder import DURABLE, STATE_NOTE, StateNote
+from zactor.storage.statefolder import note_for as note_for
 
 MOVING, ARRIVING, LEAVING = "@renaming", "@arriving", "@leaving"
 """Folders in the state for a node's files while it is renamed, comes from another place, or is removed."""
 
 ASIDE = "aside"
+
+MIGRATIONS = ("leave", "rename", "rename_durable", "import")
+"""The jobs that take a state away from where an older zactor would look for it."""
 
 Files = Iterator[tuple[str, Iterable[bytes]]]
 
@@ -130,6 +134,8 @@ class StateFiles:
 
     def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
         """Do any job but `export`. `files` are for `receive`."""
+        if job.do in MIGRATIONS:
+            self._home.bar_older_versions()
         match job:
             case StateJob(do="survey"):
                 return StateJobResult(self.survey())
@@ -350,14 +356,9 @@ def write_imported(folder: Path, entries: Mapping[str, Any]) -> None:
         shard_files().write_first_rows(folder, sorted(rows_of_durable(entries).items()), 1, lambda _row: (0,))
 
 
-def note_for(node: str, kind: str, cluster: str) -> StateNote:
-    """Return the note for a node's folder."""
-    return StateNote(STATE_FORMAT, node, kind, cluster)
-
-
 def _folders(parent: Path) -> list[Path]:
     try:
-        return sorted(each for each in entries_of(parent) if each.name[0] != "@" and each.is_dir())
+        return sorted(each for each in entries_of(parent) if each.name[0] not in "@." and each.is_dir())
     except FileNotFoundError:
         return []
 

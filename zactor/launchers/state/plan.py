@@ -163,7 +163,8 @@ class _Planner:
         if new in self._records and not self._records[new].is_released:
             if (is_said or record.is_active) and not self._is_empty(old):
                 if not self._is_empty(new):
-                    hint = f"give one up: {up} --discard-state {new}, or {up} --discard-state {old}"
+                    own = f"'{node.name}/*'" if node.sharding else new
+                    hint = f"give one up: {up} --discard-state {own}, or {up} --discard-state {old}"
                     self._problems.append(f"{new} would take over the state of {old}, and has one of its own; {hint}")
                     return
             else:

@@ -1,0 +1,29 @@
+"""Earlier releases of zactor, from the history of this checkout."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+RELEASES = {"0.1.0": "294d9b2", "0.2.0": "f72aab8b"}
+
+
+def python_with(release: str, folders: pytest.TempPathFactory) -> str:
+    """Return a Python that has this release. It is unpacked once for all tests."""
+    folder = folders.getbasetemp() / f"zactor-{release}"
+    python = folder / "python"
+    if not python.exists():
+        commit = RELEASES[release]
+        archive = subprocess.run(["git", "-C", ROOT, "archive", commit, "zactor", "nodes"], capture_output=True)
+        if archive.returncode:
+            pytest.skip(f"this checkout lacks the commit {commit}")
+        folder.mkdir()
+        subprocess.run(["tar", "-xC", folder], input=archive.stdout, check=True)
+        python.write_text(f'#!/bin/sh\nPYTHONPATH={folder} exec {sys.executable} "$@"\n')
+        python.chmod(0o755)
+    return str(python)
