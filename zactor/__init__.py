@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.attempts import Attempt
-    from zactor.durability.idempotency import IdempotencyKey, IdempotencyKeyReused
+    from zactor.durability.idempotency import AnswerErased, IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.outcomes import NotStorable
     from zactor.durability.session import Session
     from zactor.durability.step_functions import renamed
@@ -118,7 +118,7 @@ moved.lend_names(
         "zactor.values.secret": "Secret",
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
-        "zactor.durability.idempotency": "IdempotencyKey IdempotencyKeyReused",
+        "zactor.durability.idempotency": "AnswerErased IdempotencyKey IdempotencyKeyReused",
         "zactor.entities.messages": "NoSuchEntity",
         "zactor.kernel.addresses": "NoLeader",
         "zactor.clients.streams": "AsyncStream BlockingStream",
@@ -131,6 +131,7 @@ __all__ = [
     "ActorFailed",
     "ActorStopped",
     "AlreadyRunning",
+    "AnswerErased",
     "AskCancelled",
     "AskCycle",
     "AskTimeout",

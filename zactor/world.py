@@ -17,6 +17,9 @@ import msgspec
 
 from zactor.errors import ZactorError
 
+RESERVE_FILE = "@reserve"
+"""The name of a file that only holds space on the disk. It is no state, so no save has it."""
+
 
 class Append(msgspec.Struct, frozen=True):
     """Write at the end of a file, which is made if it is missing. Completes with the offset of the data."""

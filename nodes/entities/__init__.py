@@ -11,4 +11,5 @@ INVARIANTS = {
     "entities.is_safe": "nodes.entities.invariants:CopiesAreSafe",
     "entities.at_rest": "nodes.entities.invariants:CopiesAreAtRest",
     "entities.are_erased": "nodes.entities.invariants:EntitiesAreErased",
+    "entities.leave_no_bytes": "nodes.entities.erased_bytes:ErasedBytesAreGone",
 }

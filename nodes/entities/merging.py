@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from nodes.raft.snapshots import RaftSnapshots
 from nodes.raft.storage import RaftHead
-from zactor.errors import Corrupt, Refused
+from zactor.entities.store import Residue
+from zactor.errors import Corrupt, DiskFull, Refused
 from zactor.replication.snapshot_transfer import SnapshotPart, Snapshots, TakeSnapshot
 
 if TYPE_CHECKING:
@@ -52,6 +53,9 @@ class ShardSnapshots(Snapshots[RaftHead]):
 
     def look(self) -> None:
         """Merge if the journal is long, or the file has to be checked. The parts of one record are not separated."""
+        watcher = self._actor.storage.watcher
+        if watcher is not None:
+            watcher.on_applied()
         if (self._is_suspect or self._is_long) and not self._is_busy:
             self._is_suspect = False
             self._is_taking = True
@@ -83,22 +87,41 @@ class ShardSnapshots(Snapshots[RaftHead]):
             self._actor.log.warning("snapshot_failed", because=str(error))
         self._actor.block_damage.on_changed()
 
+    async def _write(self) -> int:
+        watcher = self._actor.storage.watcher
+        if watcher is None:
+            return await super()._write()
+        try:
+            index = await super()._write()
+        except (DiskFull, Corrupt) as error:
+            watcher.after_merge(str(error))
+            raise
+        watcher.after_merge("")
+        return index
+
     async def _write_now(self) -> int:
         actor = self._actor
         storage = self._actor.storage
         self._is_suspect = False
         grown = storage.grown
         table = storage.table
+        if storage.watcher is not None:
+            await storage.watcher.before_merge()
         await storage.prepare()
         try:
             async with actor.saving.hold():
+                residue = table.residue
                 head = self._log.head()
                 changes = table.begin_merge()
                 await self._log.switch(head)
             await storage.merge(head, *changes)
         finally:
             table.give_up_merge()
-        self._log.compact(head.index)
+        if residue is Residue.PURGED:
+            # A copy that lags gets the new file. The entries would bring the bytes into its journal and the recordings.
+            actor.core.compact(head.index)
+        else:
+            self._log.compact(head.index)
         because = f"journal of {grown} bytes"
         rule = self._log.rule
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
+from zactor.entities.purge_messages import OpenReserve
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
@@ -25,6 +26,7 @@ from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, Sha
 from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
 from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open, obstacle
+from .reclaiming import Reclaimer, ResizeReserve
 from .recovery import plan_recovery
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
 
@@ -70,6 +72,8 @@ class ShardPlacement(Actor):
         self.census.zones = self.memory.zones | {self.census.me: sharding.zone}
         self._drained = set(self.memory.drained)
         self._exchange = ReportExchange(self, self.census)
+        self.reclaimer = Reclaimer(self)
+        await self.reclaimer.reserve.open()
         self._copies: dict[int, ShardCopy] = {}
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
@@ -121,6 +125,7 @@ class ShardPlacement(Actor):
     def enrol(self, copy: ShardCopy) -> None:
         """Note that a copy has read its folder."""
         self._copies[copy.shard] = copy
+        self.reclaimer.enrol(copy)
         self.note_change()
 
     def note_change(self) -> None:
@@ -312,6 +317,7 @@ class ShardPlacement(Actor):
             if is_news and copy.wants_review:
                 self.tell(copy.ref, ReviewCopy())
         self._exchange.send(now_ns)
+        self.reclaimer.review()
         if is_news:
             self._explain()
         self._is_changed = False
@@ -574,6 +580,15 @@ class ShardPlacement(Actor):
         self._review()
         # A leader that does not know of it yet could still hand a shard over to this process.
         return verdict if verdict.word != "yes" or (was_aside and self._exchange.is_known) else ResizeVerdict("wait")
+
+    # --- erased entities
+    @on(interleave=True)
+    async def change_reserve(self, message: OpenReserve | ResizeReserve) -> None:
+        """Give space of the reserve to full journals, or take it back."""
+        if isinstance(message, OpenReserve):
+            await self.reclaimer.open_reserve(message)
+        else:
+            await self.reclaimer.resize_reserve()
 
     # --- when a majority is gone for good
     @on(interleave=True)

@@ -23,6 +23,8 @@ from zactor.replication.replica import CallbackAnswer
 from zactor.replication.service import Service
 from zactor.replication.statemachine import StateMachine
 
+from .table import residue_of
+
 if TYPE_CHECKING:
     from .copy import ShardCopy
 
@@ -121,6 +123,12 @@ class RecordService(Service):
         self._batch: tuple[RowChanges, list[Callable[[], None]]] | None = None  # the records in flight
         self._bodies: deque[bytes] = deque()  # of that batch, which the log has not taken yet
         self._began_ns = 0
+
+    @property
+    def has_erasure(self) -> bool:
+        """Whether a record that is not committed yet erases something."""
+        in_flight, _ = self._batch or ({}, [])
+        return bool(residue_of(self._changes) or residue_of(in_flight))
 
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> bool:
         """Take a record for the next batch. Return whether no other one waits or is in flight."""

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import Protocol
 
 from nodes.raft.core import HardState, RaftSave
 from nodes.raft.members import Members
 from nodes.raft.recovery import RaftRecord
 from nodes.raft.storage import RaftDiskState, RaftHead, RaftStorage
 from zactor.entities.store import RowChanges
-from zactor.errors import Corrupt, UserError
+from zactor.errors import Corrupt, DiskFull, UserError
 from zactor.message import encode
 from zactor.replication.logfiles import TAKEN
 from zactor.replication.snapshots import SNAPSHOT, UNFINISHED
@@ -54,6 +55,22 @@ def machine_name(shard: int, shards: int, *, is_keyed: bool) -> str:
     return f"{MACHINE} {shard}/{shards} {'keyed' if is_keyed else 'single'}"
 
 
+class MergeWatcher(Protocol):
+    """Follows the merges of one copy, and finds space for them: see `reclaiming.py`."""
+
+    def on_applied(self) -> None:
+        """Note that the table has changed."""
+
+    async def before_merge(self) -> None:
+        """Note that a merge begins. Raises `DiskFull` if it should not."""
+
+    async def make_space(self, size: int) -> bool:
+        """Free so many bytes of a full disk, and return whether any were freed."""
+
+    def after_merge(self, failure: str) -> None:
+        """Note that a merge has ended; `failure` is "" if the older files are gone."""
+
+
 class ShardStorage(RaftStorage):
     """The files of one copy. `world` may have short paths to the disk.
 
@@ -72,6 +89,7 @@ class ShardStorage(RaftStorage):
         self._quick = world if isinstance(world, QuickDisk) else None
         self._quick_reads = world if isinstance(world, QuickReads) else None
         self._on_damage = on_damage
+        self.watcher: MergeWatcher | None = None
         self.ahead = min(AHEAD_MAX, snapshot_bytes >> 1)
         self._block_size = min(BLOCK_SIZE, max(snapshot_bytes >> 3, 64))  # tiny snapshots still have several blocks
         super().__init__(disk, machine)
@@ -231,14 +249,14 @@ class ShardStorage(RaftStorage):
             else:
                 pieces = merge.through_known(block, *rows_known_in(block, content, patches, cleared), content)
             for piece in pieces:
-                await disk.append(UNFINISHED, piece)
+                await self._append(piece)
         if unsettled is not None:
             await disk.remove(UNFINISHED)
             raise unsettled
         for piece in merge.rest():
-            await disk.append(UNFINISHED, piece)
+            await self._append(piece)
         piece, index = writer.finish(encode(head))
-        await disk.append(UNFINISHED, piece)
+        await self._append(piece)
         await disk.write(UNFINISHED, 0, piece[-LOCATOR_SIZE:])
         await disk.synced()
         await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
@@ -248,6 +266,17 @@ class ShardStorage(RaftStorage):
         self.snapshot_size = writer.size
         self.snapshot_index = head.index
         await self._remove_older()
+
+    async def _append(self, piece: bytes) -> None:
+        """Write a piece of the next file, on a full disk into the space of the reserve. Raises `DiskFull`."""
+        while True:
+            try:
+                await self._disk.append(UNFINISHED, piece)
+            except DiskFull:
+                if self.watcher is None or not await self.watcher.make_space(len(piece)):
+                    raise
+            else:
+                return
 
     # --- a snapshot from another copy
     async def check_taken(self) -> tuple[RaftHead, Iterator[bytes]]:

@@ -13,8 +13,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from sortedcontainers import SortedList
 
-from zactor.entities.rows import END
-from zactor.entities.store import CLEAR, DamagedRows, NotCached, RowChanges
+from zactor.durability.entries import PARKED
+from zactor.entities.rows import END, ERASED_STEP, OWN
+from zactor.entities.store import CLEAR, ENTITY, MERGE_REQUESTS, DamagedRows, NotCached, Residue, RowChanges
 from zactor.errors import Corrupt
 
 from .blocks import BlockRows, ReadAt, RowBlock, decode_block, describe_damage
@@ -24,6 +25,24 @@ FETCH_SIZE_MAX = 32 << 20
 """Bytes of blocks after which one `NotCached` names no more. An entity has at most half of that."""
 
 _ABSENT = object()
+
+_REQUESTED = {row: residue for residue, row in MERGE_REQUESTS.items()}
+
+_LEFT_BY_ENTITIES = (CLEAR, OWN + ERASED_STEP.encode(), OWN + PARKED.encode())
+"""The beginnings of the rows that may outlast an entity with its data, and of the change that clears one."""
+
+
+def residue_of(changes: RowChanges) -> Residue:
+    """Return how soon the rows that these changes remove have to leave the disk."""
+    found = Residue.NONE
+    for row, value in changes.items():
+        if value is not None:
+            continue
+        if row in _REQUESTED:
+            found = max(found, _REQUESTED[row])
+        elif row.startswith(_LEFT_BY_ENTITIES) or (row[:1] == ENTITY and row[-2:] == b"\0\0"):
+            found = found or Residue.ERASED
+    return found
 
 
 def rows_known_in(
@@ -59,6 +78,9 @@ class RowTable:
     def replace(self, file: str, blocks: Sequence[RowBlock]) -> None:
         """Have the rows of that file, and no others."""
         self._merging: RowChanges | None = None
+        self.residue = Residue.NONE
+        """The residue of the changes since the last merge has begun, or since the last one that has not failed."""
+        self._merging_residue = Residue.NONE
         self.cleared: dict[bytes, object] = {}
         """The heads of cleared entities, each with an object that differs for each time."""
         self._merging_cleared: dict[bytes, object] = {}
@@ -125,6 +147,7 @@ class RowTable:
     # --- changes
     def apply(self, changes: RowChanges) -> None:
         """Set and remove rows."""
+        self.residue = max(self.residue, residue_of(changes))
         known = self.changes
         for key, value in changes.items():
             if value is None and not self._may_be_stored(key):
@@ -169,6 +192,8 @@ class RowTable:
         """Return the changes as they are now, and their keys in order."""
         self._merging = dict(self.changes)
         self._merging_cleared = dict(self.cleared)
+        self._merging_residue = self.residue
+        self.residue = Residue.NONE
         self.merging_patches = dict(self.patches)  # a later one may have rows of entries behind the merge
         return self._merging, list(self._in_order())
 
@@ -179,6 +204,8 @@ class RowTable:
 
     def give_up_merge(self) -> None:
         """Go on with the file from before, unless the merge has ended."""
+        if self._merging is not None:
+            self.residue = max(self.residue, self._merging_residue)
         self._merging = None
 
     def end_merge(self, file: str, blocks: Sequence[RowBlock]) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from zactor.clients.sidecar import NoLeader
 from zactor.contracts.inputs import FieldPath
 from zactor.contracts.model import FailureContract
+from zactor.durability.idempotency import AnswerErased
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
@@ -62,7 +63,7 @@ def error_of(problem: Exception, known: Mapping[str, FailureContract]) -> Gatewa
     if type(problem) is Refused and wire in known:
         name, text, status = wire.rpartition(".")[2], rest, known[wire].http_status
         problem = Failure.from_wire(known[wire].base, rest, problem.detail)
-    if isinstance(problem, Refused) and not isinstance(problem, Corrupt):
+    if isinstance(problem, Refused | AnswerErased) and not isinstance(problem, Corrupt):
         usual = 403 if isinstance(problem, Forbidden) else 409
         return GatewayError(status if 400 <= status <= 599 else usual, name, hidden(readable(text)))
     status, sentence = _outcome(problem)

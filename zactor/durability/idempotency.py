@@ -40,8 +40,18 @@ class IdempotencyKeyReused(Refused):
     http_status = 422
 
 
-IdempotencyKeyReused.wire = "zactor.IdempotencyKeyReused"
-Failure.by_wire[IdempotencyKeyReused.wire] = IdempotencyKeyReused
+class AnswerErased(Failure):
+    """An ask with this idempotency key was handled before, and its answer was erased with the entity.
+
+    The handler did not run again. Do not repeat the ask with a new idempotency key: it would take effect twice.
+    """
+
+    http_status = 410
+
+
+for _kind in (IdempotencyKeyReused, AnswerErased):
+    _kind.wire = f"zactor.{_kind.__name__}"
+    Failure.by_wire[_kind.wire] = _kind
 
 
 def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:

@@ -1,7 +1,10 @@
-"""The answers that a durable actor keeps for idempotency keys. `idempotency.py` says how a key travels. Pure.
+"""The answers that a durable actor keeps for idempotency keys. `idempotency.py` says how those travel. Pure.
 
-Invariant: a key is in the same record as the changes of its handler, and stays until it has expired. So a full actor
-refuses new keys, and forgets no old one.
+If an idempotency key were forgotten early, a repeated ask would take effect twice. So its entry is in the same record
+as the changes of its handler, and stays until it has expired. A full actor refuses new idempotency keys, where a cache
+would drop old ones. When an entity is erased, its entries lose their answers and get hashed names, but they stay.
+
+In a shard, the name of an entry has three words: slot and owner, the hashed idempotency key, and the entity's key.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ import msgspec
 
 from zactor.durability.client_sessions import ANSWER_SIZE
 from zactor.durability.entries import IDEMPOTENT, Entries
-from zactor.durability.idempotency import digest
+from zactor.durability.erased_answers import erased_answer
+from zactor.durability.idempotency import AnswerErased, digest
 from zactor.message import Message
 from zactor.values.comparing import same
 from zactor.values.exact import exact_json
@@ -24,11 +28,13 @@ LIFETIME_NS = 24 * 3600 * 10**9
 
 KEYS_MAX = 100_000
 SIZE_MAX = 64 << 20
-"""Keys of one actor, and bytes of their answers, from which on new keys are refused."""
+"""Idempotency keys of one actor, and bytes of their answers, from which on new ones are refused."""
+
+_ERASED = "the ask with this idempotency key was handled before; its answer was erased with the entity"
 
 
 class IdempotentAnswer(NamedTuple):
-    """The entry of a key. `message` is the hash of the message, and `request` that of its fingerprint or ""."""
+    """The entry of an idempotency key. `message` and `request` are the hashes of the message and its fingerprint."""
 
     expires_ns: int
     message: str
@@ -37,37 +43,103 @@ class IdempotentAnswer(NamedTuple):
 
 
 class IdempotentAnswers:
-    """The idempotency keys of one actor. Times are those of the wall clock."""
+    """The idempotency keys of one actor or shard, by the names of their entries. Times are those of the wall clock."""
 
-    __slots__ = ("_entries", "_expiry", "_size")
+    __slots__ = ("_by_entity", "_entries", "_expiry", "_has_hidden", "_size")
 
     def __init__(self, entries: Entries) -> None:
         self._entries = entries
-        found = {key: IdempotentAnswer(*entry) for key, entry in entries.of(IDEMPOTENT)}
-        self._expiry = sorted((entry.expires_ns, key) for key, entry in found.items())  # a heap
+        found = {name: IdempotentAnswer(*entry) for name, entry in entries.of(IDEMPOTENT)}
+        self._expiry = sorted((entry.expires_ns, name) for name, entry in found.items())  # a heap
         self._size = sum(_size_of(entry.answer) for entry in found.values())
+        self._has_hidden = any(" " not in name for name in found)
+        self._by_entity: dict[str, set[str]] | None = None  # made at the first erasure
 
-    def find(self, key: str, now_ns: int) -> IdempotentAnswer | None:
-        """Drop the keys that have expired, and return the entry of this one."""
+    def find(self, name: str, now_ns: int) -> IdempotentAnswer | None:
+        """Drop the entries that have expired, and return the one with this name."""
         values = self._entries.values
         while self._expiry and self._expiry[0][0] <= now_ns:
-            expired = IDEMPOTENT + heapq.heappop(self._expiry)[1]
-            self._size -= _size_of(IdempotentAnswer(*values[expired]).answer)
-            self._entries.drop(expired)
-        return IdempotentAnswer(*values[IDEMPOTENT + key]) if IDEMPOTENT + key in values else None
+            _, expired = heapq.heappop(self._expiry)
+            self._drop(expired if IDEMPOTENT + expired in values else _hidden(expired))
+        entry = values.get(IDEMPOTENT + name)
+        if entry is None and self._has_hidden:
+            entry = values.get(IDEMPOTENT + _hidden(name))
+        return None if entry is None else IdempotentAnswer(*entry)
 
     def objection(self, now_ns: int) -> str:
-        """Return why no new key is taken, or ""."""
+        """Return why no new idempotency key is taken, or ""."""
         if len(self._expiry) < KEYS_MAX and self._size < SIZE_MAX:
             return ""
         most = f"{KEYS_MAX:,} idempotency keys" if self._size < SIZE_MAX else f"{SIZE_MAX >> 20} MiB of kept answers"
-        return f"has {most} already; the oldest key expires in {(self._expiry[0][0] - now_ns) // 10**9 + 1} s"
+        first_expiry_ns, _ = self._expiry[0]
+        return f"has {most} already; the oldest key expires in {(first_expiry_ns - now_ns) // 10**9 + 1} s"
 
-    def add(self, key: str, now_ns: int, message: str, request: str, answer: Any) -> None:
-        """Keep the answer for a new key, in the form of `ClientSessions.answered`."""
-        self._entries.put(IDEMPOTENT + key, (now_ns + LIFETIME_NS, message, request, answer))
-        heapq.heappush(self._expiry, (now_ns + LIFETIME_NS, key))
+    def add(self, name: str, now_ns: int, message: str, request: str, answer: Any) -> None:
+        """Keep the answer for a new idempotency key, in the form of `ClientSessions.answered`."""
+        self._entries.put(IDEMPOTENT + name, (now_ns + LIFETIME_NS, message, request, answer))
+        heapq.heappush(self._expiry, (now_ns + LIFETIME_NS, name))
         self._size += _size_of(answer)
+        if self._by_entity is not None:
+            self._by_entity.setdefault(_entity_in(name), set()).add(name)
+
+    def _drop(self, name: str) -> None:
+        entry = self._entries.values.get(IDEMPOTENT + name)
+        if entry is None:
+            return
+        self._size -= _size_of(IdempotentAnswer(*entry).answer)
+        self._entries.drop(IDEMPOTENT + name)
+        if self._by_entity is not None and (key := _entity_in(name)):
+            self._by_entity[key].remove(name)
+            if not self._by_entity[key]:
+                del self._by_entity[key]
+
+    # --- erased entities
+    def entities(self) -> list[str]:
+        """Return the keys of the entities that have entries."""
+        return list(self._index())
+
+    def names_of(self, key: str) -> list[str]:
+        """Return the names of an entity's entries."""
+        return sorted(self._index().get(key, ()))
+
+    def expiry_of(self, name: str) -> int:
+        """Return when an entry expires; 0 if there is none."""
+        entry = self._entries.values.get(IDEMPOTENT + name)
+        return 0 if entry is None else IdempotentAnswer(*entry).expires_ns
+
+    def erase(self, name: str, *, hides_name: bool) -> None:
+        """Remove the answer from an entry, and with `hides_name` the key of its entity, too."""
+        entry = IdempotentAnswer(*self._entries.values[IDEMPOTENT + name])
+        answer = erased_answer(entry.answer, AnswerErased, _ERASED)
+        if hides_name:
+            self._drop(name)
+            name = _hidden(name)
+            self._drop(name)  # an older version does not see a hashed name, and may have made the entry again
+            self._has_hidden = True
+        else:
+            self._size -= _size_of(entry.answer)
+        self._entries.put(IDEMPOTENT + name, tuple(entry._replace(answer=answer)))
+        self._size += _size_of(answer)
+
+    def _index(self) -> dict[str, set[str]]:
+        if self._by_entity is None:
+            self._by_entity = {}
+            for name, _ in self._entries.of(IDEMPOTENT):
+                if key := _entity_in(name):
+                    self._by_entity.setdefault(key, set()).add(name)
+        return self._by_entity
+
+
+def _entity_in(name: str) -> str:
+    """Return the key of the entity in the name of an entry; "" if the name is hashed."""
+    _, _, rest = name.partition(" ")
+    _, _, key = rest.partition(" ")
+    return key
+
+
+def _hidden(name: str) -> str:
+    """Return the hashed name of an entry. It keeps the two digits of the slot, and has no space."""
+    return name[:2] + digest(name.encode()).hex()
 
 
 def message_hash(message: Message[Any]) -> str:

@@ -15,6 +15,8 @@ import msgspec
 
 from zactor.durability.client_sessions import ANSWER_SIZE, ANSWERS_SIZE_MAX, SESSIONS_MAX
 from zactor.durability.entries import FORGOTTEN, Entries
+from zactor.durability.erased_answers import erased_answer
+from zactor.errors import OutcomeUnknown
 
 SESSION = "S"  # an entry, with the id of a session: the last number that was taken, and the order of use
 ANSWERS = "Q"  # an entry, with a session and a number: the answers of one record, up to that number
@@ -101,6 +103,23 @@ class OrderedSessions:
             session.written = session.last
         self._changed = {}
 
+    def last_numbers(self) -> dict[str, int]:
+        """Return the last number of each session."""
+        return {name: session.last for name, session in self._sessions.items()}
+
+    def erase_answers(self, last_numbers: dict[str, int]) -> None:
+        """Remove the content of the answers up to these numbers, also of those that only the entries still have."""
+        for name, session in self._sessions.items():
+            last = last_numbers.get(name, 0)
+            for number, erased in _erased_up_to(last, session.answers).items():
+                self._size += _size_of(erased) - _size_of(session.answers[number])
+                session.answers[number] = erased
+            for row in session.rows:
+                entry = f"{ANSWERS}{name} {row}"
+                written = self._entries.values[entry]
+                if changed := _erased_up_to(last, written):
+                    self._entries.put(entry, written | changed)
+
     def _drop_oldest(self) -> None:
         name, session = self._sessions.popitem(last=False)
         self._changed.pop(name, None)
@@ -110,6 +129,16 @@ class OrderedSessions:
         if session.written:
             self._entries.drop(SESSION + name)
         self._entries.put(FORGOTTEN, max(name, self.forgotten))
+
+
+def _erased_up_to(last: int, answers: dict[int, Any]) -> dict[int, Any]:
+    """Return the answers that change when those up to a number are erased."""
+    changed = {}
+    for number, answer in answers.items():
+        erased = erased_answer(answer, OutcomeUnknown, "this ask was handled, and its answer was erased")
+        if number <= last and tuple(erased) != tuple(answer):
+            changed[number] = erased
+    return changed
 
 
 def _size_of(answer: Any) -> int:

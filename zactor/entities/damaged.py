@@ -46,6 +46,7 @@ def erase_damaged(shard: Shard, key: str) -> bool:
         if is_known and shard.stored:  # else the key may never have been stored
             shard.count_stored(entity.slot, -1)
     shard.put(CLEAR + head, None)
+    shard.erasures.keys.append(key)
     shard.shell.must_write = True
     entity.record = shard.commits.next_record
     return True

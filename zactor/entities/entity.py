@@ -503,6 +503,8 @@ class Entity(DurableContext):
                 shard.count_waiting(self.slot, -1)
             shard.shell.must_write = True
             self.record = shard.commits.next_record
+        if shard.shell.must_write:
+            shard.erasures.keys.append(self.key)
         self.grow(-self.size)
         self.wake_askers()
         self.entries = EntityEntries({})

@@ -134,6 +134,7 @@ class EntityHost:
         self.snapshot_bytes = JOURNAL_BYTES if about.snapshot_bytes == SNAPSHOT_BYTES else about.snapshot_bytes
         self.given = about.changeable | vars(actor)
         self.has_turn_end = cell.kind.on_turn_end is not Actor.on_turn_end
+        self.started_ns = cell.kernel.now_ns
         self.troubles: dict[int, str] = {}
         self.refusals: dict[int, str] = {}  # why a shard cannot run here
         self.shards: dict[int, Shard] = {}

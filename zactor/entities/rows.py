@@ -55,9 +55,12 @@ WAITING = "W"  # with a slot: the number of its runs of workflows that have not 
 CHANNEL = "O"  # with a slot and a receiver: the epoch, and the number of the last message
 PARKED_COUNT = "X"  # with a slot
 ERASED_STEP = "Z"  # with a slot and the key of a step: one that goes on after the erasure of its entity
+ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was erased: when that key expires
+UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
+ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
 
-_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP
+_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER
 IN_THE_HEAD, IS_SHARED = ATTRIBUTES + NUMBER, CLASS + LAYOUT
 """Entries of an entity that have no row of their own."""
 

@@ -24,6 +24,7 @@ from zactor.entities import rows
 from zactor.entities.askers import WaitingAskers
 from zactor.entities.entity import Entity
 from zactor.entities.erased_steps import ErasedSteps
+from zactor.entities.erasures import ShardErasures
 from zactor.entities.messages import Activate
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
@@ -96,6 +97,7 @@ class Shard:
         self.timers = ShardTimers(self)
         self.outboxes: ShardOutboxes = ShardOutboxes(self)
         self.erased_steps = ErasedSteps(self)
+        self.erasures = ShardErasures(self)
         self.askers = WaitingAskers(self)
         self.serve = ShardOperating(self).serve
         self.may_try = host.strikes.may_try
@@ -140,6 +142,7 @@ class Shard:
         self.timers.load()
         self.is_loaded = True
         self.erased_steps.load()
+        self.erasures.load()
         if self.host.subscriber is not None:
             self.host.subscriber.take_over(self)
         self.activate_soon()
@@ -508,6 +511,8 @@ class Shard:
 
     def keep(self) -> None:
         """Close the turn, and give its record to the copies."""
+        if self.erasures.keys:
+            self.erasures.mark()
         self.shell.receiving.inbox.ordered.write()
         changes = self._changes
         for name, value in self.entries.record().items():

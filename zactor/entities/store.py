@@ -8,6 +8,7 @@ either: so a call only notes what is to be done, and `wake` gives its own actor 
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import IntEnum
 from typing import Protocol, TypeAlias, cast
 
 from zactor.actor import Actor
@@ -35,6 +36,19 @@ the other changes of its record."""
 
 RowChanges: TypeAlias = dict[bytes, bytes | None]
 """New values by their keys. None removes a row, which need not exist."""
+
+
+class Residue(IntEnum):
+    """Says whether the files of a copy have bytes of erased entities, and how soon a merge has to remove them."""
+
+    NONE = 0
+    ERASED = 1  # within a part of `erase_within`
+    OVERDUE = 2  # now
+    PURGED = 3  # now, and from the log in memory, too
+
+
+MERGE_REQUESTS = {Residue.ERASED: b"\1erased", Residue.OVERDUE: b"\1overdue", Residue.PURGED: b"\1purged"}
+"""Rows that never exist. A record that removes one asks each copy for a merge. Earlier versions ignore the change."""
 
 
 class NotCached(Exception):

@@ -9,7 +9,8 @@ actors' fields, changes nothing, and returns a sentence if something is wrong. A
 earlier ones is a class: each run has its own object, whose `__call__` is the invariant. With `is_local = True` it
 checks each process by itself, and gets the actors of the process in which something happened. Its method `hear`, if
 it has one, gets each log event as (time, level, node, event, fields). Its method `see_files`, if it has one, is given
-a function that returns the bytes of a file, by an actor and the file's name.
+a function that returns the bytes of a file, by an actor and the file's name. The function for `see_folders` returns
+all files of an actor, by their names.
 """
 
 from __future__ import annotations

@@ -42,6 +42,7 @@ class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `active`: most entities in the memory of a process. `zone`: that of this process, or "" without hosts.
     `hung_after_ns`: how long a process whose loop is busy keeps its shards.
+    `erase_within_ns`: the time in which the bytes of an erased entity leave the disks.
     """
 
     shards: int = 12
@@ -50,6 +51,7 @@ class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
     repair_after_ns: int = 60_000_000_000
     zone: str = ""
     hung_after_ns: int = 30_000_000_000
+    erase_within_ns: int = 3_600_000_000_000
 
 
 class Leaders(msgspec.Struct, frozen=True, array_like=True):

@@ -238,7 +238,7 @@ def _of_sharding(before: Instance, after: Instance) -> Iterator[str]:
         for name in ("copies", "shards", "active", "zone"):
             if getattr(old, name) != getattr(new, name):
                 yield f"{name} {getattr(old, name) or 'none'} -> {getattr(new, name) or 'none'}"
-        for name in ("repair_after", "hung_after"):
+        for name in ("repair_after", "hung_after", "erase_within"):
             spans_ns = getattr(old, f"{name}_ns"), getattr(new, f"{name}_ns")
             if spans_ns[0] != spans_ns[1]:
                 yield f"{name} {' -> '.join(map(format_duration, spans_ns))}"

@@ -21,7 +21,7 @@ from typing import Literal
 import msgspec
 
 from zactor.storage.journal import HEADER, record, scan
-from zactor.world import Append, DiskOperation, Remove, Rename, Truncate, Write
+from zactor.world import RESERVE_FILE, Append, DiskOperation, Remove, Rename, Truncate, Write
 
 IMAGES = "@.images"
 """The folder for snapshot data, within the folder of a node. No child of the node can have this name, since names have
@@ -140,6 +140,8 @@ class FolderSnapshot:
             return
         try:
             match operation:
+                case Append(file=file) | Truncate(file=file) if file == RESERVE_FILE:
+                    pass
                 case Write(file=file, offset=offset, data=data):
                     self._keep_bytes(file, offset, offset + len(data))
                 case Truncate(file=file, size=size):
@@ -242,7 +244,7 @@ class Image:
             with os.scandir(path) as found:
                 entries = sorted((each.name, each.is_dir()) for each in found if each.is_dir() or each.is_file())
             for name, is_folder in entries:
-                if name != IMAGES.encode():
+                if os.fsdecode(name) not in (IMAGES, RESERVE_FILE):
                     yield from (self._below if is_folder else self._file)(os.path.join(folder, name), logs)
             log.look()
             for name in sorted(log.files.keys() - self._seen):  # removed or renamed before this reader came

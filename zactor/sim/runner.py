@@ -283,6 +283,8 @@ class _Run:
         for each in (*self._invariants.values(), *self._settles.values()):
             if hasattr(each, "see_files"):
                 each.see_files(self._file_of)
+            if hasattr(each, "see_folders"):
+                each.see_folders(self._folder_of)
         self._listener = listen
         self._escapes: list[str] = []
         self._clients = [client_of(topology, number) for number in plan.clients]
@@ -431,6 +433,12 @@ class _Run:
         """Return a file in the folder of an actor, as the page cache has it."""
         cell = actor._cell
         return bytes(self._sim.machines[cell.kernel.process].files.get((cell.folder, file), b""))
+
+    def _folder_of(self, actor: Actor) -> dict[str, bytes]:
+        """Return all files in the folder of an actor, by their names."""
+        cell = actor._cell
+        files = self._sim.machines[cell.kernel.process].files
+        return {name: bytes(content) for (folder, name), content in files.items() if folder == cell.folder}
 
     def _accuse(self, because: str, rule: str) -> None:
         if self._wrong is None:

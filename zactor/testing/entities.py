@@ -15,7 +15,7 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
 from zactor.topology.model import REPLICA_COUNT_MAX, Instance
-from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX, SPAN_KEYS
+from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX, ERASE_WITHIN, SPAN_KEYS
 from zactor.units import parse_duration, to_ns
 
 _MOST = {"replicas": REPLICA_COUNT_MAX, "copies": COPIES_MAX, "shards": SLOTS, "active": ACTIVE_MAX}
@@ -25,8 +25,9 @@ def node_keys(kind: type[Actor]) -> set[str]:
     """Return the keys of a topology's node that `Stage.add` takes for a class."""
     if kind._durability is None:
         return set()
-    keys = {*_MOST, *SPAN_KEYS} if kind._durability.is_keyed else {"copies", *SPAN_KEYS}
-    return keys - ({"hung_after"} & describe(kind).settings.keys())  # a class may have had a setting of that name
+    keys = {*_MOST, *SPAN_KEYS, ERASE_WITHIN} if kind._durability.is_keyed else {"copies", *SPAN_KEYS}
+    newer = {"hung_after", ERASE_WITHIN}  # a class may have had a setting of such a name
+    return keys - (newer & describe(kind).settings.keys())
 
 
 def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> list[Instance]:
@@ -38,7 +39,7 @@ def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> lis
         if name in keys and not (type(keys[name]) is int and 1 <= keys[name] <= most):
             raise ValueError(f"{name}={keys[name]!r}: expected a number from 1 to {most}")
     replicas = keys.pop("replicas", keys.get("copies"))
-    for name in (name for name in SPAN_KEYS if name in keys):
+    for name in (name for name in (*SPAN_KEYS, ERASE_WITHIN) if name in keys):
         span = keys.pop(name)
         keys[f"{name}_ns"] = parse_duration(span) if isinstance(span, str) else to_ns(span)
     sharding = Sharding(**keys) if is_keyed else Sharding(shards=1, **keys)

@@ -103,7 +103,7 @@ class Stage(RunCalls):
             process: The process that runs it. By default it has one of its own, so its messages are really encoded.
             given: Its settings and links. A setting may be written as in a topology, such as `"30d"`. A link takes
                 names, refs or probes. As in a topology, a durable class also takes `copies`, `repair_after` and
-                `hung_after`, and a keyed one `replicas`, `shards` and `active`.
+                `hung_after`, and a keyed one `replicas`, `shards`, `active` and `erase_within`.
 
         Returns:
             For a keyed class a `Keyed`: `carts["ada"]` is the entity `carts:ada`.

@@ -52,6 +52,7 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     active: int | None = None
     repair_after: str | None = None
     hung_after: str | None = None
+    erase_within: str | None = None
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):

@@ -122,6 +122,7 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "active": _count(ACTIVE_MAX, "The most entities in the memory of each process of a keyed node."),
         "repair_after": _DURATION | {"title": "How long a copy may be missing before another process gets it."},
         "hung_after": _DURATION | {"title": "How long a process whose loop is busy keeps its shards."},
+        "erase_within": _DURATION | {"title": "The time in which the bytes of an erased entity leave the disks."},
     }
     cases = [
         # `properties` alone holds for a node that has no kind yet.

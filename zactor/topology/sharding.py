@@ -1,4 +1,4 @@
-"""The keys `copies`, `shards`, `active`, `repair_after` and `hung_after` of a node: how they are read and checked.
+"""Reads and checks `copies`, `shards`, `active`, `repair_after`, `hung_after` and `erase_within` of a node.
 
 A node is *sharded* if its class is keyed, or if it has `copies`. Its instances are the processes that host its shards.
 Links and clients know only the name of the node.
@@ -29,7 +29,8 @@ REPAIR_AFTER_MIN_NS, REPAIR_AFTER_MAX_NS = parse_duration("1s"), parse_duration(
 
 _COUNTS = {"copies": COPIES_MAX, "shards": SLOTS, "active": ACTIVE_MAX}
 SPAN_KEYS = ("repair_after", "hung_after")
-SHARDING_KEYS = (*_COUNTS, *SPAN_KEYS)
+ERASE_WITHIN = "erase_within"
+SHARDING_KEYS = (*_COUNTS, *SPAN_KEYS, ERASE_WITHIN)
 
 
 class _Misfit(NamedTuple):
@@ -42,7 +43,7 @@ def read_sharding(entries: Mapping[str, SourceTree], path: str, report: Diagnost
     """Return those of these keys that a node has, as fields of `Sharding`. A wrong one is reported and left out."""
     values = Values(report)
     found = {key: values.count(entries[key], join(path, key), most) for key, most in _COUNTS.items() if key in entries}
-    for key in (key for key in SPAN_KEYS if key in entries):
+    for key in (key for key in (*SPAN_KEYS, ERASE_WITHIN) if key in entries):
         found[f"{key}_ns"] = values.duration(entries[key], join(path, key), REPAIR_AFTER_MIN_NS, REPAIR_AFTER_MAX_NS)
     return {key: value for key, value in found.items() if value is not None}
 
@@ -66,7 +67,7 @@ def with_sharding(node: NodeSpec, kind: type[Actor], tree: SourceTree, report: D
 def _misfits(node: NodeSpec, kind: type[Actor], written: set[str]) -> Iterator[_Misfit]:
     name, is_durable = kind.__name__, kind._durability is not None
     is_keyed = kind._durability is not None and kind._durability.is_keyed
-    for key in ("shards", "active"):
+    for key in ("shards", "active", ERASE_WITHIN):
         if key in written and not is_keyed:
             hint = f"; write `class {name}(Actor, durable=True, keyed=True)`, or leave it out"
             yield _Misfit(key, f"{key} is for keyed nodes, and {name} is not keyed", hint)

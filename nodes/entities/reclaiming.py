@@ -1,0 +1,273 @@
+"""Starts the merges that take erased entities off the disk, and gives them space when the disk is full.
+
+A journal only grows, and a sorted file never changes. So the bytes of an erased entity stay until the next merge, and a
+quiet shard would never make one. To merge after each erasure would write a whole shard for one row. Instead, the first
+erasure since a merge sets a deadline, and one merge serves all erasures until then.
+
+Nothing of this is stored. A copy that starts, or that was away, meets the erasures again when it applies its log.
+`zactor/entities/erasures.py` is the part of the leader, and `reserve.py` has the space. Read `Reclaimer.review`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from zactor.backoff import Backoff
+from zactor.entities.erasures import AFTER_START_NS, PARTS
+from zactor.entities.purge_messages import OpenReserve
+from zactor.entities.store import PLACEMENT_NAME, Residue
+from zactor.errors import DiskFull
+from zactor.message import Message, Ref
+
+from .reserve import DiskReserve
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+    from .placement import ShardPlacement
+
+SECOND_NS = 10**9
+
+DELAY_NS_MIN = 30 * SECOND_NS
+RATE = 64 << 10
+"""A small shard need not wait for its deadline. It merges after `DELAY_NS_MIN`, and a second more for so many bytes."""
+
+RETRY_PAUSES_NS = Backoff(SECOND_NS // 2, 30 * SECOND_NS)
+"""The pauses before a merge is tried again, or the reserve is, after that has failed."""
+
+FULL_NS = SECOND_NS // 2
+"""The time between two reviews while a disk is full. A journal tries to write twice meanwhile."""
+
+PAGE_SIZE = 4 << 10
+"""File systems count space in pages, so a write may need this much more than it has."""
+
+
+class ResizeReserve(Message[None]):
+    """Tells a placement that its reserve has the wrong size."""
+
+
+class Reclaimer:
+    """Plans the merges for erased entities in one process. `borrower` is the copy whose merge uses the reserve."""
+
+    def __init__(self, placement: ShardPlacement) -> None:
+        self._placement = placement
+        self._cell = placement._cell
+        self._kernel = placement._cell.kernel
+        self.reserve = DiskReserve(placement, placement.host.snapshot_bytes)
+        self.borrower: CopyResidue | None = None
+        self._residues: dict[int, CopyResidue] = {}
+        self._timer_ns = 0
+        self._is_resizing = False
+        self._resize_ns = 0  # the reserve stays as it is until then
+        self._resize_pause_ns = 0
+
+    def enrol(self, copy: ShardCopy) -> None:
+        """Begin to follow a copy that has read its folder."""
+        residue = CopyResidue(self, copy)
+        self._residues[copy.shard] = residue
+        copy.storage.watcher = residue
+
+    def residue_of(self, shard: int) -> CopyResidue | None:
+        """Return the part for a shard; None while its copy starts."""
+        residue = self._residues.get(shard)
+        return residue if residue is not None and residue.is_alive else None
+
+    def review_at(self, due_ns: int) -> None:
+        """Review at that time or before. Any turn may call this."""
+        due_ns = max(due_ns, self._kernel.now_ns + 1)
+        if not self._timer_ns or due_ns < self._timer_ns:
+            self._timer_ns = due_ns
+            self._kernel.waits.sleep(self._cell, due_ns - self._kernel.now_ns).notify = partial(self._on_timer, due_ns)
+
+    def _on_timer(self, due_ns: int, _wait: object) -> None:
+        if due_ns == self._timer_ns and self._cell.actor is self._placement:
+            self._timer_ns = 0
+            self.review()
+
+    def review(self) -> None:
+        """Start the merges that are due, let erasures into full journals, and keep the reserve at its size."""
+        now_ns = self._kernel.now_ns
+        residues = [each for each in self._residues.values() if each.is_alive and each.copy.has_group]
+        blocked = [each.copy for each in residues if each.copy.disk_space.full_nodes]
+        self.reserve.cover(max((each.size for each in residues), default=0))
+        self._start_merges(residues, now_ns, is_full=bool(blocked) or self.reserve.is_used)
+        for copy in blocked:
+            self.review_at(now_ns + FULL_NS)
+            if copy.records.has_erasure:
+                self._ask_for_space(copy.shard)
+        if residues and not blocked:
+            self._plan_resize(now_ns)
+
+    def _start_merges(self, residues: list[CopyResidue], now_ns: int, *, is_full: bool) -> None:
+        """Start one merge at a time, so that calls go on. A purge does not wait for other shards."""
+        has_one = any(each.merging for each in residues)
+        for residue in residues:
+            due_ns = residue.plan(now_ns, is_full=is_full)
+            if due_ns is None:
+                continue
+            if due_ns > now_ns:
+                self.review_at(due_ns)
+            elif not has_one or residue.copy.table.residue is Residue.PURGED:
+                has_one = True
+                residue.start_merge(now_ns)
+                self.review_at(now_ns + FULL_NS)
+                if residue.copy.saving.is_full:  # no merge begins before the journal has taken what waits
+                    self._ask_for_space(residue.copy.shard)
+
+    # --- the reserve
+    def _ask_for_space(self, shard: int) -> None:
+        host = self._placement.host
+        message = OpenReserve(shards=(shard,))
+        for name in host.instances():
+            asked = self._placement.ask(Ref[Any](f"{name}/{PLACEMENT_NAME}"), message, FULL_NS / SECOND_NS)
+            self._placement.then(asked, lambda _answer, _error: None)  # the next review asks again
+
+    async def open_reserve(self, message: OpenReserve) -> None:
+        """Give a part of the margin to each of these journals that is full. The second half is only for commands."""
+        reserve = self.reserve
+        keeps = reserve.for_merge if message.is_command else reserve.for_merge + reserve.margin // 2
+        for shard in dict.fromkeys(message.shards):
+            residue = self.residue_of(shard)
+            if residue is not None and residue.copy.saving.is_full:
+                self._resize_ns = self._kernel.now_ns + 4 * FULL_NS
+                if await self._placement.disk.free_bytes() < reserve.portion or message.is_command:
+                    await reserve.give(self._placement, reserve.portion, keeps=keeps)
+
+    def on_merged(self) -> None:
+        """Let the reserve have the space that a merge has freed, before others take it."""
+        self._resize_ns = 0
+        self.review_at(0)
+
+    def _plan_resize(self, now_ns: int) -> None:
+        is_virtual = not self._kernel.peers.has_heartbeats  # the disks of that world are never full
+        if is_virtual or self._is_resizing or self.borrower is not None or not self.reserve.missing:
+            return
+        if now_ns < self._resize_ns:
+            self.review_at(self._resize_ns)
+        else:
+            self._is_resizing = True
+            self._placement.after(0.0, ResizeReserve())
+
+    async def resize_reserve(self) -> None:
+        """Bring the reserve to its size, or try that again later."""
+        await self.reserve.resize()
+        self._is_resizing = False
+        if self.reserve.missing:
+            self._resize_pause_ns = RETRY_PAUSES_NS.after(self._resize_pause_ns)
+            self._resize_ns = self._kernel.now_ns + self._resize_pause_ns
+            self.review_at(self._resize_ns)
+        else:
+            self._resize_pause_ns = 0
+
+
+class CopyResidue:
+    """The deadline of one copy, and the `MergeWatcher` of its files.
+
+    `merging` is the residue that the running merge removes. No file has what was erased up to `merged_index`.
+    """
+
+    def __init__(self, reclaimer: Reclaimer, copy: ShardCopy) -> None:
+        self._reclaimer = reclaimer
+        self._reserve = reclaimer.reserve
+        self._kernel = copy._cell.kernel
+        self.copy = copy
+        self._storage = copy.storage
+        self.is_merging = False
+        self.merging = Residue.NONE
+        self.merged_index = copy.storage.snapshot_index
+        self.failure = ""  # of the last merge
+        self._planned = Residue.NONE
+        self._due_ns: int | None = None
+        self._retry_ns = 0
+        self._pause_ns = 0
+        self._is_starting = copy.has_group  # it has a log from before this start, and has applied none of that
+        self._caught_up_ns = 0
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether its copy has not stopped."""
+        return self.copy._cell is not None
+
+    @property
+    def size(self) -> int:
+        """The bytes that its next sorted file has at most, about."""
+        return self._storage.snapshot_size + self._storage.grown
+
+    def plan(self, now_ns: int, *, is_full: bool) -> int | None:
+        """Return when the next merge is due; None if none is needed, or one runs."""
+        self._planned = self.copy.table.residue
+        if self.is_merging:
+            return None
+        if not self._planned:
+            self._due_ns = None
+            return None
+        part_ns = self.copy.host.sharding.erase_within_ns // PARTS
+        deadlines_ns = [now_ns + part_ns, now_ns + DELAY_NS_MIN + self.size * SECOND_NS // RATE]
+        if self._due_ns is not None:
+            deadlines_ns.append(self._due_ns)
+        if now_ns < self._caught_up_ns:
+            deadlines_ns.append(self._caught_up_ns)
+        if is_full:
+            deadlines_ns.append(now_ns + FULL_NS)
+        if self._planned >= Residue.OVERDUE:
+            deadlines_ns.append(now_ns)
+        self._due_ns = min(deadlines_ns)
+        return max(self._due_ns, self._retry_ns)
+
+    def start_merge(self, now_ns: int) -> None:
+        """Ask the copy for a merge, and plan the next attempt in case that fails."""
+        self._pause_ns = RETRY_PAUSES_NS.after(self._pause_ns)
+        self._retry_ns = now_ns + self._pause_ns
+        is_in_repair = not all(patch.is_final or block.is_lost for block, patch in self.copy.table.patches.items())
+        if not (is_in_repair and self.failure):  # else each attempt would leave a journal; the repair ends with a merge
+            self.copy.snapshotter.rewrite()
+
+    # --- for the files of its copy: see `MergeWatcher`
+    def on_applied(self) -> None:
+        """Notice a new erasure, and that the files have outgrown the reserve."""
+        storage = self._storage
+        if self._is_starting:
+            self._is_starting = False
+            self._caught_up_ns = self._kernel.now_ns + AFTER_START_NS
+            if storage.table.residue:
+                self._due_ns = self._kernel.now_ns
+        if storage.table.residue > self._planned or storage.snapshot_size + storage.grown > self._reserve.for_merge:
+            self._reclaimer.review_at(0)
+
+    async def before_merge(self) -> None:
+        """Make space for the next journal, if this merge removes an erased entity. Raises `DiskFull`."""
+        self.is_merging = True
+        self.merging = self.copy.table.residue
+        if not self.merging:
+            return
+        reserve = self._reserve
+        free = await self.copy.disk.free_bytes()
+        if free < self.size + reserve.portion and not self._borrow():
+            raise DiskFull("no free space for a merge, while another shard uses the reserve")
+        await reserve.give(self.copy, reserve.portion - free, keeps=self.size)
+
+    async def make_space(self, size: int) -> bool:
+        """Free so many bytes of the reserve, and return whether there were any. Only erasures use its margin."""
+        keeps = 0 if self.merging else self._reserve.margin
+        return self._borrow() and await self._reserve.give(self.copy, size + PAGE_SIZE, keeps=keeps)
+
+    def _borrow(self) -> bool:
+        """Take the reserve for this merge. Two merges at once could both run out of space, again and again."""
+        borrower = self._reclaimer.borrower
+        if borrower is None or not borrower.is_alive:
+            self._reclaimer.borrower = self
+        return self._reclaimer.borrower is self
+
+    def after_merge(self, failure: str) -> None:
+        """Begin a new deadline, unless the merge has failed."""
+        self.is_merging = False
+        self.merging = Residue.NONE
+        self.failure = failure
+        if self._reclaimer.borrower is self:
+            self._reclaimer.borrower = None
+        if not failure:
+            self.merged_index = self._storage.snapshot_index
+            self._due_ns = None
+            self._retry_ns = 0
+            self._pause_ns = 0
+        self._reclaimer.on_merged()

@@ -1,0 +1,212 @@
+"""Removes what an erased entity leaves in the rows of its shard: its kept answers, and its key in their names.
+
+The answers cannot go with the entity. A handler often answers and erases, and a caller who missed that answer asks
+again. So a *sweep* removes them later, and then asks all copies for a merge, which takes the bytes off the disks.
+
+The time `erase_within` has four equal parts. Erasures are collected during the first part, and their callers can ask
+again during the second. The copies begin to merge within the third part, and the fourth is for the merge itself.
+
+The answers of a session do not name their entities, since each call would pay for that. So a sweep removes all that
+are as old as the erasures. A router repeats an ask within seconds, and by then has no more use for these answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
+
+from zactor.durability.delivery import Channel
+from zactor.durability.idempotent_answers import IdempotentAnswers
+from zactor.entities import rows
+from zactor.entities.store import MERGE_REQUESTS, NotCached, Residue
+from zactor.errors import Corrupt
+
+if TYPE_CHECKING:
+    from zactor.entities.shard import Shard
+
+PARTS = 4
+"""The parts of `erase_within`."""
+
+AFTER_START_NS = 5_000_000_000
+"""The time from the start of a process to its first sweep. The asks that were in flight come again meanwhile."""
+
+AFTER_FAILOVER_NS = 60_000_000_000
+"""The least time from a later change of the leader to its first sweep. A process counts as started for as long."""
+
+SEARCH_KEYS_MAX = 256
+"""Entities that one turn looks up, in the search for those that an older version has erased."""
+
+SEARCH_PAUSE_NS = 1_000_000
+
+FIRST_KEY_FORMAT = 1
+"""The `key_format` with which zactor 0.2.0 greets. That version does not sweep."""
+
+
+class _Sweep(NamedTuple):
+    """The work of one sweep: names of idempotency keys, and the last numbers of sessions and of outboxes."""
+
+    idempotency_keys: list[str]
+    sessions: dict[str, int]
+    outboxes: dict[Channel, int]
+    urgency: Residue
+
+
+class ShardErasures:
+    """The sweeps of one shard in one term. `keys` are the entities that were erased since the last record."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self._entries = shard.entries
+        self._kernel = shard.cell.kernel
+        self._part_ns = shard.host.sharding.erase_within_ns // PARTS
+        self.keys: list[str] = []
+        self._next: _Sweep | None = None
+        self._has_later = False  # an erasure came after the next sweep was collected
+        self._has_timer = False
+        self._unsearched: list[str] = []
+
+    @property
+    def _answers(self) -> IdempotentAnswers:
+        return self._shard.shell.receiving.inbox.idempotent
+
+    def load(self) -> None:
+        """Go on with the erasures of earlier terms."""
+        shard = self._shard
+        values = self._entries.values
+        if not shard.host.is_keyed:
+            return
+        if self.older_processes():
+            if rows.ALL_MARKED in values:
+                self._entries.drop(rows.ALL_MARKED)
+        elif rows.ALL_MARKED not in values and not any(self._entries.of(rows.STORED)):
+            self._entries.put(rows.ALL_MARKED, 1)  # this shard has never had an entity
+        if rows.ALL_MARKED in values and rows.UNSWEPT not in values:
+            return
+        if self._kernel.now_ns - shard.host.started_ns < AFTER_FAILOVER_NS:
+            self._next = self._collect(Residue.OVERDUE)
+            self._set_timer(AFTER_START_NS)
+            return
+        self._next = self._collect(Residue.ERASED)
+        due_ns = values.get(rows.UNSWEPT, 0) + 2 * self._part_ns
+        self._set_timer(max(due_ns - self._kernel.world.wall_ns(), AFTER_FAILOVER_NS))
+
+    def mark(self) -> None:
+        """Put into this turn's record what a sweep needs. By now the answer of the erasing handler is kept, too."""
+        for key in self.keys:
+            self._mark_answers(key)
+        self.keys = []
+        if rows.UNSWEPT not in self._entries.values:
+            self._entries.put(rows.UNSWEPT, self._kernel.world.wall_ns())
+        self._has_later = True
+        if not self._has_timer:
+            self._set_timer(self._part_ns)
+
+    def purge(self, keys: Iterable[str]) -> None:
+        """Sweep for these entities now, and ask all copies to merge at once."""
+        names = [name for key in keys for name in self._mark_answers(key)]
+        sessions = self._shard.shell.receiving.inbox.ordered.last_numbers()
+        if not self._sweep(_Sweep(names, sessions, {}, Residue.PURGED)):
+            self.mark()
+
+    def older_processes(self) -> list[str]:
+        """Return the instances of the node that run a version without sweeps."""
+        peers = self._kernel.peers
+        links = {name: peers.links.get(peers.nodes.get(name, "")) for name in self._shard.host.instances()}
+        return [name for name, link in links.items() if link is not None and link.key_format == FIRST_KEY_FORMAT]
+
+    def _mark_answers(self, key: str) -> list[str]:
+        """Mark the idempotency keys of an entity, and return their names. A new entity of that key keeps its own."""
+        names = self._answers.names_of(key)
+        for name in names:
+            self._entries.put(rows.ERASED_ANSWER + name, self._answers.expiry_of(name))
+        return names
+
+    # --- the timer
+    def _set_timer(self, span_ns: int) -> None:
+        self._has_timer = True
+        self._kernel.waits.sleep(self._shard.cell, min(span_ns, self._part_ns)).notify = self._on_timer
+
+    def _on_timer(self, _wait: object) -> None:
+        if not self._shard.is_running:
+            return
+        if self._next is not None and rows.ALL_MARKED not in self._entries.values and not self.older_processes():
+            self._unsearched = self._answers.entities()
+            self._search()
+        else:
+            self._sweep_and_collect()
+
+    def _search(self, _wait: object = None) -> None:
+        """Find the answers of entities that are not stored: an older version has erased without leaving marks."""
+        shard = self._shard
+        if not shard.is_running:
+            return
+        assert self._next is not None, "the search is a part of that sweep"
+        for _ in range(min(SEARCH_KEYS_MAX, len(self._unsearched))):
+            key = self._unsearched[-1]
+            head = rows.head_of(key)
+            try:
+                found, _ = shard.scan(head, head + b"\0", 1)
+                if not found:
+                    self._next.idempotency_keys.extend(self._mark_answers(key))
+            except NotCached as miss:
+                shard.fetch(miss, self._search)
+                return
+            except Corrupt:
+                pass  # the entity may be stored, so its answers stay
+            self._unsearched.pop()
+        if self._unsearched:
+            self._kernel.waits.sleep(shard.cell, SEARCH_PAUSE_NS).notify = self._search
+            return
+        self._entries.put(rows.ALL_MARKED, 1)
+        self._sweep_and_collect()
+
+    def _sweep_and_collect(self) -> None:
+        entries = self._entries
+        has_more = self._has_later
+        if self._next is not None:
+            is_complete = self._sweep(self._next)
+            has_more = has_more or not is_complete or rows.ALL_MARKED not in entries.values
+            if has_more:
+                entries.put(rows.UNSWEPT, self._kernel.world.wall_ns() - self._part_ns)
+            elif rows.UNSWEPT in entries.values:
+                entries.drop(rows.UNSWEPT)
+        self._next = None
+        self._has_later = False
+        self._has_timer = False
+        if has_more:
+            self._next = self._collect(Residue.ERASED)
+            self._set_timer(self._part_ns)
+
+    # --- a sweep
+    def _collect(self, urgency: Residue) -> _Sweep:
+        shell = self._shard.shell
+        names = [name for name, _ in self._entries.of(rows.ERASED_ANSWER)]
+        outboxes = {channel: outbox.log.last for channel, outbox in shell.delivery.outboxes.items()}
+        return _Sweep(names, shell.receiving.inbox.ordered.last_numbers(), outboxes, urgency)
+
+    def _sweep(self, sweep: _Sweep) -> bool:
+        """Remove the answers, and ask for a merge. Return False if something is left for a later sweep."""
+        shard = self._shard
+        # An older process would not find an idempotency key under a hashed name, and would run its handler again.
+        may_rename = not self.older_processes()
+        for name in sweep.idempotency_keys:
+            marked_expiry_ns = self._entries.values.get(rows.ERASED_ANSWER + name)
+            if marked_expiry_ns is None:
+                continue
+            if marked_expiry_ns == self._answers.expiry_of(name):  # else it has expired, and may be in use again
+                self._answers.erase(name, hides_name=may_rename)
+            if may_rename:
+                self._entries.drop(rows.ERASED_ANSWER + name)
+        shard.shell.receiving.inbox.ordered.erase_answers(sweep.sessions)
+        shard.put(MERGE_REQUESTS[sweep.urgency], None)
+        shard.shell.must_write = True
+        shard.wake()
+        return may_rename and self._were_delivered(sweep.outboxes)
+
+    def _were_delivered(self, last_numbers: dict[Channel, int]) -> bool:
+        """Return whether these messages have left their outboxes. An erased entity may have told some of them."""
+        for channel, outbox in self._shard.shell.delivery.outboxes.items():
+            delivered = outbox.log.last - len(outbox)
+            if delivered < last_numbers.get(channel, 0):
+                return False
+        return True
