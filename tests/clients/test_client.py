@@ -21,7 +21,7 @@ from zactor.actor import Actor, Down, Up, on
 from zactor.clients.blocking import NOTICES_MAX, AsyncClient, AsyncWatch
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, UserError
 from zactor.home.folders import Home, NotRunning
-from zactor.kernel.delivery.peers import CLIENTS_MAX
+from zactor.kernel.delivery.greetings import CLIENTS_MAX
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
@@ -215,7 +215,9 @@ def test_more_clients_come_and_go_than_a_node_has_room_for_at_once(tmp_path: Pat
 def test_clients_that_went_without_a_goodbye_make_room_for_others(
     tmp_path: Path, runtime: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.kernel.delivery.peers.CLIENTS_MAX", 3)  # with the process itself there are 4 peers then
+    monkeypatch.setattr(
+        "zactor.kernel.delivery.greetings.CLIENTS_MAX", 3
+    )  # with the process itself there are 4 peers then
 
     async def main() -> str:
         async with service(tmp_path, runtime) as made:

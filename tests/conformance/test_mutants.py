@@ -18,6 +18,8 @@ from zactor.kernel.actors.watching import Watching
 from zactor.kernel.asking.cycles import Cycles
 from zactor.kernel.cell import NOTHING
 from zactor.kernel.connections.link import PeerLink, SessionLost
+from zactor.kernel.delivery.controls import ControlLetters
+from zactor.kernel.delivery.incoming import IncomingMail
 from zactor.kernel.delivery.mailroom import Mailroom
 from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.scheduler import Kernel
@@ -151,41 +153,41 @@ def who_finds_no_room_is_told_that_it_was_taken(patch: Patch) -> None:
 
 @found_by("flood")
 def the_last_frame_is_taken_first(patch: Patch) -> None:
-    take = Mailroom.take
+    take = IncomingMail.take
 
-    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: IncomingMail, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         frame.letters.reverse()
         take(self, link, frame, size, blobs)
 
-    patch.setattr(Mailroom, "take", mutated)
+    patch.setattr(IncomingMail, "take", mutated)
 
 
 @found_by("mutual_flood")
 def nobody_hears_that_there_is_room_again(patch: Patch) -> None:
-    patch.setattr(Mailroom, "_on_resume", nothing)
+    patch.setattr(ControlLetters, "_on_resume", nothing)
 
 
 @found_by("mutual_flood")
 def a_frame_is_taken_twice(patch: Patch) -> None:
-    take = Mailroom.take
+    take = IncomingMail.take
 
-    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: IncomingMail, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         take(self, link, frame, size, blobs)
         if link.mail.received == frame.sequence == 7:
             take(self, link, frame, size, blobs)
 
-    patch.setattr(Mailroom, "take", mutated)
+    patch.setattr(IncomingMail, "take", mutated)
 
 
 @found_by("mutual_flood")
 def a_frame_is_lost(patch: Patch) -> None:
-    take = Mailroom.take
+    take = IncomingMail.take
 
-    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: IncomingMail, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         if not (link.mail.received == frame.sequence == 7):
             take(self, link, frame, size, blobs)
 
-    patch.setattr(Mailroom, "take", mutated)
+    patch.setattr(IncomingMail, "take", mutated)
 
 
 @found_by("actor_restart")

@@ -16,7 +16,7 @@ from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
 from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
-from zactor.kernel.delivery.peers import CLIENTS_MAX
+from zactor.kernel.delivery.greetings import CLIENTS_MAX
 from zactor.kernel.formats.wire import CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref, encode

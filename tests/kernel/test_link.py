@@ -153,7 +153,7 @@ def test_a_window_of_frames_is_under_way_and_an_acknowledgement_opens_it() -> No
     assert link.outbox_messages == 2 * FRAME_LETTERS
 
     take(link, acknowledged=(0, 1, 0))
-    assert link.stirs
+    assert link.needs_flush
     link.flush(wire.send)
     assert len(wire.frames) == WINDOW_FRAMES + 1
     assert [frame.sequence for frame in wire.frames] == list(range(1, WINDOW_FRAMES + 2))

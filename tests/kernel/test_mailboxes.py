@@ -504,7 +504,7 @@ def test_a_send_that_waited_for_room_and_cannot_be_encoded_fails_its_sender_alon
 
     sent = [outside.ask(outside.to("sender"), Flood(count=1, load=load)) for load in (bytes(MESSAGE_SIZE_MAX), b"")]
     virtual.run(seconds=0.01)
-    front.mailroom._on_resume(link, "receiver", "", None)  # type: ignore[arg-type]
+    front.incoming._controls["$resume"](link, "receiver", "", None)  # type: ignore[arg-type]
 
     with pytest.raises(ActorFailed, match="TooLarge"):
         virtual.result(sent[0])

@@ -749,7 +749,7 @@ def test_a_client_that_was_lost_and_greets_again_in_its_old_session_begins_a_new
     assert virtual.result(outside.ask(outside.to("far"), Item(number=1))) == 1
     back.peers.lose(back.peers.links["@client"], "it was silent", again=False)
 
-    client.peers._say("back", client.peers.links["back"].hello())
+    client.peers.send_greeting("back", client.peers.links["back"].hello())
     virtual.run()
 
     assert client.peers.links["back"].session == 2

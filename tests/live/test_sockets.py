@@ -115,7 +115,7 @@ def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_book_come
         pair = Pair(runtime, transport, 7)
         pair.begin(pair.a)
         greeting = pair.a.kernel.peers.links["b"]
-        await eventually_in_loop(lambda: pair.b.kernel.peers._early)
+        await eventually_in_loop(lambda: pair.b.kernel.peers.greetings._early)
         assert greeting.ours == "greeting"
         pair.begin(pair.b)
         came = await asyncio.wait_for(Sink.came, 20)

@@ -1,8 +1,10 @@
-"""The runtime record of an actor, and of the messages that it handles and the results that it awaits. Only kernels use
-it.
+"""The kernel's records: `Cell` for an actor, `Mail` for a message, `Wait` for a result, `Task` for a handler.
 
-The ref of an actor points to its cell, and the cell outlives the object: a restart puts a new object behind
-the same mailbox. An idle cell is small: its queues are made when the first thing goes into them.
+A failed actor is replaced by a new object, while other actors still hold refs and messages still wait. A ref that
+pointed to the object would go stale at each restart. So a ref points to a *cell*, which owns the mailbox and outlives
+the objects.
+
+A process may have very many idle actors, so a cell makes each queue only at the first use.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ import random
 from asyncio import CancelledError
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterator
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
 
@@ -30,35 +32,36 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 MAILBOX_BYTES = 64 << 20
-"""Bytes of messages from other processes in one mailbox from which on their senders are paused."""
+"""When a mailbox holds this many bytes from other processes, the senders are told to pause."""
 
 SENT_FLAGS = PATIENT | SHIELDED | JOB | ACCEPTANCE | INDEPENDENT
-"""The flags of an ask that travel with it."""
+"""The flags that travel in the letter of an ask. The flags below stay within a process."""
 
 WITHDRAWN = 1 << 8
-"""The flag of an ask that its asker has cancelled: see `cancelling.py`. It does not travel."""
+"""The asker has cancelled the ask: see `asking/cancelling.py`."""
 
 FINISHING = 1 << 9
-"""The flag of an ask whose handler must not be cancelled any more. It does not travel."""
+"""The handler of the ask must not be cancelled any more."""
 
 GATEWAY = "@gateway-"
-"""The beginning of the name of a gateway's client. Its tells count as shielded, which have no flags."""
+"""The prefix of the names of gateways. A tell has no flags, so `is_shielded` knows a gateway's tell by this prefix."""
+
+Command: TypeAlias = Literal["start", "stop", "leave", "cancel"]
+"""An order for an actor's next turn: call `on_start`; stop, for a reason; go on with a stop, since the last child has
+gone; cancel the work on the message with an id."""
 
 
 class Mail(msgspec.Struct):
-    """A message in a mailbox. `sender` is a cell of this process or the name of an actor elsewhere.
-
-    Cells refer to their mail, so the collector has to know of it.
-    """
+    """A message with its envelope, within a process. Between processes, the same is a `Letter`."""
 
     message: Any
     id: int
-    cause: int
-    root: int
-    hlc: int
-    sender: Any
-    ask: Wait | RemoteAsk | None = None
-    size: int = 0  # bytes of its letter; mail from within the process counts by number alone
+    cause: int  # the id of the message that the sender was handling, or 0
+    root: int  # the id of the first message in the line of causes
+    hlc: int  # the sender's hybrid logical clock
+    sender: Any  # a `Cell` of this process, the name of an actor elsewhere, or None
+    ask: Wait | RemoteAsk | None = None  # where the answer goes; None for a tell
+    size: int = 0  # bytes on the wire; 0 for mail from within the process
 
 
 class Published(Mail):
@@ -66,17 +69,20 @@ class Published(Mail):
 
 
 NOTHING = Mail(None, 0, 0, 0, 0, None)
-"""A placeholder for the message being handled, when there is none."""
+"""The current mail while no message is handled, as in `on_start`."""
 
 ON_STOP = Mail(None, 0, 0, 0, 0, None)
-"""The same for an async `on_stop`."""
+"""The current mail during an async `on_stop`."""
 
 Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
-"""The message that was being handled, and a function to call for it later, with its arguments."""
+"""A call that was put off: the mail that caused the call, the function, and the arguments."""
 
 FAILURES = (Exception, SystemExit, CancelledError)
-"""What fails an actor when its code raises it. Libraries such as argparse and click raise `SystemExit`, and the result
-of a future that was cancelled is asyncio's `CancelledError`. The kernel's own cancellation is `Cancelled`."""
+"""The exceptions that fail an actor, and not the process.
+
+Libraries such as argparse raise `SystemExit`, and a cancelled future raises asyncio's `CancelledError`. The kernel's
+own `Cancelled` is no failure.
+"""
 
 
 def sender_name(mail: Mail) -> str | None:
@@ -85,37 +91,37 @@ def sender_name(mail: Mail) -> str | None:
 
 
 def without_ask(mail: Mail) -> Mail:
-    """Copy mail without its ask: what it causes has its root, but not its deadline and chain."""
+    """Return the mail as a mere cause, from which new asks inherit no deadline and no chain."""
     return Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender)
 
 
 class Wait(msgspec.Struct, eq=False):
-    """The result that a handler awaits: an answer, a time, an operation of the world, or capacity in a mailbox.
+    """The kernel's future: an answer, the end of a sleep or of an operation, or capacity in a mailbox.
 
-    For an ask, `id` is that of its message, `target` the actor asked, and `parent` the ask during which it was made. So
-    the chain of waiting asks is a linked list. It is written out when it has to be sent, and then kept.
+    `await` yields the `Wait` to the kernel, which drives the coroutine (`actors/tasks.py`). Within a process, the
+    `Wait` of an ask is also the address for the answer: `Mail.ask`.
     """
 
-    cell: Cell
-    id: int
+    cell: Cell  # the actor that waits
+    id: int  # the id of the ask's message, or a token of `Waits`
     deadline_ns: int = 0
-    target: Ref[Any] | None = None
-    parent: Wait | RemoteAsk | None = None
+    target: Ref[Any] | None = None  # the actor that was asked; None unless this is an ask
+    parent: Wait | RemoteAsk | None = None  # the ask that the asker was handling
     depth: int = 1  # the number of asks that wait for each other, this one included
     message: Message[Any] | None = None
     flags: int = 0
     operation: Any = None
-    task: Task | None = None
+    task: Task | None = None  # the handler that waits
     others: list[Task] | None = None  # further handlers that wait for the same result
-    notify: Callable[[Wait], None] | None = None  # instead of a handler that awaits it
+    notify: Callable[[Wait], None] | None = None  # the callback of `Actor.then`, called if no handler waits
     mail: Mail | None = None  # the message being handled when `notify` is called
-    awaited: bool = False
+    awaited: bool = False  # whether any handler has ever awaited the result
     done: bool = False
     value: Any = None
     error: BaseException | None = None
-    chain: Chain | None = None
-    reader: Any = None  # of a stream
-    process: ClassVar[str] = ""  # as for a `RemoteAsk`: the asker lives in this one
+    chain: Chain | None = None  # the line of parents, cached by `chain_of`
+    reader: Any = None  # the reader, if the answer is a stream
+    process: ClassVar[str] = ""  # the asker's process, as in `RemoteAsk`; "" means this process
 
     def __await__(self) -> Generator[Wait, None, Any]:
         self.awaited = True
@@ -126,7 +132,7 @@ class Wait(msgspec.Struct, eq=False):
         return self.value
 
     def leave(self, task: Task) -> None:
-        """Remove a handler that no longer waits for it."""
+        """Remove a handler that no longer waits for this result."""
         if self.task is task:
             self.task = None
         elif self.others is not None and task in self.others:
@@ -134,23 +140,26 @@ class Wait(msgspec.Struct, eq=False):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a handler waits for it."""
+        """Whether a handler waits for this result now."""
         return self.task is not None or bool(self.others)
 
 
 Soon: TypeAlias = tuple[Wait, Callable[[], "tuple[Ref[Any], Message[Any]] | None"], int, Mail]
-"""An ask for the end of a turn: its `Wait`, the function that makes it, its timeout in nanoseconds, its cause."""
+"""An ask of `ask_soon`: the `Wait`, the function that makes the message, the timeout in nanoseconds, the cause."""
+
+WaitingSender: TypeAlias = tuple[Wait, Ref[Any], Mail]
+"""A `send` that waits for capacity: the sender's `Wait`, the target, and the message."""
 
 
 class RemoteAsk(msgspec.Struct, eq=False, gc=False):
-    """An ask from another process; its answer goes back by `process`."""
+    """The address for the answer to an ask from another process."""
 
     process: str
     id: int
     deadline_ns: int
     chain: Chain
     wants_load: bool = False
-    message: type[Message[Any]] | None = None  # its type, which says how an answer is encoded
+    message: type[Message[Any]] | None = None  # the class, which says how the answer is encoded
     flags: int = 0
 
     @property
@@ -176,32 +185,32 @@ class JobAsk(RemoteAsk, kw_only=True, gc=True):
 
 
 def mails_of(mail: Mail) -> list[Mail]:
-    """Return the messages that a handler works on: that one, or all of its batch."""
+    """Return the messages that a handler works on: `mail` alone, or the whole batch for which `mail` stands."""
     return mail.ask.mails if isinstance(mail.ask, BatchAsk) else [mail]
 
 
 def is_shielded(mail: Mail) -> bool:
-    """Return whether a message came through a balancer or a gateway, or was asked for one that did."""
+    """Return whether a message stems from a balancer or a gateway. A failure on such input must not end the node."""
     if mail.ask is not None:
         return bool(mail.ask.flags & SHIELDED)
     return isinstance(mail.sender, str) and mail.sender.startswith(GATEWAY)
 
 
 def asking(wait: Wait, now_ns: int) -> Asking:
-    """Return the fields that only the letter of an ask has: its remaining time, its chain and its flags."""
+    """Return the fields of `wire.Asked` for the letter of an ask. Defaults at the end are left out, to save bytes."""
     message: Any = wait.message
     left_ns = wait.deadline_ns - now_ns
     parent = wait.parent
     chain = () if parent is None else parent.chain or chain_of(parent)
     wants_load = message.__class__ is Opaque
-    twice = message.is_idempotent if wants_load else message.idempotent
+    is_idempotent = message.is_idempotent if wants_load else message.idempotent
     if wait.flags or wait.reader is not None:
-        return left_ns, chain, twice, wants_load, wait.flags & SENT_FLAGS, wait.reader is not None
-    return (left_ns, chain, twice, wants_load) if wants_load or twice else (left_ns, chain)
+        return left_ns, chain, is_idempotent, wants_load, wait.flags & SENT_FLAGS, wait.reader is not None
+    return (left_ns, chain, is_idempotent, wants_load) if wants_load or is_idempotent else (left_ns, chain)
 
 
 def chain_of(ask: Wait | RemoteAsk | None) -> Chain:
-    """Return the asks that wait for each other up to this one, outermost first: (asking actor, id)."""
+    """Return (asking actor, id) for each ask that waits for `ask`, outermost first, and for `ask` itself."""
     if ask is None:
         return ()
     chain = ask.chain
@@ -209,19 +218,20 @@ def chain_of(ask: Wait | RemoteAsk | None) -> Chain:
         wait: Any = ask  # the chain of a `RemoteAsk` came with it
         parent = wait.parent
         link = (wait.cell.name, wait.id)
-        chain = wait.chain = (link,) if parent is None else (*(parent.chain or chain_of(parent)), link)
+        outer = () if parent is None else parent.chain or chain_of(parent)
+        chain = wait.chain = (*outer, link)
     return chain
 
 
 class Task(msgspec.Struct, eq=False):
-    """A handler that has waited for something. `busy`: its actor handles no other message until it ends."""
+    """A suspended handler: an async handler from the first `await` that has to wait, until the end."""
 
     cell: Cell
     coroutine: Coroutine[Any, Any, Any]
     mail: Mail
-    busy: bool
-    wait: Wait  # the result that it awaits, or awaited last
-    on_end: Callable[[], None] | None = None  # called when it has ended, before its answer is sent
+    busy: bool  # the actor takes no other message meanwhile; False for an interleaved handler
+    wait: Wait  # the result that the handler awaits, or awaited last
+    on_end: Callable[[], None] | None = None  # called after the handler has ended, before the answer is sent
     is_handler: bool = True  # False: the kernel itself waits, in the name of a handler that has ended
 
 
@@ -235,14 +245,12 @@ class DiskState(msgspec.Struct, eq=False):
     wanted: list[int | Wait]  # write ids to report, waits to settle
     in_flight: bool = False
     replacing: set[int] = msgspec.field(default_factory=set)
-    # The message during which the last commit was requested, and the same for the sync that is in progress or just
-    # done.
-    cause: Mail = msgspec.field(default_factory=lambda: NOTHING)
-    synced_cause: Mail = msgspec.field(default_factory=lambda: NOTHING)
+    cause: Mail = msgspec.field(default_factory=lambda: NOTHING)  # the message whose handler asked for the next sync
+    synced_cause: Mail = msgspec.field(default_factory=lambda: NOTHING)  # the same, for the sync that began last
 
 
 class Cell:
-    """An actor in its kernel. `state` is created, starting, ready, restarting, stopping or stopped."""
+    """All that the kernel knows of one actor. `actors/life.py` explains the values of `state`."""
 
     __slots__ = (
         "actor",
@@ -302,60 +310,72 @@ class Cell:
         self.kernel = kernel
         self.name = name
         self.kind = kind
-        self.given = given
-        self.actor: Actor | None = None
-        # Kept here, since it is looked up for each message, and access through the class is slow.
-        self.handlers: dict[type, Handler] = kind._handlers
-        self.wires: dict[str, Handler] = kind._wires
+        self.reference: Ref[Any] | None = None
+        self.linked: tuple[str, ...] | None = None  # the names that a node links to; None if the actor is no node
+
+        # Facts of the class that each turn needs. Reading them from the class would be slower.
+        self.handlers: dict[type, Handler] = kind._handlers  # by the class of the message
+        self.wires: dict[str, Handler] = kind._wires  # by the wire name of the message
         self.turn_messages = kind.turn_messages
         self.has_turn_end = kind._has_turn_end
-        self.policy: Supervision = kind.supervision
+
+        # Life and family.
+        self.actor: Actor | None = None  # the user's object; None between a failure and the restart
+        self.given = given  # settings and links, for each new object
         self.state = "created"
-        self.generation = 0
-        self.handled = 0
-        self.busy_ns = 0  # the time of its turns
-        self.last_error: str | None = None
-        # An empty tuple until the first message: `limit` 0 sends the first one by the slow way.
-        self.mailbox: Any = ()
-        self.limit = 0
-        self.capacity = kind.mailbox_size  # less the messages in the queues of its dispatcher
-        self.dispatcher: Dispatcher | None = None
-        self.deferred: DeferredWork | None = None  # while it waits for a process that is behind with its answers
-        self.must_defer = False  # it has just found such a process, so its turn ends
-        self.ask_flags = 0  # of all its asks
-        self.bytes = 0
-        self.came = 0  # the count of messages from other processes, ever
-        self.recorded = True
-        self.track: Any = None  # the tap's own data about it
-        self.queued = False
-        self.held = True  # mail waits: not ready yet, or a handler awaits
-        self.is_closed = False  # it stops, and takes no more mail
-        self.tasks: dict[Task, None] | None = None  # in the order in which they began
-        self.commands: deque[tuple[str, Any]] | None = None  # start, stop, cancel
-        self.inputs: deque[tuple[Wait | None, Any, BaseException | None]] | None = None
-        self.due: deque[Mail] | None = None  # timers and notices
-        self.soon: deque[Soon] | None = None
-        self.waiters: deque[tuple[Wait, Ref[Any], Mail]] | None = None
-        self.paused: set[str] | None = None  # processes that hold their messages for this actor
-        self.laters: dict[int, Wait | RemoteAsk] | None = None
-        self.outstanding = 0
-        self.timers: set[int] | None = None
-        self.parent: Cell | None = None
-        self.spawned = 0  # the count of children, which numbers those without a name
-        self.children: dict[str, Cell] | None = None
-        self.watching: set[str] | None = None
-        self.linked: tuple[str, ...] | None = None  # the names that a node links to; None: it is no node
+        self.generation = 0  # the number of restarts
+        self.policy: Supervision = kind.supervision
         self.restarts: Restarts | None = None
+        self.is_closed = False  # the actor stops, and begins no further message
+        self.parent: Cell | None = None
+        self.children: dict[str, Cell] | None = None
+        self.spawned = 0  # the number for the next child without a name
+        self.watching: set[str] | None = None  # the names of the actors that this actor watches
+
+        # The four queues, in the order in which a turn takes them.
+        self.commands: deque[tuple[Command, Any]] | None = None
+        self.inputs: deque[tuple[Wait | None, Any, BaseException | None]] | None = None  # (wait, value, error)
+        self.due: deque[Mail] | None = None  # timers and notices
+        self.mailbox: Any = ()  # a `deque[Mail]` from the first message on
+        self.queued = False  # the cell is in `Kernel.queue`, or has its turn now
+        self.held = True  # `due` and `mailbox` have to wait: the actor is not ready, or a busy handler is suspended
+        self.dispatcher: Dispatcher | None = None  # only for handlers with `concurrency` or `batch`
+
+        # Back-pressure.
+        self.capacity = kind.mailbox_size  # minus the messages in the queues of the dispatcher
+        self.limit = 0  # `capacity` while a sender may append without checks; 0 closes that fast path
+        self.bytes = 0  # the size of the waiting messages from other processes
+        self.waiters: deque[WaitingSender] | None = None  # senders in this process that wait for capacity
+        self.paused: set[str] | None = None  # processes that were told to hold their messages for this actor
+        self.deferred: DeferredWork | None = None  # work for processes that do not read their answers fast enough
+        self.must_defer = False  # this turn has found such a process, and ends early
+
+        # Work in progress, which ends with the object.
+        self.tasks: dict[Task, None] | None = None  # suspended handlers, oldest first
+        self.laters: dict[int, Wait | RemoteAsk] | None = None  # by id: the asks that a `Later` is to answer
+        self.soon: deque[Soon] | None = None
+        self.outstanding = 0  # the number of the actor's entries in `Kernel.pending`
+        self.timers: set[int] | None = None  # tokens
+
+        # Services.
+        self.ask_flags = 0  # set on each ask of this actor
         self.disk: DiskState | None = None
-        self.stream: random.Random | None = None
-        self.reference: Ref[Any] | None = None
+        self.stream: random.Random | None = None  # `Actor.rng`
+        self.time: ClusterClock | None = None  # `Actor.clock`
         self.durable: DurableRuntime | None = None
-        self.sharding: Sharding | None = None  # of a node with keys or copies: see `zactor.entities`
-        self.time: ClusterClock | None = None  # the clock of its actor
+        self.sharding: Sharding | None = None  # only for a node with keys or copies
+
+        # For `ps` and the tap.
+        self.handled = 0
+        self.busy_ns = 0  # the time of all turns
+        self.last_error: str | None = None
+        self.came = 0  # the number of messages that ever came from other processes
+        self.recorded = True
+        self.track: Any = None  # belongs to the tap
 
     @property
     def folder(self) -> str:
-        """Return the path of its files. A child's folder is below its parent's."""
+        """The folder of the actor's files. A child's folder is below the parent's folder."""
         return self.name if self.parent is None else f"{self.parent.folder}/@{self.name.rpartition('/')[2]}"
 
     def ref(self) -> Ref[Any]:
@@ -365,14 +385,19 @@ class Cell:
         return self.reference
 
     def measured(self) -> Measures:
-        """Return the counters and histograms of its node, which children share."""
+        """Return the counters and histograms of the actor's node. Children share the metrics of their parent."""
         if self.parent is not None:
             return self.parent.measured()
         known: dict[str, Measures] = self.kernel.measures
         return known.get(self.name) or known.setdefault(self.name, Measures())
 
+    def open_mailbox(self) -> None:
+        """Make the mailbox for the first message, and open the fast path of senders."""
+        self.mailbox = deque()
+        self.limit = self.capacity
+
     def empty(self) -> None:
-        """Drop all queues, tasks and promises of its actor."""
+        """Drop all queues and all work in progress, without telling anybody."""
         self.mailbox = ()
         self.dispatcher = None
         self.deferred = None
@@ -392,7 +417,7 @@ class Cell:
         return count
 
     def waiting_mail(self) -> Iterator[Mail]:
-        """Yield these messages."""
+        """Yield the messages that `waiting_count` counts."""
         if self.dispatcher is not None:
             yield from self.dispatcher
         yield from self.mailbox

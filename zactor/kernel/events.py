@@ -1,6 +1,7 @@
-"""Log events of actors: each gets the stamp of its turn and the ids of the message that is being handled.
+"""Log events of actors. Each event gets the stamp of the turn and the ids of the current message.
 
-`log` is a method of `Kernel`. A recording has a digest of level and name of each event, so a replay compares them.
+The ids let `zactor trace` place an event among the messages of all processes. An event is also an output of the actor:
+a recording has a digest of level and name, which a replay compares. `log` is a method of `Kernel`.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class LogOutlet(Protocol):
     """False while `processed` would change nothing."""
 
     def beside(self, cell: Cell) -> Callable[[str, str, dict[str, Any]], None] | None:
-        """Return the function that writes an event, if a thread or a coroutine logs it now, and no handler."""
+        """Return a function that writes an event, if the caller is a thread or a library. None within a handler."""
 
     def processed(self, level: str, node: str, event: str, fields: dict[str, Any]) -> tuple[str, dict[str, Any]] | None:
         """Return name and fields of an event after the processors, or None if one of them drops it."""
@@ -51,7 +52,7 @@ step_owner: ContextVar[str] = ContextVar("step_owner", default="")
 """The address of the actor or entity whose step is being started."""
 
 is_muted: ContextVar[bool] = ContextVar("is_muted", default=False)
-"""True while a workflow is replayed or unloaded. What its code logs by a library is dropped."""
+"""True while a workflow is replayed or unloaded. Events that the workflow logs through a library are then dropped."""
 
 
 @contextlib.contextmanager
@@ -65,7 +66,7 @@ def muted() -> Iterator[None]:
 
 
 def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
-    """Write a log event with its stamps. `is_own`: the actor logs it by `self.log`, and not the kernel."""
+    """Stamp and write a log event. `is_own` is True for an event of `self.log`, and False for the kernel's events."""
     if level == "debug" and not kernel.log_debug:
         return
     if "exc_info" in fields:
@@ -75,7 +76,8 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
     through = outlet if is_own else None
     write = None if through is None else through.beside(cell)
     if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events
-        kernel.tap.output(cell, "log", (_digest if event.__class__ is str else digest_of)((level, event)))
+        digest = _digest if event.__class__ is str else digest_of  # the cache needs a hashable name
+        kernel.tap.output(cell, "log", digest((level, event)))
         if cell.sharding is not None and cell.durable is not None:
             cell.durable.logged(level, str(event))
     if through is not None and through.has_processors:
@@ -85,7 +87,7 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         event, fields = processed
     if write is None:
         kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
-    else:  # a replay runs no thread, so it is no output
+    else:  # a replay runs no thread, so the event of a thread is no output
         write(level, event, fields)
 
 
@@ -96,10 +98,10 @@ def stamps(hlc: int, mail: Mail) -> dict[str, Any]:
     root = mail.root
     if not number:
         return {"hlc": hlc}
-    own = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time
+    message_id = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time
     if not cause:
-        return {"hlc": hlc, "message_id": own, "cause": None, "root_id": own}
-    before = first = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
+        return {"hlc": hlc, "message_id": message_id, "cause": None, "root_id": message_id}
+    cause_id = root_id = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
     if root != cause:
-        first = f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
-    return {"hlc": hlc, "message_id": own, "cause": before, "root_id": first}
+        root_id = f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
+    return {"hlc": hlc, "message_id": message_id, "cause": cause_id, "root_id": root_id}

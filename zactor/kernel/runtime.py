@@ -1,6 +1,8 @@
-"""The seam between the kernel and durable actors: what a durable class and a running durable node offer to the kernel.
+"""The protocols by which the kernel runs durable actors.
 
-`zactor.durability` and `zactor.entities` stand above the kernel, and implement these protocols.
+The answers of a durable actor must wait for a commit, but the kernel knows nothing of journals or shards. So the start,
+the messages and the end of each turn go to a `DurableRuntime`, which calls the user's code. `zactor.durability` and
+`zactor.entities` implement these protocols, and the kernel imports neither.
 """
 
 from __future__ import annotations
@@ -40,9 +42,9 @@ class DurableClass(Protocol):
 
 
 class DurableRuntime(Protocol):
-    """`Cell.durable`: runs a durable node in one process. It is new with each start of the node there."""
+    """`Cell.durable`: runs a durable node in one process. Each start of the node makes a new runtime."""
 
-    # --- its life
+    # --- start and stop
     def start(self) -> Coroutine[Any, Any, None]:
         """Load the state. This takes the place of `on_start`."""
 
@@ -50,11 +52,11 @@ class DurableRuntime(Protocol):
         """End all that waits for a commit. This takes the place of `on_stop`."""
 
     def relink(self, role: str, value: Any) -> None:
-        """Give its objects a link that follows, with the new targets."""
+        """Give the new targets of a link with `follow=True` to all objects of the node."""
 
     # --- turns
     def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
-        """Take the current mail. A message without a handler is that of a tool. The answer comes after the commit."""
+        """Take the current mail, and answer after the commit. `handler` is None for the message of a tool."""
 
     def end_turn(self) -> None:
         """Commit what the turn has changed, and send what may leave."""

@@ -1,15 +1,22 @@
-"""The scheduler of one process: mailboxes, turns, timers, asks, supervision, dead letters, and the tap.
+"""The scheduler: one thread runs all actors of a process, one *turn* after another.
 
-It uses a `World`, and imports no clock, socket, loop or random generator. One queue has the actors with something to
-do, and each takes a turn. Messages to other processes are sent as frames at the end of a pass of the queue, before any
-sync to disk begins. Invariants:
+An actor needs no locks only if nothing else runs during its handler. A recording replays only if it has all inputs of
+an actor, in their order. Calling the receiver's handler directly from `tell` would break both: the receiver could tell
+the sender, whose handler is still half done. An asyncio task for each actor would leave the order to asyncio.
 
-- An actor is fed only in `_turn`, and everything that feeds it passes the tap.
-- Without a crash the counters agree: sent + received = handled + dead letters + in flight + shipped.
+So a sender only appends to a queue of the receiver, and puts the receiver into `Kernel.queue`. The world calls
+`Kernel.run` for one *pass* over that queue. In its turn (`Kernel._turn`) an actor takes, in this order:
 
-Read `run`, then `_turn`. Its parts: `life` (what becomes of an actor), `mailroom` (delivery and frames),
-`peers` (other processes), `watching` (who hears of whose end), `asks`, `tasks` (handlers that wait), `waits` (timers
-and operations), `dispatcher` (concurrency and batches), `cancelling`, `cycles` (asks that wait for themselves).
+1. commands of the kernel: start, stop, cancel;
+2. results that its suspended handlers await, such as answers;
+3. timers that are due, and notices such as `Down`;
+4. messages from its mailbox.
+
+Answers have their own queue because a suspended handler holds the mailbox shut: an answer in the mailbox would never be
+reached. A turn is limited in messages and in time, so a flooded actor cannot starve the others.
+
+Two invariants hold. The tap (`tap.py`) sees each input before the actor does. And no message vanishes uncounted: see
+`Kernel.books`.
 """
 
 from __future__ import annotations
@@ -19,69 +26,82 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from msgspec import Raw
-
 from zactor.actor import SYNC, Actor, LinkChanged
 from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
 from zactor.context import Later
-from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
+from zactor.errors import ActorStopped, Overloaded
 from zactor.kernel import events
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.actors.following import Following
 from zactor.kernel.actors.left_threads import LeftThreads
 from zactor.kernel.actors.life import Lifecycle
 from zactor.kernel.actors.stopping import Stopping
-from zactor.kernel.actors.tasks import ask_now, begin, call, go_on, resume, synced
-from zactor.kernel.actors.waits import Waits
+from zactor.kernel.actors.tasks import ask_now, call, go_on, resume, synced
+from zactor.kernel.actors.unhandled import expired, handler_raised
+from zactor.kernel.actors.waits import ALARM_STALE, Waits
 from zactor.kernel.actors.watching import Watching
 from zactor.kernel.asking import asks, cancelling, forwarding, mapping, retries
 from zactor.kernel.asking.cycles import Cycles
 from zactor.kernel.asking.jobs import JobCounts, accept, unheard
 from zactor.kernel.asking.routing import Routing
-from zactor.kernel.cell import FAILURES, NOTHING, Cell, Effect, Mail, Task, Wait, sender_name, without_ask
+from zactor.kernel.cell import (
+    FAILURES,
+    NOTHING,
+    ON_STOP,
+    Cell,
+    Command,
+    Effect,
+    Mail,
+    Task,
+    Wait,
+    without_ask,
+)
 from zactor.kernel.connections.link import LocalIdentity
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.backlogs import Backlogs
-from zactor.kernel.delivery.ledger import DeadLetterCounts, reason_of
-from zactor.kernel.delivery.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
+from zactor.kernel.delivery.incoming import IncomingMail
+from zactor.kernel.delivery.ledger import DeadLetterCounts
+from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom
 from zactor.kernel.delivery.peers import Peers
-from zactor.kernel.envelopes import shown_name
-from zactor.kernel.formats.layouts import layout_of
-from zactor.kernel.formats.wire import split
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
 from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.topics.publishing import Publishing
 from zactor.kernel.topics.subscribing import Subscribing
-from zactor.kernel.versions import read_message
-from zactor.message import BUILT_IN, Message, Opaque, Ref, first_id, format_id
-from zactor.values.codec import encoded
+from zactor.message import Message, Ref, first_id
 from zactor.world import World
 
 Result = TypeVar("Result")
 
 TURN_NS = 2_000_000
-"""The longest time of an actor's turn and of a pass of the queue, so that no actor waits long for a busy one."""
+"""After this time a turn takes no further message, and a pass begins no further turn. No handler is interrupted."""
 
 STRIDE = 8
-"""The number of messages between two checks of the clock in a turn. The first check follows the first message, so
-that a burst of slow ones does not keep a process from hearing of its stop."""
+"""The number of messages between two readings of the clock in a turn.
+
+The first reading follows the first message, so that a burst of slow messages cannot delay a stop for long.
+"""
 
 RESUMES_AT_ONCE = 16
-"""Results for suspended handlers that a tap is shown at once. All of those are fed, even if their answers pile up."""
+"""The most results that a tap is shown at once, for an actor with many suspended handlers.
+
+The actor must take each result that the tap has seen, even if the turn should end early (`Cell.must_defer`).
+"""
 
 RUN_TURNS = 256
-LOUD_DEAD_LETTERS = 10
-"""Dead letters of one kind that are logged one by one; after that, each time their number doubles."""
+"""The most turns in a pass. Between two passes the world reads the sockets."""
 
 
 class Kernel:
-    """The actors of one process. `observer(node, state, because)` is called with each change in a node's life."""
+    """The actors of one process, and the parts that serve them. Each part holds the kernel, to reach the others.
 
-    # Attribute access is slower without slots when there are more than thirty. A replay replaces some methods by its
-    # own.
+    `number` and `incarnation` of the process make the ids of messages unique. `run` is the id of the topology run, and
+    `key` is the secret that the processes show to each other.
+    """
+
+    # With more than thirty attributes, access is slower without slots. `__dict__` lets a replay replace methods.
     __slots__ = (
         "__dict__",
         "_first_sequence",
@@ -106,6 +126,7 @@ class Kernel:
         "held_bytes",
         "hlc",
         "incarnation",
+        "incoming",
         "jobs",
         "ledger",
         "left_threads",
@@ -155,35 +176,51 @@ class Kernel:
         peer_timeout_ns: int = 0,
     ) -> None:
         self.world = world
-        self.mail = Mail  # kept on the object, where `Actor.tell` finds it faster than on the class
-        self.process, self.incarnation = process, incarnation
-        self.loaded_code: Callable[[], dict[str, Any]] = dict  # the part of `inspect` about the users' code
-        self.boot = 0  # the same in two processes if their `now_ns` is the same clock
+        self.process = process
+        self.incarnation = incarnation
+        self.mail = Mail  # `Actor.tell` makes its mail by this attribute, since `actor.py` cannot import the kernel
+
+        # Set by the owner of the kernel.
         self.tap: Tap | None = None
-        self.observer: Callable[[str, str, str], None] = lambda _node, _state, _because: None
+        self.observer: Callable[[str, str, str], None] = lambda _node, _state, _because: None  # gets changes of state
+        self.loaded_code: Callable[[], dict[str, Any]] = dict  # describes the users' code, for `inspect`
+        self.warnings: dict[str, dict[str, str]] = {}  # the early warnings of each node, for `inspect`
+        self.boot = 0  # equal in two processes if their `now_ns` is the same clock
         self.log_debug = False
-        self.cells: dict[str, Cell] = {}
-        self.queue: deque[Cell] = deque()
-        self.turning: Cell | None = None  # the actor whose turn it is
+
+        # Passes and turns.
+        self.cells: dict[str, Cell] = {}  # all actors, by name
+        self.queue: deque[Cell] = deque()  # the actors that wait for a turn
+        self.armed = False  # a pass runs now, or the world was asked for a pass
+        self.turning: Cell | None = None  # the actor that has its turn now
         self.fresh = True  # the next input that the tap sees is the first of a turn
-        self.armed = False
+        self.current: Mail = NOTHING  # the message being handled: the cause of all that is sent now
+        self._last: Mail = NOTHING  # the last message of this turn: the cause of all that `on_turn_end` sends
+        self.fatal: str | None = None  # why the process has to end
+
+        # Time. `now_ns` and `hlc` stand still within a turn, so a recording needs them once for each turn.
         self.now_ns = world.now_ns()
-        self.hlc = hlc.from_wall(world.wall_ns())
+        self.hlc = hlc.from_wall(world.wall_ns())  # a hybrid logical clock: an effect is stamped later than its cause
         self.clock = Clock(world.raw_ns, world.clocks)
-        self.sequence = self._first_sequence = first_id(number, incarnation) + first_sequence
-        self.unsent = 0  # ids given to messages that could not be encoded, less the copies of published ones
-        self.current: Mail = NOTHING
-        self._last: Mail = NOTHING  # the turn's last message: the cause of those of `on_turn_end`
-        self.pending: dict[int, Wait] = {}
-        self.serving: dict[int, Task] = {}  # by id of an ask: the suspended handler that works on it
-        self.received = self.handled = self.shipped = 0
+
+        # The two ends of asks.
+        self.pending: dict[int, Wait] = {}  # by id: the asks, sleeps and operations that have no result yet
+        self.serving: dict[int, Task] = {}  # by the id of an ask: the suspended handler that works on the ask
+
+        # Counters: see `books`.
+        self._first_sequence = first_id(number, incarnation) + first_sequence
+        self.sequence = self._first_sequence  # the id of the last message that was sent
+        self.unsent = 0  # ids minus messages: an unsendable message uses up an id, and subscribers share an id
+        self.received = 0  # messages from other processes
+        self.shipped = 0  # messages to other processes
+        self.handled = 0
+        self.dead: Counter[str] = Counter()  # dead letters, by reason
         self.busy_ns = 0  # the time of all passes
-        self.bytes_received = 0  # of frames with letters
-        self.held_bytes = 0  # of messages from other processes, in all mailboxes
-        self.dead: Counter[str] = Counter()
-        self.fatal: str | None = None
-        self.measures: dict[str, Measures] = {}  # by node
-        self.warnings: dict[str, dict[str, str]] = {}  # by node; a live process fills them in
+        self.bytes_received = 0
+        self.held_bytes = 0  # the size of all messages from other processes that wait in mailboxes
+        self.measures: dict[str, Measures] = {}  # the users' own metrics, by node
+
+        # The parts.
         self.ledger = DeadLetterCounts(self)
         self.publishing = Publishing(self)
         self.subscribing = Subscribing(self)
@@ -200,8 +237,9 @@ class Kernel:
         self.watching = Watching(self)
         self.peers = Peers(self, LocalIdentity(run, key, process, incarnation), peer_timeout_ns)
         self.mailroom = Mailroom(self)
+        self.incoming = IncomingMail(self)
         self.slow = SlowHandlers(self)
-        self.fills = Dispatcher.fills  # a replay has each batch as it was taken, and lets none wait
+        self.fills = Dispatcher.fills  # a replay replaces this test, since recorded batches must not wait to fill
         # The functions that a world calls; with `run` they are `zactor.world.Driven`.
         self.receive = self.peers.receive
         self.writable = self.peers.writable
@@ -212,11 +250,11 @@ class Kernel:
         """Return a ref to an actor anywhere."""
         return Ref(name, self.cells.get(name), drop=drop)
 
-    def direct(self, cell: Cell, what: str, argument: Any) -> None:
-        """Put a command into an actor's system lane, which is handled before everything else."""
+    def direct(self, cell: Cell, command: Command, argument: Any) -> None:
+        """Give an actor a command, which comes before all other inputs of the next turn."""
         if cell.commands is None:
             cell.commands = deque()
-        cell.commands.append((what, argument))
+        cell.commands.append((command, argument))
         self.schedule(cell)
 
     def push_due(self, cell: Cell, mail: Mail) -> None:
@@ -226,20 +264,29 @@ class Kernel:
         cell.due.append(mail)
         self.schedule(cell)
 
-    # --- asks and their answers: `zactor.kernel.asking.asks`
-    ask, ask_for, ask_soon, then = asks.ask, asks.ask_for, asks.ask_soon, asks.then
-    answer, later, answer_later, dropped = asks.answer, asks.later, asks.answer_later, asks.dropped
-    settle, fail_ask = asks.settle, asks.fail_ask
-    cancel_ask, withdraw = cancelling.cancel_ask, cancelling.withdraw
-    given_up, process_gone = cancelling.given_up, cancelling.process_gone
+    # --- methods that are written in the files of their subjects, as functions whose first parameter is the kernel
+    ask = asks.ask
+    ask_for = asks.ask_for
+    ask_soon = asks.ask_soon
+    then = asks.then
+    answer = asks.answer
+    later = asks.later
+    answer_later = asks.answer_later
+    dropped = asks.dropped
+    settle = asks.settle
+    fail_ask = asks.fail_ask
+    cancel_ask = cancelling.cancel_ask
+    withdraw = cancelling.withdraw
     forward = forwarding.forward
-    accept_job, unheard = accept, unheard
-    ask_again, map_tasks = retries.ask_again, mapping.map_tasks
+    accept_job = accept
+    unheard = unheard
+    ask_again = retries.ask_again
+    map_tasks = mapping.map_tasks
     log = events.log
 
     # --- the current mail, which only the kernel assigns
     def run_for(self, mail: Mail, function: Callable[..., Result], *values: Any) -> Result:
-        """Call a function while `mail` is the current one, so that all it sends and logs has that mail as its cause."""
+        """Call a function on behalf of `mail`, which becomes the cause of the function's messages and log events."""
         before = self.current
         self.current = mail
         try:
@@ -248,7 +295,7 @@ class Kernel:
             self.current = before
 
     def run_each(self, effects: list[Effect]) -> None:
-        """Do a `run_for` for each effect, in their order."""
+        """Carry out effects in their order, each on behalf of the mail that caused the effect."""
         before = self.current
         try:
             for self.current, function, values in effects:
@@ -256,18 +303,27 @@ class Kernel:
         finally:
             self.current = before
 
-    def forget_mail(self) -> None:
-        """Let go of the last message, in a kernel that never runs again."""
-        self.current = self._last = NOTHING
+    def discard(self) -> None:
+        """Free all messages of a kernel that never runs again. The garbage collector does not look into messages."""
+        self.current = NOTHING
+        self._last = NOTHING
+        self.waits.timers.clear()
+        self.pending.clear()
+        self.serving.clear()
+        for cell in self.cells.values():
+            cell.empty()
+        for link in self.peers.links.values():
+            for lane in link.lanes:
+                lane.waiters.clear()
 
     # --- sending
     def next_id(self) -> int:
-        """Return the id for a message that is sent now, and count it."""
+        """Return the id for a new message, which then counts as sent."""
         self.sequence = number = self.sequence + 1
         return number
 
     def tell(self, sender: Cell, target: Ref[Any], message: Message[Any]) -> None:
-        """Do an `Actor.tell` without its fast path: for a first message, a full mailbox, or another process."""
+        """Send a message with all checks. `Actor.tell` comes here when the fast path is closed."""
         number = self.next_id()
         current = self.current
         mail = Mail(message, number, current.id, current.root or number, self.hlc, sender)
@@ -280,7 +336,7 @@ class Kernel:
                 raise Overloaded(problem)
 
     def send(self, sender: Cell, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
-        """Do an `Actor.send`: like tell, but it waits for capacity in a full mailbox."""
+        """Send a message, or queue the sender at a full target. The `Wait` ends when the target takes the message."""
         number = self.next_id()
         current = self.current
         mail = Mail(message, number, current.id, current.root or number, self.hlc, sender)
@@ -311,7 +367,11 @@ class Kernel:
         self.world.wake()
 
     def run(self) -> bool:
-        """Do one pass: timers that are due, then turns, then send messages, then begin syncs. True: call it again."""
+        """Do one pass: fire timers, give turns, send frames, begin syncs. Return whether another pass is needed.
+
+        Frames and syncs come last, so that all turns of the pass share their cost. Frames leave before syncs begin, so
+        that other processes work while this process waits for the disk.
+        """
         world = self.world
         self.now_ns = began_ns = now_ns = world.now_ns()
         self.armed = True
@@ -325,11 +385,11 @@ class Kernel:
         if waits.alarm_ns and waits.alarm_ns <= began_ns:
             waits.fire()
         queue = self.queue
-        turns = RUN_TURNS
+        turns_left = RUN_TURNS
         cell: Cell | None = None
         try:
-            while queue and turns:
-                turns -= 1
+            while queue and turns_left:
+                turns_left -= 1
                 cell = self.turning = queue.popleft()
                 now_ns = self._turn(cell)
                 if not queue:
@@ -338,7 +398,8 @@ class Kernel:
                 if now_ns > began_ns + TURN_NS:
                     break
         except BaseException:  # a bug in zactor or a Ctrl-C: `armed` must not stay True without a pass to come
-            self.current, self.turning = NOTHING, None
+            self.current = NOTHING
+            self.turning = None
             if cell is not None:
                 queue.append(cell)
             self.arm()
@@ -351,10 +412,11 @@ class Kernel:
         if peers.due:
             peers.flush()
         if waits.commits:
-            cells, waits.commits = waits.commits, []
+            cells = waits.commits
+            waits.commits = []
             for cell in cells:
                 waits.sync(cell)
-        if waits.alarm_ns < 0:
+        if waits.alarm_ns == ALARM_STALE:
             waits.set_alarm()
         if self.tap is not None:
             self.tap.flush()
@@ -362,20 +424,13 @@ class Kernel:
         self.armed = more = bool(queue or routes or peers.due or waits.commits)
         return more
 
-    def ship(self, process: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:
-        """Send a frame with letters: see `World.send`."""
-        sent = self.world.send(process, lane, frame, blobs)
-        if sent and self.tap is not None:
-            self.tap.sent(process, frame, blobs)
-        return sent
-
     def _turn(self, cell: Cell) -> int:
-        """Give an actor its inputs, for a limited time. Return the time after that."""
+        """Feed an actor, and queue the actor again if inputs are left. Return the time at the end."""
         self.hlc += 1
         self.fresh = True
-        handled = cell.handled
+        handled_before = cell.handled
         if cell.commands:
-            self._drain_lane(cell)
+            self._take_commands(cell)
         if cell.deferred is not None:
             cell.deferred.begin_turn()
         budget = cell.turn_messages
@@ -393,17 +448,19 @@ class Kernel:
                 self._take_one(cell)
             else:
                 self._take_mail(cell, budget)
-        if cell.has_turn_end and cell.handled != handled and cell.actor is not None:
+        if cell.has_turn_end and cell.handled != handled_before and cell.actor is not None:
             self._turn_end(cell, cell.actor)
         if cell.soon is not None:
             ask_now(self, cell)
+
         now_ns = self.world.now_ns()
-        busy_ns = now_ns - self.now_ns  # the time that was read when the last turn ended
+        busy_ns = now_ns - self.now_ns  # `self.now_ns` was read when the turn before ended
         cell.busy_ns += busy_ns
         if busy_ns > SLOW_NS and not cell.is_closed:
-            self.slow.add(cell, self._last, busy_ns, cell.handled - handled)
+            self.slow.add(cell, self._last, busy_ns, cell.handled - handled_before)
         self._last = NOTHING
-        if (cell.waiters or cell.paused) and len(cell.mailbox) <= cell.capacity >> 1:
+
+        if (cell.waiters or cell.paused) and len(cell.mailbox) <= cell.capacity // 2:
             self.mailroom.resume(cell)
         has_mail = cell.mailbox if dispatcher is None else dispatcher.has_work()
         has_deferred = cell.deferred is not None and cell.deferred.has_work()
@@ -414,17 +471,18 @@ class Kernel:
         return now_ns
 
     def _take_one(self, cell: Cell) -> None:
-        """Handle the only message in a mailbox, as most turns of a quiet process do: `_take_mail` without its loop."""
+        """Handle the only message in a mailbox, as most turns of a quiet process do."""
         if self.tap is not None:
             self.tap.mail(cell, 1)
         self.current = mail = cell.mailbox.popleft()
         if mail.size:
             self.free(cell, mail.size)
-        message, ask = mail.message, mail.ask
+        message = mail.message
+        ask = mail.ask
         try:
             handler = cell.handlers[message.__class__]
             if ask is not None and ask.deadline_ns <= self.now_ns:
-                self.expired(cell, mail)
+                expired(self, cell, mail)
             elif handler.mode == SYNC:
                 result = handler.function(cell.actor, message)
                 if ask is not None and result.__class__ is not Later:
@@ -432,13 +490,20 @@ class Kernel:
             else:
                 call(self, cell, handler, mail)
         except FAILURES as error:
-            self._handler_raised(cell, mail, error)
-        self._last, self.current = mail, NOTHING
+            handler_raised(self, cell, mail, error)
+        self._last = mail
+        self.current = NOTHING
         self.handled += 1
         cell.handled += 1
 
     def _take_mail(self, cell: Cell, budget: int) -> None:
-        mailbox, actor = cell.mailbox, cell.actor
+        """Handle up to `budget` messages as `_take_one` would, until a handler waits or the turn's time is over.
+
+        This loop stays flat. A local message costs two Python calls, `Actor.tell` and the handler, and a function for
+        the body of the loop would add a third.
+        """
+        mailbox = cell.mailbox
+        actor = cell.actor
         # Messages that the actor sends itself meanwhile wait for the next turn, like all others.
         waiting = len(mailbox)
         if waiting < budget:
@@ -446,22 +511,27 @@ class Kernel:
         if self.tap is not None:
             self.tap.mail(cell, budget)
         kind: type | None = None
-        taken = freed = 0
-        stride, look = 1 if cell in self.slow.watched else STRIDE, 1
+        taken = 0
+        freed = 0
+        stride = 1 if cell in self.slow.watched else STRIDE
+        next_clock_check = 1
         is_sized = cell.bytes > 0  # else all messages come from within the process
         for taken in range(1, budget + 1):
             self.current = mail = mailbox.popleft()
             if is_sized:
                 freed += mail.size
-            message, ask = mail.message, mail.ask
+            message = mail.message
+            ask = mail.ask
             try:
                 if message.__class__ is not kind:  # most messages of a turn are of one kind
                     handler = cell.handlers[message.__class__]
-                    kind, is_sync, function = message.__class__, handler.mode == SYNC, handler.function
+                    kind = message.__class__
+                    is_sync = handler.mode == SYNC
+                    function = handler.function
                 if ask is None and is_sync:
                     function(actor, message)
                 elif ask is not None and ask.deadline_ns <= self.now_ns:
-                    self.expired(cell, mail)
+                    expired(self, cell, mail)
                 elif is_sync:
                     result = function(actor, message)
                     if result.__class__ is not Later:
@@ -469,84 +539,33 @@ class Kernel:
                 else:
                     call(self, cell, handler, mail)
             except FAILURES as error:
-                self._handler_raised(cell, mail, error)
+                handler_raised(self, cell, mail, error)
             if cell.held or cell.must_defer:
                 break
-            if taken == look:
+            if taken == next_clock_check:
                 if self.world.now_ns() > self.now_ns + TURN_NS:
                     break
-                look += stride - look % stride
-        self._last, self.current = mail, NOTHING
+                next_clock_check += stride - next_clock_check % stride
+        self._last = mail
+        self.current = NOTHING
         if self.tap is not None and budget > 1:
             self.tap.taken(cell, taken)
-        if freed and cell.bytes:  # an actor that was stopped by its own failure has none any more
+        if freed and cell.bytes:  # if a failure has stopped the actor, its bytes were freed already
             self.free(cell, freed)
         self.handled += taken
         cell.handled += taken
 
     def free(self, cell: Cell, size: int) -> None:
-        """Count the bytes of messages that were taken from a mailbox."""
-        was, self.held_bytes = self.held_bytes, self.held_bytes - size
+        """Count bytes that have left a mailbox, and let other processes send again if these bytes held them back."""
+        held_before = self.held_bytes
+        self.held_bytes -= size
         cell.bytes -= size
-        if was >= PROCESS_BYTES > self.held_bytes:
+        if held_before >= PROCESS_BYTES > self.held_bytes:
             self.peers.relieved()
 
-    def _handler_raised(self, cell: Cell, mail: Mail, error: BaseException) -> None:
-        if not isinstance(error, KeyError) or type(mail.message) in cell.handlers:
-            self.life.failed(cell, mail, error, "handler")
-        elif not self.convert(cell, mail):
-            self.unhandled(cell, mail)
-        else:
-            try:
-                call(self, cell, cell.handlers[type(mail.message)], mail)
-            except FAILURES as problem:
-                self.life.failed(cell, mail, problem, "handler")
-
-    def convert(self, cell: Cell, mail: Mail) -> bool:
-        """Convert a message to or from an `Opaque`, as its actor needs. Return False if neither is possible."""
-        message = mail.message
-        try:
-            if Opaque in cell.handlers:
-                body, blobs = split(message)
-                raw = Raw(encoded(body))
-                is_idempotent, layout = message.idempotent, layout_of(message.__class__)
-                mail.message = Opaque(
-                    name=message.wire,
-                    body=raw,
-                    blobs=blobs,
-                    is_idempotent=is_idempotent,
-                    layout=layout,
-                    is_stream=message._is_stream,
-                )
-            elif message.__class__ is Opaque and message.name in cell.wires:
-                mail.message = read_message(cell, message)
-            else:
-                return False
-        except Exception:
-            return False
-        return True
-
-    def unhandled(self, cell: Cell, mail: Mail) -> None:
-        """Make a dead letter of a message for which an actor has no handler."""
-        handlers = cell.handlers if cell.sharding is None else cell.kind._handlers  # without those of launchers
-        own = (each.message.__name__ for each in handlers.values() if BUILT_IN not in each.message.wire)
-        known = ", ".join(sorted(own)) or "nothing"
-        self.handled -= 1
-        sent, name = type(mail.message), type(mail.message).__name__
-        for other in [each.__module__ for each in handlers if each.__name__ == name][:1]:
-            name += f" of {sent.__module__}: that of {other} is another class; import its file under one name"
-        self.dead_letter("unhandled", mail, cell.name, Unhandled(f"{cell.name} handles {known}, not {name}"))
-
-    def expired(self, cell: Cell, mail: Mail) -> None:
-        """Make a dead letter of an ask whose deadline passed before its handler began."""
-        self.handled -= 1
-        self.dead_letter(
-            "expired", mail, cell.name, AskTimeout(f"{format_id(mail.id)} expired in {cell.name}'s mailbox")
-        )
-
     def _take_inputs(self, cell: Cell, budget: int) -> int:
-        """Handle answers and completions, which come first. Return the rest of the turn's budget."""
-        shown = 0
+        """Resume the handlers whose results have come. Return the rest of the turn's budget."""
+        shown = 0  # results that the tap has seen, and the actor has not taken yet
         while cell.inputs and budget:
             if not shown and cell.must_defer:
                 break
@@ -560,20 +579,22 @@ class Kernel:
             budget -= 1
             wait, value, error = cell.inputs.popleft()
             cell.handled += 1
-            if wait is None:
+            if wait is None:  # the end of a `disk.commit`, which no handler awaits
                 synced(self, cell, value, error)
                 continue
-            wait.done, wait.value, wait.error = True, value, error
+            wait.done = True
+            wait.value = value
+            wait.error = error
             task = wait.task
             if task is None or wait.others:
                 resume(self, cell, wait)
-            else:
+            else:  # the usual case: exactly one handler waits
                 wait.task = None
                 go_on(self, cell, task)
         return budget
 
     def _take_due(self, cell: Cell, budget: int) -> int:
-        """Handle timers and notices, which come next."""
+        """Handle timers and notices. Return the rest of the turn's budget."""
         while cell.due and budget and not cell.held:
             budget -= 1
             self.current = mail = cell.due.popleft()
@@ -599,33 +620,22 @@ class Kernel:
         self.current = NOTHING
         return budget
 
-    def _drain_lane(self, cell: Cell) -> None:
+    def _take_commands(self, cell: Cell) -> None:
         while cell.commands:
-            what, argument = cell.commands.popleft()
-            if what == "stop":
+            command, argument = cell.commands.popleft()
+            if command == "stop":
                 self.life.stop_now(cell, argument)
-            elif what == "leave":
+            elif command == "leave":
                 self.life.go_on_leaving(cell)
-            elif what == "cancel" and not argument:  # no message has this id
+            elif command == "cancel" and argument == ON_STOP.id:
                 self.life.cut_off(cell)
-            elif what == "cancel":
+            elif command == "cancel":
                 cancelling.cancel(self, cell, argument)
-            elif what == "start" and cell.actor is not None and cell.state != "stopping":
-                self._start(cell, cell.actor)
-
-    def _start(self, cell: Cell, actor: Actor) -> None:
-        if self.tap is not None:
-            self.tap.input(cell, "start")
-        try:
-            coroutine = actor.on_start() if cell.durable is None else cell.durable.start()
-            if coroutine is None:
-                self.life.ready(cell)
-            else:
-                begin(self, cell, coroutine, NOTHING, True)
-        except FAILURES as error:
-            self.life.failed(cell, NOTHING, error, "on_start")
+            elif command == "start" and cell.actor is not None and cell.state != "stopping":
+                self.life.call_on_start(cell, cell.actor)
 
     def _turn_end(self, cell: Cell, actor: Actor) -> None:
+        """Call `on_turn_end`, or let a durable actor commit the changes of this turn."""
         if cell.state not in ("ready", "stopping") or cell in self.life.leaving:
             return
         self.current = without_ask(self._last)
@@ -640,30 +650,10 @@ class Kernel:
 
     # --- reports
     def dead_letter(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None:
-        """Count a message that nobody will handle, fail its ask, and log it unless there are too many."""
+        """Count and log a message that nobody will handle. If the message is an ask, fail the ask with `error`."""
         if mail.size and self.tap is not None:
             self.tap.dropped(mail.id, target, 1)
-        count, message = self.dead[reason] + 1, mail.message
-        name = shown_name(message)
-        if reason_of(reason, getattr(message, "wire", ""), mail.ask) == TAKEN_BACK:
-            self.dead[TAKEN_BACK] += 1
-        elif count > LOUD_DEAD_LETTERS and count & (count - 1):
-            self.ledger.add(reason, name, sender_name(mail) or "", target, mail.id)
-        else:
-            self.ledger.flush()  # the numbers in the log only grow
-            self.dead[reason] += 1
-            fields = {
-                "reason": reason,
-                "message": name,
-                "id": format_id(mail.id),
-                "cause": format_id(mail.cause) if mail.cause else None,
-                "root": format_id(mail.root or mail.id),
-                "sender": sender_name(mail),
-                "target": target,
-                "count": self.dead[reason],
-            }
-            self.world.log(self.ledger.level(reason, target), target, "dead_letter", fields)
-            self.ledger.logged()
+        self.ledger.add_mail(reason, mail, target)
         if mail.ask is not None:
             self.fail_ask(mail.ask, error or ActorStopped(f"{target}: {reason}"))
 
@@ -673,7 +663,7 @@ class Kernel:
         self.tap.output(cell, kind, digest_of(values))
 
     def rng(self, cell: Cell) -> random.Random:
-        """Return an actor's own random stream."""
+        """Return an actor's own random generator. With a shared generator, no actor could be replayed alone."""
         if cell.stream is None:
             cell.stream = self.world.random(f"actor/{cell.name}/{cell.generation}")
             if self.tap is not None:

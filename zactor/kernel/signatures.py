@@ -1,6 +1,7 @@
-"""The signatures of those methods of `Actor` whose names a kind may use for itself. Only type checkers read them.
+"""Signatures for the methods of `Actor` that a subclass may hide. Only type checkers read this file.
 
-A checker compares calls with these signatures. As they derive from `Any`, it accepts every other use of the name.
+A user's actor may have a setting `count: int`. If `Actor.count` were an ordinary method, a type checker would refuse
+that class. The classes below derive from `Any`: a checker still checks calls, and accepts each other use of the name.
 """
 
 from __future__ import annotations

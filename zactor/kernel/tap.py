@@ -1,4 +1,12 @@
-"""The interface of a tap, which sees all inputs and all outputs of a kernel's actors."""
+"""The tap: the one place where a recorder sees all inputs and outputs of a kernel's actors.
+
+A replay runs one actor alone, and needs everything that once decided the actor's behaviour. Messages are not enough: a
+full target, a timer that was cancelled too late, and a reading of the clock matter, too.
+
+The rule for all code of the kernel: anything that an actor can observe is an *input*, and goes to the tap first.
+Anything that an actor does is an *output*, of which the tap gets a digest. A replay feeds the inputs and compares the
+outputs (`zactor/debug/replay.py`).
+"""
 
 from __future__ import annotations
 
@@ -15,25 +23,25 @@ from zactor.world import Operation
 
 
 class Tap(Protocol):
-    """Sees every input of every actor before it is handled, and all outputs. The recorder sits here.
+    """The observer of a kernel: a recorder, or a replay.
 
-    A message is seen where it arrives: within this process as mail, else in the frames that are sent. `Kernel.fresh` is
-    True for the first input of a turn; the tap resets it.
+    The tap sees a local message in the receiver's mailbox, and a message between processes in a frame. `Kernel.fresh`
+    is True for the first input of a turn, and the tap resets that flag.
     """
 
     def mail(self, cell: Cell, count: int) -> None:
         """Note that the actor will be fed at most `count` messages from the head of its mailbox."""
 
     def taken(self, cell: Cell, count: int) -> None:
-        """Note that the actor took `count` of them. Not called after `mail` with 1: that one is always taken."""
+        """Note how many of the announced messages the actor took. A single message is always taken, and not noted."""
 
     def settled(self, cell: Cell, count: int) -> int:
-        """Note that the actor will be fed `count` inputs: results for it, and news of its disk. Return `count`."""
+        """Note that the actor will be fed `count` results from `Cell.inputs`. Return `count`."""
 
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
-        """Note another input of an actor: boot, start, timer, cancel, queued, deferred, child, stop.
+        """Note another input: boot, start, timer, cancel, queued, deferred, child or stop.
 
-        Five are results of its own actions: full, unsent, timer_cancelled, spawned and chance.
+        Five more kinds are immediate results of the actor's calls: full, unsent, timer_cancelled, spawned and chance.
         """
 
     def reading(self, cell: Cell, value: Any) -> Any:

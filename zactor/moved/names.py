@@ -59,6 +59,12 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.kernel": {"zactor.kernel.scheduler": "Kernel TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS"},
     "zactor.kernel.asking.asks": {"zactor.kernel.asking.cancelling": "cancel_ask given_up"},
     "zactor.kernel.actors.tasks": {"zactor.kernel.asking.cancelling": "cancel"},
+    "zactor.kernel.delivery.mailroom": {"zactor.kernel.delivery.incoming": "LEFT_NS_MAX"},
+    "zactor.kernel.delivery.peers": {
+        "zactor.kernel.delivery.greetings": "CLIENTS_MAX EARLY_MAX GREETING_SIZE_MAX",
+        "zactor.kernel.delivery.heartbeats": "BEATS",
+    },
+    "zactor.kernel.scheduler": {"zactor.kernel.delivery.ledger": "LOUD_DEAD_LETTERS"},
     "zactor.launchers.folders": {"zactor.home.discovery": "find_running running"},
     "zactor.launchers.hand": {
         "zactor.launchers.remote.agent": "LINE_BYTES_MAX LOOK_S TAKE Hand",
@@ -228,7 +234,7 @@ RENAMED: dict[str, dict[str, str]] = {
     },
     "zactor.judges.search": {"Item": "SearchItem", "Search": "LinearizationSearch", "Shown": "CallFacts"},
     "zactor.kernel.queries.inspection": {"Slow": "SlowHandlers"},
-    "zactor.kernel.connections.lane": {"Batch": "FrameBuilder"},
+    "zactor.kernel.connections.lane": {"Batch": "FrameBuilder", "Closed": "ClosedFrame"},
     "zactor.kernel.formats.layouts": {"Misfit": "LayoutMismatch"},
     "zactor.kernel.delivery.ledger": {"Ledger": "DeadLetterCounts"},
     "zactor.kernel.actors.life": {"Life": "Lifecycle"},

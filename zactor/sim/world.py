@@ -122,15 +122,7 @@ class Simulation(Heap):
                 _end_tasks(cell)
         self.heap.clear()
         for kernel in self._kernels:
-            kernel.forget_mail()
-            kernel.waits.timers.clear()
-            kernel.pending.clear()
-            kernel.serving.clear()
-            for cell in kernel.cells.values():
-                cell.empty()
-            for link in kernel.peers.links.values():
-                for lane in link.lanes:
-                    lane.waiters.clear()
+            kernel.discard()
 
     def end(self, world: ProcessWorld) -> None:
         """End a process between two events. Its disk keeps what was written."""

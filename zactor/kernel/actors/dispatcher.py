@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import ASYNC, SYNC, Handler
 from zactor.context import Later
 from zactor.kernel.actors.tasks import begin, call
+from zactor.kernel.actors.unhandled import convert, expired, unhandled
 from zactor.kernel.cell import FAILURES, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED
 from zactor.message import Opaque
@@ -187,11 +188,11 @@ class Dispatcher:
         for mail in mails:
             size += mail.size
             if mail.ask is not None and mail.ask.deadline_ns <= now_ns:
-                kernel.expired(cell, mail)
-            elif mail.message.__class__ is kind or (kind is not None and kernel.convert(cell, mail)):
+                expired(kernel, cell, mail)
+            elif mail.message.__class__ is kind or (kind is not None and convert(cell, mail)):
                 admitted.append(mail)
             else:
-                kernel.unhandled(cell, mail)
+                unhandled(kernel, cell, mail)
         if size:
             kernel.free(cell, size)
         return admitted

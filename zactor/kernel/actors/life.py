@@ -1,8 +1,18 @@
-"""The lifecycle of an actor: created, starting, ready, restarting, stopping, stopped.
+"""The life of an actor: start, failure, restart and stop.
 
-Invariants: the ref, the cell and the mailbox outlive a restart, and all else of the old object ends with it. Asks to an
-actor that fails or stops fail at once. Children stop before their parent. `zactor.supervision` decides what follows a
-failure, and this module does it.
+    created -> starting -> ready -> stopping -> stopped
+                  ^          |
+                  |          v
+                  +---- restarting
+
+A handler that raises may have left the actor's state half changed. Catching the error and going on would spread the
+damage. So by default the object is thrown away, and a new object starts in the same cell. `zactor.supervision` chooses
+between resume, restart, stop and escalate, and this file carries out the choice. Begin with `failed`.
+
+- The cell, the refs and the mailbox outlive a restart. The message that caused the failure is not handled again.
+- All work of the old object ends with the object (`_abandon`): suspended handlers, `Later`s, timers, watches and
+  outgoing asks. The askers of unfinished work get an error at once.
+- A stop also makes dead letters of the waiting messages (`_remove`). Children stop before their parent.
 """
 
 from __future__ import annotations
@@ -39,7 +49,7 @@ AWAY = (ActorStopped, AskTimeout, ConnectionLost)
 """Errors that an `on_start` may get when it asks an actor that is not running."""
 
 CHILDREN_NS = 10_000_000
-"""The time between two looks whether the children of an actor that restarts have gone."""
+"""The time between two checks whether the children of a restarting actor have stopped."""
 
 TEXT_LENGTH_MAX = 20_000
 """Most characters of the text of an exception, in the log and for its asker."""
@@ -52,12 +62,13 @@ class Lifecycle:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.has_failed = False  # whether a handler has; the owner of the recording resets it
+        self.has_failed = False  # whether any handler has failed; the owner of the recording resets the flag
         self.told: Callable[[str], str] = str
-        """Returns the detail for an asker, from the traceback of a handler that failed."""
+        """Turns the traceback of a failed handler into the detail that the asker gets."""
         self.leaving: dict[Cell, str] = {}
-        """The actors that wait for their async `on_stop`, or for that of a child, with the reasons for their stops."""
+        """The actors that wait for an async `on_stop`, their own or a child's, with the reasons for the stops."""
 
+    # --- start
     def add(
         self,
         name: str,
@@ -71,10 +82,10 @@ class Lifecycle:
         stop_timeout_ns: int | None = None,
         sharding: Sharding | None = None,
     ) -> Ref[Any]:
-        """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
+        """Create a node, which starts with `start`. The targets of `links` are names, and need not exist yet.
 
-        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say. `sharding` is for
-        a process of a node with keys or copies; a keyed class has a default.
+        `mailbox_size` and `drops` override the class; `drops` says for each target whether `tell` drops when the target
+        is full. `sharding` is for a node with keys or copies.
         """
         cell = self._create(name, kind, dict(given or {}))
         cell.sharding = sharding
@@ -104,7 +115,7 @@ class Lifecycle:
         subscribers: Mapping[str, Interests],
         keep: Mapping[str, Keep],
     ) -> None:
-        """Give a node that was added its subscriptions, the subscribers to expect, and what its topics keep."""
+        """Set up the topics of a new node: subscriptions, the subscribers to expect, and the kept messages."""
         kernel = self._kernel
         if describe(kernel.cells[name].kind).topics:
             kernel.publishing.set_up(name, keep, subscribers)
@@ -119,7 +130,7 @@ class Lifecycle:
                 self.start_node(cell)
 
     def start_node(self, cell: Cell) -> None:
-        """Start one node that was added, once. Greet the processes that it links to, without waiting."""
+        """Start a node, and greet the processes of the linked actors. The node waits for none of these."""
         assert cell.linked is not None, "only a node has links"
         peers = self._kernel.peers
         linked = {peers.process_of(name) for name in cell.linked} - {self._kernel.process}
@@ -128,7 +139,7 @@ class Lifecycle:
         self._begin(cell)
 
     def spawn(self, kind: type[Actor], name: str, **given: Any) -> Ref[Any]:
-        """Create and start an actor at once, which is in no topology."""
+        """Create and start an actor that is in no topology, such as the actor of a client."""
         return self._spawn(self._create(name, kind, given))
 
     def _spawn(self, cell: Cell) -> Ref[Any]:
@@ -140,7 +151,7 @@ class Lifecycle:
         return cell.ref()
 
     def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, Any]) -> Ref[Any]:
-        """Do an actor's `spawn`."""
+        """Create and start a child, under the name `PARENT/NAME`."""
         if kind._durability is not None:
             raise TypeError(f"{kind.__name__} is durable, so it cannot be a child: make it a node of the topology")
         if parent.children is None:
@@ -184,7 +195,7 @@ class Lifecycle:
             self._kernel.fresh = True
             self._kernel.tap.input(cell, "boot")
         given = cell.given
-        if given:  # this object may change a list among them, and the next one begins without that
+        if given:  # the object may change a mutable setting, and a restart must not inherit that change
             cell.given = _copy_of(cell.kind, given)
         cell.actor = assemble(cell.kind, cell, given)
         cell.state = "starting"
@@ -193,20 +204,34 @@ class Lifecycle:
         else:
             self._kernel.direct(cell, "start", None)
 
+    def call_on_start(self, cell: Cell, actor: Actor) -> None:
+        """Call `on_start` in the actor's first turn. The mailbox is held until `on_start` has returned."""
+        if self._kernel.tap is not None:
+            self._kernel.tap.input(cell, "start")
+        try:
+            coroutine = actor.on_start() if cell.durable is None else cell.durable.start()
+            if coroutine is None:
+                self.ready(cell)
+            else:
+                begin(self._kernel, cell, coroutine, NOTHING, busy=True)
+        except FAILURES as error:
+            self.failed(cell, NOTHING, error, "on_start")
+
     def ready(self, cell: Cell) -> None:
         """Let an actor handle messages: its `on_start` has returned."""
         if cell.state == "stopping":  # it was stopped in its `on_start`
             return
-        again = cell.generation > 0
+        is_restart = cell.generation > 0
         cell.state = "ready"
         cell.held = cell.is_closed or cell.busy() is not None
         if cell.parent is None:
-            self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if again else "started")
+            self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if is_restart else "started")
         if cell.name in self._kernel.watching.watchers:
             self._kernel.watching.notify(cell.name, Up(ref=Ref(cell.name)))
         if cell.mailbox or cell.deferred is not None or (cell.dispatcher is not None and cell.dispatcher.count):
             self._kernel.schedule(cell)
 
+    # --- stop
     def stop(self, name: str, because: str = "stopped") -> None:
         """Stop an actor and its children, in its next turn."""
         cell = self._kernel.cells.get(name)
@@ -214,7 +239,7 @@ class Lifecycle:
             self._kernel.direct(cell, "stop", because)
 
     def stop_from(self, cell: Cell, child: Ref[Any] | None) -> None:
-        """Do an actor's `stop`."""
+        """Stop the calling actor or a child, for `Actor.stop`. The stop comes in the target's next turn."""
         target = cell if child is None else self._kernel.cells.get(child.name)
         if self._kernel.tap is not None:
             self._kernel.output(cell, "stop", None if child is None else child.name)
@@ -228,14 +253,14 @@ class Lifecycle:
         self._kernel.direct(target, "stop", "stopped by itself" if target is cell else f"stopped by {cell.name}")
 
     def stop_now(self, cell: Cell, because: str) -> None:
-        """Stop an actor, after its children. It is gone at once, unless it or a child has an async `on_stop`."""
+        """Stop the children, and then the actor. Only an async `on_stop` makes the stop outlast this call."""
         if cell.state == "stopped" or (self.leaving and cell in self.leaving):
             return
         cell.state = "stopping"
         if cell.children:
             for child in list(cell.children.values()):
                 self.stop_now(child, because)
-            if cell.children:  # it goes on when the last of them has gone
+            if cell.children:  # `go_on_leaving` follows when the last child has gone
                 cell.held = True
                 self.leaving[cell] = because
                 return
@@ -254,10 +279,10 @@ class Lifecycle:
         self._end_handlers(cell, ActorStopped(f"{cell.name}: {because}"))
         left_ns = kernel.stopping.left_ns(cell)
         kernel.current = NOTHING
-        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, True)
+        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, busy=True)
         kernel.current = before
         if cell.state != "stopped":
-            kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", 0))
+            kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", ON_STOP.id))
 
     async def _on_stop(self, cell: Cell, coroutine: Awaitable[None]) -> None:
         try:
@@ -279,7 +304,7 @@ class Lifecycle:
         if cell not in self.leaving:
             return
         if self._kernel.tap is not None:
-            self._kernel.tap.input(cell, "cancel", 0)
+            self._kernel.tap.input(cell, "cancel", ON_STOP.id)
         self._kernel.log("error", cell, "on_stop_cut_off", {})
         node = cell
         while node.parent is not None and node.parent in self.leaving:
@@ -289,7 +314,7 @@ class Lifecycle:
         self.finish(cell)
 
     def _remove(self, cell: Cell, because: str) -> None:
-        """Fail all asks to an actor that has stopped, make dead letters of its messages, and forget it."""
+        """Remove a stopped actor. All askers get `ActorStopped`, and the waiting messages become dead letters."""
         if self.leaving:
             because = self.leaving.pop(cell, because)
         if self._kernel.waits.threads:
@@ -300,7 +325,6 @@ class Lifecycle:
         left = cell.mailbox if cell.dispatcher is None and cell.deferred is None else list(cell.waiting_mail())
         if cell.bytes:
             self._kernel.free(cell, cell.bytes)
-        # Leave no cycle for the garbage collector: actor, cell and ref lose their references to each other.
         cell.limit = 0
         cell.mailbox = ()
         cell.held = True
@@ -325,6 +349,7 @@ class Lifecycle:
         if cell.name in self._kernel.watching.watchers:
             self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=True))
         self._kernel.watching.unwatched(cell.name)
+        # Actor, cell and ref let go of each other, so that they are freed without the garbage collector.
         if cell.actor is not None:
             cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
@@ -360,6 +385,7 @@ class Lifecycle:
         if cell in self._kernel.stopping.stops:
             self.leaving[cell] = f"{UNFINISHED}its on_stop raised {readable(fields['error'])}"
 
+    # --- the end of an object, at a stop or a restart
     def _end_handlers(self, cell: Cell, error: Failure) -> None:
         """Close suspended handlers, and fail the asks that they serve."""
         tasks = cell.tasks
@@ -372,12 +398,12 @@ class Lifecycle:
             self._kernel.answer(cell, task.mail.ask, None, error)
             for mail in mails_of(task.mail):
                 if _is_told_by_another(cell, mail) and task.is_handler:
-                    self._cut_off(cell, mail, error)
+                    self._report_unfinished(cell, mail, error)
         if cell.dispatcher is not None:
             cell.dispatcher.reset()
 
-    def _cut_off(self, cell: Cell, mail: Mail, error: Failure) -> None:
-        """Report the unfinished handler of a message that nobody waits for. A restart loses that message."""
+    def _report_unfinished(self, cell: Cell, mail: Mail, error: Failure) -> None:
+        """Report a tell whose handler was closed halfway. No asker gets an error, so the loss would go unnoticed."""
         if isinstance(error, ActorFailed):
             self._kernel.unheard(cell, mail, error)
             return
@@ -385,7 +411,7 @@ class Lifecycle:
         self._kernel.world.log("warning", cell.name, "handler_cut_off", fields)
 
     def _abandon(self, cell: Cell, error: Failure) -> None:
-        """End the handlers and promises of an actor, and drop all that it waits for."""
+        """End all work of an actor's object. Asks that were being handled fail with `error`; the mailbox stays."""
         if cell.tasks:
             self._end_handlers(cell, error)
         if cell.laters:
@@ -421,8 +447,12 @@ class Lifecycle:
             self._kernel.log("error", cell, "close_failed", {"error": repr(problem)})
         self._kernel.current = NOTHING
 
+    # --- failure and restart
     def failed(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> None:
-        """Handle an error of a handler: its asker gets it, and the policy decides about the actor."""
+        """Handle an exception of the user's code: fail the ask, then let the policy decide about the actor.
+
+        A `Refused` from a handler is an answer, and no failure. `where` is "handler", "child", or the name of a hook.
+        """
         if isinstance(error, Refused) and where == "handler":
             self._kernel.answer(cell, mail.ask, None, error)
             if mail.ask is None:
@@ -437,7 +467,7 @@ class Lifecycle:
         self._supervise(cell, mail, error, starting=where == "on_start")
 
     def report(self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "") -> ActorFailed:
-        """Log an error of a handler, and return the failure for its asker. `name` is that of an entity."""
+        """Log an exception of a handler, and return the failure for the asker. `name` is given for an entity."""
         text = readable(f"{one_line(name) or cell.name}: {type(error).__name__}: {_text(error)}{_advice(error)}")
         rendered = _rendered(error)
         cell.last_error = text
@@ -451,6 +481,7 @@ class Lifecycle:
         return ActorFailed(text, self.told(rendered))
 
     def _supervise(self, cell: Cell, mail: Mail, error: BaseException, *, starting: bool) -> None:
+        """Carry out the decision of the actor's policy. A node has no parent, so to escalate ends the process."""
         if cell.restarts is None:
             cell.restarts = Restarts()
         handler = cell.handlers.get(mail.message.__class__)
@@ -467,9 +498,8 @@ class Lifecycle:
         if directive == "resume" and starting:
             directive = "restart"  # there is no object to go on with
         if directive == "restart" and starting and cell.durable is not None and isinstance(error, UserError):
-            self.end(
-                cell, f"{cell.name} cannot start: {_reason(error)}"
-            )  # its state does not fit its class, whatever is tried
+            # The stored state does not fit the class, and no restart would change that.
+            self.end(cell, f"{cell.name} cannot start: {_reason(error)}")
             return
         self._kernel.log(
             "warning",
@@ -497,7 +527,7 @@ class Lifecycle:
             self.failed(parent, NOTHING, failure, "child")
 
     def _suspend(self, cell: Cell, error: BaseException, delay_ns: int) -> None:
-        """Remove the object from a cell. A new one replaces it after a while. The mailbox stays."""
+        """Begin a restart: throw the object away, and plan a new object after `delay_ns`."""
         for child in list((cell.children or {}).values()):
             self.stop_now(child, f"its parent {cell.name} restarts")
         because = f"{type(error).__name__}: {_text(error)}"
@@ -505,7 +535,7 @@ class Lifecycle:
         cell.state = "restarting"
         cell.held = True
         cell.spawned = 0
-        cell.commands = deque(entry for entry in cell.commands or () if entry[0] == "stop")
+        cell.commands = deque((command, reason) for command, reason in cell.commands or () if command == "stop")
         if cell.actor is not None:
             cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = None
@@ -516,6 +546,7 @@ class Lifecycle:
         self._kernel.waits.at(self._kernel.world.now_ns() + delay_ns, lambda: self._revive(cell))
 
     def _revive(self, cell: Cell) -> None:
+        """End a restart: make the new object, unless the actor was stopped meanwhile."""
         if cell.state != "restarting":
             return
         if cell.children:  # they are still in their `on_stop`, and the new object may spawn their names
@@ -527,15 +558,16 @@ class Lifecycle:
             self.failed(cell, NOTHING, error, "on_start")
 
     def end(self, cell: Cell | None, because: str) -> None:
-        """End this process after a failure of an actor, or (None) of its own. Its launcher decides what follows."""
+        """Have this process end as failed, so that the launcher takes over. `cell` is the actor to blame, if any."""
         name = "" if cell is None else cell.name
         self._kernel.world.log("error", name, "process_ends", {"because": because})
         if self._kernel.fatal is None:
             self._kernel.fatal = because
             self._kernel.observer(name, "failed", because)
 
+    # --- an actor's own watches; `watching.py` carries the notices
     def watch(self, cell: Cell, target: Ref[Any]) -> None:
-        """Do an actor's `watch`."""
+        """Begin a watch, which ends with `unwatch` or with the watcher's object."""
         if Down not in cell.handlers:
             raise TypeError(f"{cell.kind.__name__} watches {target.name} but has no handler for Down")
         if self._kernel.tap is not None:
@@ -546,7 +578,7 @@ class Lifecycle:
         self._kernel.watching.watch(cell, target.name)
 
     def unwatch(self, cell: Cell, target: Ref[Any]) -> None:
-        """Do an actor's `unwatch`."""
+        """End a watch."""
         if self._kernel.tap is not None:
             self._kernel.output(cell, "unwatch", target.name)
         if cell.watching is not None:
@@ -554,19 +586,19 @@ class Lifecycle:
         self._kernel.watching.unwatch(cell, target.name)
 
     def notice(self, cell: Cell, notice: Down | Up) -> None:
-        """Deliver a notice to a watcher here, even if its mailbox is full, if it still watches."""
+        """Deliver a notice past the mailbox, unless the watch has ended or the watcher has no such handler."""
         if cell.watching is not None and notice.ref.name in cell.watching and type(notice) in cell.handlers:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.ref.name))
 
 
 def _is_told_by_another(cell: Cell, mail: Mail) -> bool:
-    """Return whether another actor has told a message. What an actor begins by itself may be a loop without end."""
+    """Return whether a message is another actor's tell. An actor's own message may start a loop that never ends."""
     is_from_here = isinstance(mail.sender, Cell) and mail.sender is not cell
     return mail.ask is None and (mail.size > 0 or is_from_here)
 
 
 def _copy_of(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
-    """Return settings and links that share no value that can change with these."""
+    """Return a deep copy of the settings, with the same links."""
     links = describe(kind).links
     return {name: each if name in links else copied(each, shares_handles=True) for name, each in given.items()}
 

@@ -1,15 +1,19 @@
-"""Suspended handlers: the kernel runs their coroutines itself, and resumes them when a result is there.
+"""Async handlers. The kernel drives their coroutines itself, without asyncio.
 
-A handler is a `Task` from its first wait until its end. While a busy one waits, its actor handles no other message.
-Begin with `begin`.
+asyncio would resume a handler whenever a future is done: outside of the actor's turn, in an order that no recording has
+and no seed decides. So a handler may await only a `Wait` of its own actor. The coroutine yields that `Wait` to `begin`
+or `go_on`, and is kept as a `Task`. When the result has come, the actor's next turn calls `go_on` again.
+
+While a handler waits, another handler could change the actor's state. So by default a task is *busy*: `Cell.held` is
+set, and the actor takes no other message. A handler with `interleave=True` gives up that protection.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE
+from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE, Handler
 from zactor.context import Later
 from zactor.errors import Cancelled
 from zactor.kernel.actors.awaiting import wrong_await
@@ -20,11 +24,11 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 PROBE_NS = 20_000_000
-"""How long an ask waits until it is probed. Nearly all answers come sooner, and so need no probe."""
+"""A busy handler waits this long before `asking/cycles.py` looks for a deadlock. Nearly all answers come sooner."""
 
 
-def call(kernel: Kernel, cell: Cell, handler: Any, mail: Mail) -> None:
-    """Call a handler that is async or wants the envelope."""
+def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
+    """Call a handler of any sort. The scheduler calls the simplest sort directly: a `def` without an envelope."""
     mode = handler.mode
     if mode & WITH_ENVELOPE:
         ask = mail.ask
@@ -43,13 +47,16 @@ def call(kernel: Kernel, cell: Cell, handler: Any, mail: Mail) -> None:
         if result.__class__ is not Later:
             kernel.answer(cell, mail.ask, result, None)
     else:
-        begin(kernel, cell, result, mail, mode == ASYNC)
+        begin(kernel, cell, result, mail, busy=mode == ASYNC)
 
 
 def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
-    """Give a result or an error to all that wait for it. Without one, a failed operation is a disk failure."""
+    """Give a result to all handlers that wait, or else to the callback of `then`.
+
+    An operation that fails while nobody waits must not go unnoticed, so the error goes to `on_disk_failed`.
+    """
     if wait.is_awaited:
-        while task := wait.task or (wait.others and wait.others[0]):  # those that have not ended meanwhile
+        while task := wait.task or (wait.others and wait.others[0]):  # one handler's failure may end the others
             wait.leave(task)
             go_on(kernel, cell, task)
     elif wait.notify is not None:
@@ -88,7 +95,7 @@ def ask_now(kernel: Kernel, cell: Cell) -> None:
 
 
 def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseException | None) -> None:
-    """Tell an actor that a sync of its disk has ended, if no handler waits for it."""
+    """Call `on_synced` or `on_disk_failed` at the end of the sync that `disk.commit` has asked for."""
     if isinstance(error, Exception):
         _disk_failed(kernel, cell, error)
         return
@@ -111,8 +118,8 @@ def _disk_failed(kernel: Kernel, cell: Cell, error: Any) -> None:
         kernel.life.failed(cell, NOTHING, problem, "on_disk_failed")
 
 
-def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) -> None:
-    """Run a handler until it ends or waits for a result that is not there yet; then it becomes a `Task`."""
+def begin(kernel: Kernel, cell: Cell, coroutine: Coroutine[Any, Any, Any], mail: Mail, busy: bool) -> None:
+    """Start the coroutine of a handler. Only a coroutine that has to wait becomes a `Task`."""
     try:
         wait = coroutine.send(None)
     except StopIteration as ended:
@@ -136,9 +143,10 @@ def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) ->
 def go_on(
     kernel: Kernel, cell: Cell, task: Task, thrown: BaseException | None = None, wait: Wait | None = None
 ) -> None:
-    """Run a suspended handler until it ends or waits again.
+    """Run a suspended handler until the handler ends or waits again.
 
-    `thrown` is raised where it waits; `wait` is its first wait, if it has only just begun.
+    `thrown` is raised at the handler's `await`. With `wait`, the handler has just yielded that `Wait` to `begin`, and
+    is only registered as waiting.
     """
     kernel.current = mail = task.mail
     coroutine = task.coroutine
@@ -152,12 +160,12 @@ def go_on(
             wait.task = task
         else:
             wait.others = [*(wait.others or ()), task]
-        if task.busy and wait.target is not None:  # it may wait for itself: see `cycles`
+        if task.busy and wait.target is not None:  # a busy handler that awaits an answer can be part of a deadlock
             cycles = kernel.cycles
             cycles.blocked[cell] = (wait, kernel.now_ns, PROBE_NS)
             if wait.target.cell is cell or not cycles.looking:
                 cycles.suspended(cell, wait)
-    except BaseException as ended:
+    except BaseException as ended:  # a coroutine returns by raising StopIteration
         _ended(kernel, cell, task)
         try:
             if isinstance(ended, StopIteration):
@@ -171,7 +179,7 @@ def go_on(
 
 
 def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
-    """Handle the result of a handler that returned."""
+    """Go on after a coroutine has returned: a handler, `on_start` (whose mail is `NOTHING`), or `on_stop`."""
     if mail.ask is not None and value.__class__ is not Later:
         kernel.answer(cell, mail.ask, value, None)
     elif mail is NOTHING:

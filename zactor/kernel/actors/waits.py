@@ -1,6 +1,15 @@
-"""Timers, deadlines, and operations of a world: all that a handler can await besides an answer.
+"""Timers, deadlines, and operations of the world: all that a handler can await besides an answer.
 
-Deadlines of asks are checked together, at the earliest of them, so that an ask that is answered in time needs no timer.
+An actor must not block or read a real clock, or a simulation could not run the actor. So the actor gets a `Wait` with a
+*token*. For an operation, the world does the work and calls `complete` with that token. For a time, the token waits in
+one heap, and the world has a single alarm for the earliest entry.
+
+Each ask has a deadline, and nearly all asks are answered long before. An entry in the heap for each ask would be
+wasted. So only the earliest deadline has an entry, at which `_expire` checks all asks.
+
+A sync is slow, and covers all earlier writes. So an actor has at most one sync in flight, and all commits that come
+meanwhile share the next sync. A failed sync ends the process: the system may have dropped the written pages, and a
+second sync could report success without them.
 """
 
 from __future__ import annotations
@@ -8,7 +17,10 @@ from __future__ import annotations
 import heapq
 import inspect
 from collections import deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
@@ -19,23 +31,41 @@ from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
+ALARM_STALE = -1
+"""The value of `Waits.alarm_ns` after timers have fired, until the end of the pass sets the next alarm."""
+
+EXPIRY_PAUSE_NS = 1_000_000
+"""The shortest time between two checks of deadlines, since each check goes through all waits."""
+
+
+class _Timer(msgspec.Struct):
+    cell: Cell
+    mail: Mail | None  # None for a sleep; for `every`, the mail that was delivered last
+
+
+class _RunningSync(msgspec.Struct):
+    cell: Cell
+    generation: int  # after a restart, the new object is not told of the old object's sync
+    write_id: int | None  # for `on_synced`
+    waits: list[Wait]
+
 
 class Waits:
     """The timers and operations of one kernel's actors."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.token = 0  # the last one, for timers, sleeps and operations
-        self.heap: list[tuple[int, int, Any]] = []  # (when, order, token of a timer or a function)
-        self.order = 0
-        self.timers: dict[int, tuple[Cell, Mail | None]] = {}
-        self._periods: dict[int, tuple[int, Message[Any]]] = {}  # of the timers of `every`
+        self.token = 0  # the last token that was given to a timer, a sleep or an operation
+        self.heap: list[tuple[int, int, int | Callable[[], object]]] = []  # (time, order, token or function)
+        self.order = 0  # entries with the same time fire in the order in which they were made
+        self.alarm_ns = 0  # the time of the world's alarm; 0 if there is none
+        self.timers: dict[int, _Timer] = {}  # by token; a token in the heap that is missing here was cancelled
+        self._periods: dict[int, tuple[int, Message[Any]]] = {}  # interval and message of each timer of `every`
         self.first_deadline_ns = 0
-        self._looks: set[int] = set()  # times at which the heap calls `_expire`
-        self.alarm_ns = 0  # 0: there is none; -1: `set_alarm` is due
-        self.threads: dict[Cell, Threads] = {}  # of the actors that have their own
-        self.commits: list[Cell] = []
-        self.syncs: dict[int, tuple[Cell, int, int | None, list[Wait]]] = {}
+        self._expiry_times: set[int] = set()  # the times at which the heap calls `_expire`
+        self.threads: dict[Cell, Threads] = {}  # for actors with a `thread_pool_size`
+        self.commits: list[Cell] = []  # the actors whose syncs begin at the end of this pass
+        self.syncs: dict[int, _RunningSync] = {}  # by token
 
     def wait(self, cell: Cell) -> Wait:
         """Return a new `Wait` for a handler, with a new token."""
@@ -49,61 +79,67 @@ class Waits:
         del self._kernel.pending[wait.id]
         wait.cell.outstanding -= 1
 
-    def at(self, when_ns: int, what: Any) -> None:
-        """Call a function, or fire the timer of a token, at that time or a little later."""
+    # --- timers
+    def at(self, when_ns: int, action: int | Callable[[], object]) -> None:
+        """Fire the timer of a token, or call a function between turns, at that time or a little later."""
         self.order += 1
-        heapq.heappush(self.heap, (when_ns, self.order, what))
+        heapq.heappush(self.heap, (when_ns, self.order, action))
         if when_ns < self.alarm_ns or not self.alarm_ns:
             self.alarm_ns = when_ns
             self._kernel.world.alarm(when_ns)
 
     def sleep(self, cell: Cell, span_ns: int) -> Wait:
-        """Do an `Actor.sleep`."""
+        """Return a `Wait` that ends after `span_ns`."""
         wait = self.wait(cell)
-        self._keep(cell, wait.id, None)
+        self._add_timer(cell, wait.id, None)
         self.at(self._kernel.world.now_ns() + span_ns, wait.id)
         return wait
 
     def after(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
-        """Do an `Actor.after`."""
+        """Set a timer that gives an actor a message once. Return the timer's token."""
         if type(message) not in cell.handlers:
             raise TypeError(f"{cell.kind.__name__} has no handler for {type(message).__name__}")
         self.token = token = self.token + 1
         current = self._kernel.current
         if self._kernel.tap is not None:
             self._kernel.output(cell, "after", (token, span_ns, message))
-        self._keep(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell))
+        self._add_timer(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell))
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
 
     def every(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
-        """Do an `Actor.every`. Each of its messages begins a trace of its own."""
+        """Set a repeating timer. The messages have no cause, since a common trace would never end."""
         token = self.after(cell, span_ns, message)
-        self.timers[token] = cell, NOTHING
+        self.timers[token] = _Timer(cell, NOTHING)
         self._periods[token] = span_ns, detached(message)
         return token
 
-    def _repeat(self, token: int, due_ns: int, cell: Cell, last: Mail) -> None:
-        """Deliver the message of `every`, unless the last one still waits. Times that were missed are left out."""
-        (span_ns, message), now_ns = self._periods[token], self._kernel.now_ns
+    def _repeat(self, token: int, due_ns: int) -> None:
+        """Deliver the message of `every`, unless the last message still waits. Missed times are left out."""
+        span_ns, message = self._periods[token]
+        now_ns = self._kernel.now_ns
+        late_ns = (now_ns - due_ns) % span_ns
         self.order += 1
-        heapq.heappush(self.heap, (now_ns + span_ns - (now_ns - due_ns) % span_ns, self.order, token))
+        heapq.heappush(self.heap, (now_ns + span_ns - late_ns, self.order, token))
+        timer = self.timers[token]
+        cell = timer.cell
+        last = timer.mail
+        assert last is not None
         is_queued = cell.dispatcher is not None and cell.dispatcher.queued(last.id) is not None
-        if last is NOTHING or (last.id and not is_queued):  # it gets its id when it is handled
-            mail = Mail(detached(message), 0, 0, 0, 0, cell)
-            self.timers[token] = cell, mail
+        if last is NOTHING or (last.id and not is_queued):  # a timer's mail gets its id when a turn takes the mail
+            timer.mail = mail = Mail(detached(message), 0, 0, 0, 0, cell)
             self._kernel.push_due(cell, mail)
 
     def cancel_timer(self, cell: Cell, token: int) -> bool:
-        """Do an `Actor.cancel`."""
+        """Cancel a timer, and return whether that was in time. The result depends on timing, and so is an input."""
         timer = self.timers.get(token)
-        in_time = timer is not None and timer[0] is cell and timer[1] is not None
+        in_time = timer is not None and timer.cell is cell and timer.mail is not None
         if self._kernel.tap is not None:
             self._kernel.tap.input(cell, "timer_cancelled", in_time)
         if in_time:
             assert cell.timers is not None
             cell.timers.discard(token)
-            mail = self.timers.pop(token)[1]
+            mail = self.timers.pop(token).mail
             if self._periods.pop(token, None) and cell.due:
                 place = next((place for place, each in enumerate(cell.due) if each is mail), None)
                 if place is not None:
@@ -111,8 +147,8 @@ class Waits:
             self._sweep()
         return in_time
 
-    def _keep(self, cell: Cell, token: int, mail: Mail | None) -> None:
-        self.timers[token] = (cell, mail)
+    def _add_timer(self, cell: Cell, token: int, mail: Mail | None) -> None:
+        self.timers[token] = _Timer(cell, mail)
         if cell.timers is None:
             cell.timers = set()
         cell.timers.add(token)
@@ -128,21 +164,25 @@ class Waits:
     def _sweep(self) -> None:
         """Remove cancelled timers from the heap when there are many of them. Else they would stay until their time."""
         if len(self.heap) > 64 + 4 * len(self.timers):
-            self.heap[:] = [entry for entry in self.heap if callable(entry[2]) or entry[2] in self.timers]
+            self.heap[:] = [
+                (when_ns, order, action)
+                for when_ns, order, action in self.heap
+                if callable(action) or action in self.timers
+            ]
             heapq.heapify(self.heap)
 
     def watch_deadline(self, deadline_ns: int) -> None:
         """Check for expired asks at that time, unless an earlier check is planned."""
         if deadline_ns < (self.first_deadline_ns or ENDLESS_NS):
             self.first_deadline_ns = deadline_ns
-            if deadline_ns not in self._looks:
-                self._looks.add(deadline_ns)
+            if deadline_ns not in self._expiry_times:
+                self._expiry_times.add(deadline_ns)
                 self.at(deadline_ns, self._expire)
 
     def _expire(self) -> None:
-        """Fail the asks whose time is over, and cancel the handlers whose askers' time is."""
+        """Fail the asks and sends whose deadlines have passed, and cancel the handlers that work on expired asks."""
         now_ns = self._kernel.world.now_ns()
-        self._looks = {at_ns for at_ns in self._looks if at_ns > now_ns}
+        self._expiry_times = {at_ns for at_ns in self._expiry_times if at_ns > now_ns}
         if now_ns < self.first_deadline_ns:
             return
         self.first_deadline_ns = 0
@@ -150,7 +190,7 @@ class Waits:
         for wait in [wait for wait in self._kernel.pending.values() if wait.deadline_ns]:
             if wait.deadline_ns > now_ns:
                 earliest = min(earliest or wait.deadline_ns, wait.deadline_ns)
-            elif wait.target is None:
+            elif wait.target is None:  # a `send`
                 self._kernel.mailroom.give_up(wait)
             elif wait.target.cell is self._kernel.routing.cell:
                 self._kernel.routing.expire(wait)
@@ -164,45 +204,45 @@ class Waits:
             elif task.wait.error is None:
                 self._kernel.direct(task.cell, "cancel", number)
         if earliest:
-            # Each check goes through all waits, so it is done at most once in this time, however short the deadlines
-            # are.
-            self.watch_deadline(max(earliest, now_ns + 1_000_000))
+            self.watch_deadline(max(earliest, now_ns + EXPIRY_PAUSE_NS))
 
     def fire(self) -> None:
-        """Fire the timers that are due. The next alarm is set at the end of the pass, which may add an earlier one."""
+        """Fire the timers that are due. The next alarm is set after the turns, which may add an earlier timer."""
         heap = self.heap
         now_ns = self._kernel.now_ns
         while heap and heap[0][0] <= now_ns:
-            due_ns, _, what = heapq.heappop(heap)
-            if callable(what):
-                what()
+            due_ns, _, action = heapq.heappop(heap)
+            if callable(action):
+                action()
                 continue
-            if what in self._periods:
-                self._repeat(what, due_ns, *self.timers[what])  # type: ignore[arg-type]
+            if action in self._periods:
+                self._repeat(action, due_ns)
                 continue
-            timer = self.timers.pop(what, None)
+            timer = self.timers.pop(action, None)
             if timer is None:
                 continue
-            cell, mail = timer
+            cell = timer.cell
+            mail = timer.mail
             assert cell.timers is not None
-            cell.timers.discard(what)
+            cell.timers.discard(action)
             if mail is None:
-                wait = self._kernel.pending.get(what)
+                wait = self._kernel.pending.get(action)
                 if wait is not None:
                     self._kernel.settle(wait, None, None)
             else:
                 self._kernel.push_due(cell, mail)
-        self.alarm_ns = -1
+        self.alarm_ns = ALARM_STALE
 
     def set_alarm(self) -> None:
-        """Set the next alarm."""
+        """Ask the world for a pass at the time of the earliest timer."""
         self.alarm_ns = 0
         if self.heap:
             self.alarm_ns = self.heap[0][0]
             self._kernel.world.alarm(self.alarm_ns)
 
+    # --- operations of the world
     def operate(self, cell: Cell, operation: Operation, dirty: str | None) -> Wait:
-        """Start an operation of the disk, of an asyncio library, or in a thread."""
+        """Start an operation of the disk, of a library or of a thread. `dirty` names a file for the next sync."""
         wait = self.wait(cell)
         wait.operation = operation
         if self._kernel.tap is not None:
@@ -222,14 +262,14 @@ class Waits:
         return wait
 
     def call(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
-        """Do an `Actor.call`."""
+        """Have the world run a function or a coroutine on the event loop, outside of all turns."""
         if function.__class__ is Wait:  # such as `self.call(self.ask(...))`
             wait: Wait = function
             return wait
         return self.operate(cell, Call(_callable("call", function, values, named), values, named), None)
 
     def in_thread(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
-        """Do an `Actor.in_thread`."""
+        """Have the world run a function in a thread."""
         function = _callable("in_thread", function, values, named)
         return self.operate(cell, InThread(function, values, named, self.threads_of(cell)), None)
 
@@ -241,11 +281,12 @@ class Waits:
         return self.threads.get(cell)
 
     def say(self, cell: Cell, operation: Say) -> None:
-        """Do a `Port.say`, for whose end nobody waits."""
+        """Send bytes through an actor's own socket. Nobody waits for the result, so the token is 0."""
         if self._kernel.tap is not None:
             self._kernel.tap.operation(cell, 0, operation)
         self._kernel.world.begin(0, operation)
 
+    # --- syncs
     def _disk(self, cell: Cell) -> DiskState:
         if cell.disk is None:
             cell.disk = DiskState({}, [])
@@ -256,7 +297,7 @@ class Waits:
         return self._disk(cell).replacing
 
     def commit(self, cell: Cell, write_id: int, wait: Wait | None) -> None:
-        """Do a `Disk.commit`. The sync begins when this pass has sent its messages."""
+        """Ask for a sync after the turns of this pass. The sync ends `wait`, or else calls `on_synced(write_id)`."""
         if self._kernel.tap is not None:
             self._kernel.output(cell, "commit", write_id if wait is None else wait.id)
         disk = self._disk(cell)
@@ -268,19 +309,19 @@ class Waits:
                 self._kernel.arm()
 
     def synced(self, cell: Cell) -> Wait:
-        """Do a `Disk.synced`."""
+        """Return a `Wait` that ends when all earlier writes of the actor are durable."""
         wait = self.wait(cell)
         self.commit(cell, 0, wait)
         return wait
 
     def sync(self, cell: Cell) -> None:
-        """Begin the sync that an actor requested."""
+        """Begin one sync for all commits that an actor has asked for."""
         disk = self._disk(cell)
         if disk.in_flight or cell.actor is None:
             return
         wanted = disk.wanted
         disk.wanted = []
-        numbers = [each for each in wanted if isinstance(each, int)]
+        write_ids = [each for each in wanted if isinstance(each, int)]
         waits = [each for each in wanted if isinstance(each, Wait)]
         files = tuple(disk.dirty)
         disk.dirty = {}
@@ -288,7 +329,7 @@ class Waits:
         disk.synced_cause = disk.cause
         disk.cause = NOTHING
         self.token = token = self.token + 1
-        self.syncs[token] = (cell, cell.generation, numbers[-1] if numbers else None, waits)
+        self.syncs[token] = _RunningSync(cell, cell.generation, write_ids[-1] if write_ids else None, waits)
         self._kernel.world.begin(token, Sync(cell.folder, files))
 
     def complete(self, token: int, value: Any, error: BaseException | None) -> None:
@@ -307,17 +348,17 @@ class Waits:
         if isinstance(error, DiskFailed):
             self._kernel.life.end(cell, f"{cell.name}: the disk failed: {error}")
 
-    def _synced(self, sync: tuple[Cell, int, int | None, list[Wait]], error: BaseException | None) -> None:
-        cell, generation, write_id, waits = sync
+    def _synced(self, sync: _RunningSync, error: BaseException | None) -> None:
+        cell = sync.cell
         disk = self._disk(cell)
         disk.in_flight = False
-        if cell.generation == generation and cell.actor is not None:
-            for wait in waits:
+        if cell.generation == sync.generation and cell.actor is not None:
+            for wait in sync.waits:
                 self._kernel.settle(wait, None, error)
-            if write_id is not None or (error is not None and not waits):
+            if sync.write_id is not None or (error is not None and not sync.waits):
                 if cell.inputs is None:
                     cell.inputs = deque()
-                cell.inputs.append((None, write_id, error))
+                cell.inputs.append((None, sync.write_id, error))
                 self._kernel.schedule(cell)
         if error is not None:
             self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}")
@@ -328,9 +369,11 @@ class Waits:
 
 
 def _timeout_of(wait: Wait, target: Ref[Any]) -> AskTimeout:
-    """Return the error of an ask whose time is over. It says so if the ask has found no process to go to."""
+    """Return the error for an expired ask. The text names the target's process if that cannot be reached."""
     asked = wait.message
-    name = "" if asked is None else asked.name if isinstance(asked, Opaque) else asked.wire
+    name = ""
+    if asked is not None:
+        name = asked.name if isinstance(asked, Opaque) else asked.wire
     text = f"{name} {format_id(wait.id)} to {target.name}: no answer in time"
     if target.cell is None and target.peer is not None and not target.peer.is_open:
         text += f"; process {target.peer.process} does not run, or cannot be reached"

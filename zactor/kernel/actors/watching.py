@@ -1,7 +1,11 @@
-"""Watching of actors: a watcher gets `Down` when an actor stops or cannot be reached, and `Up` when it is back.
+"""Watching: a watcher gets `Down` when an actor fails, stops or cannot be reached, and `Up` when the actor is back.
 
-The kernel of the watched actor tells the kernels of its watchers. The loss of a whole process is noticed by the
-watcher's own kernel. A node with `copies` has no one process: `leader_watch.py` follows its leader.
+The kernel of the watched actor sends these notices. But a killed process sends nothing, so the watcher's own kernel
+also reports each lost process (`lost`). One death may thus be noticed several times. `notice` removes the repetitions:
+`Down` and `Up` alternate, except that a final `Down` may follow a `Down` that was not final.
+
+A process forgets remote watchers at the end of a session, and the watches are registered again in the next session
+(`opened`). A node with `copies` has no single process: `leader_watch.py` follows the node's leader.
 """
 
 from __future__ import annotations
@@ -23,23 +27,23 @@ _down = decoder(tuple[str, bool])
 
 
 class Watching:
-    """The watchers in one process, and those of its actors."""
+    """The watches of one process: by local actors, and on local actors."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.watchers: dict[str, dict[str, None]] = {}  # by actor here: its watchers, or their processes
         self._far: dict[str, set[str]] = {}  # by actor elsewhere: its watchers here
-        self._downs: dict[tuple[str, str], bool] = {}  # (watcher, watched): got Down, for good?, and no Up yet
+        self._downs: dict[tuple[str, str], bool] = {}  # (watcher, watched) between Down and Up: was the Down final?
         self._leaders: dict[str, LeaderWatch] = {}  # by node with copies
-        self._leader_watches = 0  # that were begun, ever
+        self._leader_watches = 0  # the number of leader watches ever begun, for unique names
 
     def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
-        """Return the handlers of letters between kernels about watching."""
+        """Return the handlers of the control letters about watching."""
         return {"$watch": self._on_watch, "$unwatch": self._on_unwatch, "$down": self._on_down, "$up": self._on_up}
 
     # --- watchers here
     def watch(self, cell: Cell, name: str) -> None:
-        """Let an actor here watch another, in whatever process that is."""
+        """Register a local watcher with the actor `name`. An actor that is known to be away is reported at once."""
         kernel = self._kernel
         peers = self._kernel.peers
         process = peers.process_of(name)
@@ -61,13 +65,14 @@ class Watching:
         if link is not None and link.is_open:
             kernel.mailroom.post_control(link, "$watch", name, cell.name, None)
         elif link is None or not link.is_reachable or link.is_over:
-            because = gone or (link is not None and link.is_over and link.because) or f"{process} is not running"
+            link_reason = link.because if link is not None and link.is_over else ""
+            because = gone or link_reason or f"{process} is not running"
             self.notice(cell.name, Down(ref=Ref(name), reason=because, final=bool(gone)))
         else:
             peers.greet(process)
 
     def _has_leader(self, name: str) -> bool:
-        """Return whether a name is that of a whole node with keys or copies."""
+        """Return whether a name means a whole node with keys or copies."""
         kernel = self._kernel
         return ":" not in name and "#" not in name and not kernel.peers.process_of(name) and kernel.routing.owns(name)
 
@@ -81,7 +86,7 @@ class Watching:
             self.notice(cell.name, watch.down)
 
     def on_book(self) -> None:
-        """Go on watching the nodes that have got copies, or that run without them again."""
+        """Move the watches on nodes that have got copies, or no longer have copies."""
         kernel = self._kernel
         moved = [(name, [*each]) for name, each in (self._far | self.watchers).items() if self._has_leader(name)]
         moved += [(name, [*each.watchers]) for name, each in self._leaders.items() if kernel.peers.process_of(name)]
@@ -115,24 +120,24 @@ class Watching:
         return frozenset(name for name in cell.watching or () if (cell.name, name) in self._downs)
 
     def looks_at(self, process: str) -> bool:
-        """Return whether an actor here watches one of that process."""
+        """Return whether any actor of `process` is watched from here."""
         return any(self._kernel.peers.process_of(name) == process for name in self._far)
 
     def opened(self, link: PeerLink) -> None:
-        """Tell a process that can be reached now which of its actors are watched from here."""
+        """Register all watches with a process, at the start of a session."""
         for name in self._far:
             if self._kernel.peers.process_of(name) == link.process:
                 self._kernel.mailroom.post_control(link, "$watch", name, "", None)
 
     def lost(self, process: str, because: str, *, final: bool) -> None:
-        """Report all actors of a process as down, since it cannot be reached any more."""
+        """Report all watched actors of a lost process as down."""
         for name, watchers in self._far.items():
             if self._kernel.peers.process_of(name) == process:
                 for watcher in sorted(watchers):
                     self.notice(watcher, Down(ref=Ref(name), reason=because, final=final))
 
     def notice(self, watcher: str, notice: Down | Up) -> None:
-        """Send a notice to a watcher here. `Up` needs a `Down` before it; a second `Down` comes only for good."""
+        """Give a notice to a local watcher, unless the notice says nothing new."""
         cell = self._kernel.cells.get(watcher)
         if cell is None:
             return
@@ -147,7 +152,7 @@ class Watching:
 
     # --- actors here that are watched
     def _is_here(self, name: str) -> bool:
-        """Return whether an actor runs in this process, or is a stopped node of it that may be started again."""
+        """Return whether an actor belongs to this process. A stopped node still does, and may be started again."""
         return name in self._kernel.cells or self._kernel.peers.nodes.get(name) == self._kernel.process
 
     def notify(self, name: str, notice: Down | Up) -> None:
@@ -159,20 +164,23 @@ class Watching:
                 self._notice_process(watcher, notice)
 
     def unwatched(self, name: str) -> None:
-        """Forget the watchers of an actor here that has stopped. Those of a node stay, to hear when it starts again."""
+        """Forget the watchers of a stopped actor. The watchers of a node stay, since the node may start again."""
         if name not in self._kernel.peers.nodes:
             self.watchers.pop(name, None)
 
     def forget(self, process: str) -> None:
-        """Forget a lost process as a watcher. When it is back it says again which actors it watches."""
+        """Forget the watches that a lost process had on local actors."""
         for watchers in self.watchers.values():
             watchers.pop(process, None)
 
     def _notice_process(self, process: str, notice: Down | Up) -> None:
         link = self._kernel.peers.links.get(process)
-        if link is not None and not link.is_over:
-            kind, body = ("$down", (notice.reason, notice.final)) if isinstance(notice, Down) else ("$up", None)
-            self._kernel.mailroom.post_control(link, kind, "", notice.ref.name, body)
+        if link is None or link.is_over:
+            return
+        if isinstance(notice, Down):
+            self._kernel.mailroom.post_control(link, "$down", "", notice.ref.name, (notice.reason, notice.final))
+        else:
+            self._kernel.mailroom.post_control(link, "$up", "", notice.ref.name, None)
 
     # --- letters from other kernels
     def _on_watch(self, link: PeerLink, target: str, sender: str, _letter: Letter) -> None:

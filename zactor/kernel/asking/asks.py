@@ -1,7 +1,25 @@
-"""Asks and their answers within one process: functions of the kernel, which `Kernel` has as methods.
+"""Asks and their answers. Most functions of this file are methods of `Kernel`.
 
-An ask is a `Wait` in `Kernel.pending` until it is settled, once: by its answer, its deadline, or the end of its target.
-An answer never queues behind a mailbox; it reaches the asker in its next turn.
+An answer may never come, or may come just after the deadline. Still the asker must get exactly one result. So each ask
+is a `Wait` in `Kernel.pending`, and only the event that removes the `Wait` from there gives the result (`settle`). All
+later events find nothing, and are ignored.
+
+A deadline alone would be correct, but slow: the asker of a dead actor would wait in vain. So each event that rules out
+an answer settles the ask at once:
+
+    event                                   the asker gets    where
+    the handler returns                     the answer        `answer`
+    the handler raises `Refused`            that `Refused`    actors/life.py: `failed`
+    the handler raises anything else        ActorFailed       actors/life.py: `failed`
+    the receiver restarts during the work   ActorFailed       actors/life.py: `_abandon`
+    the receiver stops                      ActorStopped      actors/life.py: `_remove`
+    the receiver's process is lost          ConnectionLost    delivery/peers.py: `_lost`
+    the receiver drops the `Later`          NeverAnswered     `dropped`
+    the ask waits for itself                AskCycle          cycles.py
+    the deadline passes                     AskTimeout        actors/waits.py: `_expire`
+
+An ask that is still in the mailbox outlives a restart of the receiver: the new object handles the ask. A plain ask is
+never sent twice, since the handler may have run. `retries.py` and `numbered.py` repeat asks where that is safe.
 """
 
 from __future__ import annotations
@@ -41,7 +59,12 @@ def ask(
     promised: Wait | None = None,
     flags: int = 0,
 ) -> Wait:
-    """`Actor.ask`. `promised` is the `Wait` that `ask_soon` has returned for it."""
+    """Send a message, and return the `Wait` for the answer. For `ask_soon`, that `Wait` was `promised` before.
+
+    An ask that is made for another ask gets no later deadline than that parent: nobody could use a later answer.
+
+    The two fast paths are written out, since a whole local ask with its answer has only 15 Python calls.
+    """
     current = kernel.current
     parent = current.ask
     now_ns = kernel.world.now_ns()
@@ -73,6 +96,8 @@ def ask(
     if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
         kernel.waits.watch_deadline(deadline_ns)
     root = current.root or number
+
+    # The fast path to another process: add a letter to the open frame.
     peer = target.peer
     if peer is not None and target.cell is None and depth <= CHAIN_LENGTH_MAX:
         if message.__class__ is Opaque:
@@ -81,24 +106,28 @@ def ask(
         else:
             asked = asking(wait, now_ns)
             letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked)
-            if letters == 1:
+            if letters == 1:  # the first letter of a frame
                 kernel.peers.touch(peer)
             if letters:
                 return wait
+
+    # The fast path within the process. A receiver that is not held waits for nobody, so this ask closes no cycle.
     mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait)
-    to = target.cell
+    receiver = target.cell
     if (
-        to is not None
-        and len(to.mailbox) < to.limit
-        and not (to.held or message._may_change or depth > CHAIN_LENGTH_MAX)
+        receiver is not None
+        and len(receiver.mailbox) < receiver.limit
+        and not (receiver.held or message._may_change or depth > CHAIN_LENGTH_MAX)
     ):
-        to.mailbox.append(mail)  # as in `Actor.tell`: an actor that takes mail does not wait for this ask
-        if not to.queued:
-            to.queued = True
-            kernel.queue.append(to)
+        receiver.mailbox.append(mail)
+        if not receiver.queued:
+            receiver.queued = True
+            kernel.queue.append(receiver)
             if not kernel.armed:
                 kernel.arm()
         return wait
+
+    # The path with all checks.
     problem = kernel.mailroom.deliver(target, mail, wait)
     if problem is not None:
         kernel.dead_letter("full", mail, target.name, Overloaded(problem))
@@ -108,7 +137,7 @@ def ask(
 def ask_for(
     kernel: Kernel, cell: Cell, later: Later[Any], target: Ref[Any], message: Message[Any], timeout_ns: int
 ) -> Wait:
-    """`Actor.ask` on behalf of the message that a `Later` answers."""
+    """Ask on behalf of the message that a `Later` answers, with the deadline and the chain of that message."""
     before = kernel.current
     kernel.current = later.mail
     try:
@@ -122,7 +151,7 @@ def ask_for(
 def ask_soon(
     kernel: Kernel, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int
 ) -> Wait:
-    """`Actor.ask_soon`."""
+    """Promise an ask for the end of this turn. `tasks.ask_now` then calls `make` for the target and the message."""
     wait = Wait(cell, 0)
     if cell.soon is None:
         cell.soon = deque()
@@ -132,20 +161,20 @@ def ask_soon(
 
 
 def then(kernel: Kernel, wait: Wait, function: Callable[[Any, Any], None]) -> None:
-    """`Actor.then`."""
+    """Have `function(value, error)` called with the result, in a turn of the waiting actor."""
     assert not wait.done, "a result that is there already needs no `then`"
     wait.mail = wait.mail or kernel.current
     wait.notify = lambda done: function(done.value, done.error)
 
 
 def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None) -> None:
-    """Answer an ask, if there is one; never queues behind a mailbox."""
+    """Send the value or the error of the actor in `cell` to the asker. For a tell, `ask` is None."""
     if ask is None:
         return
     if cell.laters is not None:
         cell.laters.pop(ask.id, None)
     if error is not None:
-        # Its frames would keep this actor, its messages and its Laters in memory as long as the asker keeps the error.
+        # A traceback would keep the actor, its messages and its Laters in memory as long as the asker keeps the error.
         error.__traceback__ = error.__context__ = error.__cause__ = None
     if ask.__class__ is Wait:
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
@@ -171,9 +200,8 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
             unheard(kernel, cell, ask.mail, error, is_job=True)
     else:
         assert isinstance(ask, BatchAsk)
-        _answer_each(
-            kernel, cell, ask.mails, _elements(cell, ask, value) if error is None else [error] * len(ask.mails)
-        )
+        elements = _elements(cell, ask, value) if error is None else [error] * len(ask.mails)
+        _answer_each(kernel, cell, ask.mails, elements)
 
 
 def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
@@ -192,6 +220,7 @@ def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
 
 
 def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequence[Any]) -> None:
+    """Answer each message of a batch. An element that is an exception fails only the message at that position."""
     whole = kernel.current
     for mail, element in zip(mails, elements, strict=True):
         kernel.current = mail
@@ -218,7 +247,7 @@ def _handler_name(cell: Cell, kind: Any) -> str:
 
 
 def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
-    """Copy an answer within this process, if it can change. Returns it, or an error."""
+    """Copy a mutable answer, so that two actors never share state. Return (value, error)."""
     message: Any = ask.message
     try:
         copy = answer_copier(message.__class__) or (copied if value.__class__.__hash__ is None else None)
@@ -230,17 +259,19 @@ def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | Non
 def unsendable_answer(sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None) -> Failure:
     """Return the error for an asker whose answer is too large, or has a value that cannot be sent.
 
-    With the actor and the class of the message, its detail names the handler.
+    Given `cell` and the class of the message, the error names the handler.
     """
     handler = "" if cell is None else _handler_name(cell, kind)
     text = f"{sender}: its answer cannot be sent: {problem}"
     if isinstance(problem, TooLarge):
         return TooLarge(text)
-    return ActorFailed(text + (handler and f" (in {handler})"), handler and f"{handler} returned this answer")
+    if not handler:
+        return ActorFailed(text, "")
+    return ActorFailed(f"{text} (in {handler})", f"{handler} returned this answer")
 
 
 def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
-    """Convert an answer within this process to or from `Opaque`. Returns it, or an error."""
+    """Encode a local answer for a forwarding asker, or decode a forwarded answer. Return (value, error)."""
     message: Any = ask.message
     try:
         if value.__class__ is not Opaque:
@@ -259,7 +290,7 @@ def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
 
 
 def later(kernel: Kernel, cell: Cell) -> Later[Any]:
-    """`Actor.later`."""
+    """Return a `Later` for the current message. The cell remembers the ask, which fails if the actor ends first."""
     ask = kernel.current.ask
     if ask is not None:
         if cell.laters is None:
@@ -271,11 +302,12 @@ def later(kernel: Kernel, cell: Cell) -> Later[Any]:
 def answer_later(
     kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None
 ) -> None:
-    """Answer by a `Later`. One that outlived its actor does nothing: its asker was told when the actor ended."""
+    """Answer by a `Later`. After the end of the actor this does nothing: the asker has got an error already."""
     if ask is None or cell.laters is None or cell.laters.pop(ask.id, None) is None:
         return
-    if not (value.__class__ is Opaque and ask.__class__ is RemoteAsk and post_answer(kernel, cell, ask, value)):
-        kernel.answer(cell, ask, value, None if error is None else _as_failure(cell, error))
+    if value.__class__ is Opaque and ask.__class__ is RemoteAsk and post_answer(kernel, cell, ask, value):
+        return  # a forwarded answer has taken the fast path
+    kernel.answer(cell, ask, value, None if error is None else _as_failure(cell, error))
 
 
 def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
@@ -285,7 +317,7 @@ def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
 
 
 def settle(kernel: Kernel, wait: Wait, value: Any, error: BaseException | None) -> None:
-    """Hand a result or an error to the actor that waits for it, in its next turn."""
+    """Queue a value or an error for the next turn of the waiting actor. Only the first result of a `Wait` counts."""
     if kernel.pending.pop(wait.id, None) is None:
         return
     cell = wait.cell

@@ -1,18 +1,22 @@
 """Cancellation: the end of the work on an ask whose asker no longer waits.
 
-An asker either *withdraws* its ask on purpose, or is *gone*: its actor has ended, or its process is lost.
+Work for nobody wastes a worker, most of all under overload. But the asker cannot simply forget the ask: a balancer
+would then give the worker a new request while the old request still runs. So a *withdrawn* ask, which the asker has
+cancelled on purpose, still gets one answer, and only after the work has ended.
 
-| the ask is | withdrawn | its asker is gone |
-| --- | --- | --- |
-| in a mailbox | removed | removed if its handler has `concurrency` or `batch`, or if it has no deadline |
-| in the queue of a handler | removed | removed |
-| in a handler that waits | `Cancelled` is raised there | the same, and also at its deadline |
-| in a batch that runs | `Cancelled`, once all its askers have gone | the same |
-| answered by a `Later` | `on_given_up` is called | the same |
+An asker may also be *gone*: the actor has ended, or the process is lost. Nobody chose to cancel then, so an ordinary
+ask in a mailbox is still handled, for its effects.
 
-Durable actors are exempt, and so is a handler after `finish_anyway`. A job goes on when its asker is gone. Invariant: a
-withdrawn ask still gets one answer, and gets it when its work has ended. So a balancer knows when the place of a
-request is free. Each ask is found by its id. Begin with `given_up`.
+    the ask is                  withdrawn                      the asker is gone
+    in a mailbox                removed                        removed only with `concurrency`, `batch`, or no deadline
+    in the queue of a handler   removed                        removed
+    in a suspended handler      `Cancelled` is raised there    the same; also at the deadline
+    in a running batch          `Cancelled`, if nobody waits   the same
+    kept by a `Later`           `on_given_up` is called        the same
+
+Durable actors are never cancelled, nor is a handler after `finish_anyway`. A job goes on when the asker is gone.
+
+The file follows a cancellation: `cancel_ask` at the asker, `given_up` at the receiver, `cancel` in the receiver's turn.
 """
 
 from __future__ import annotations
@@ -49,14 +53,14 @@ ACKNOWLEDGES_FROM = 4
 """The first version of the protocol in which a kernel answers an ask that was withdrawn."""
 
 TAKEN_BACK = "taken back"
-"""The reason of a dead letter whose asker took it back or cancelled it. It is counted, and not logged."""
+"""The reason of a dead letter that the asker has withdrawn. Nothing went wrong, so such letters are not logged."""
 
 
 # --- at the asker
 def cancel_ask(kernel: Kernel, wait: Wait, withdraws: bool = True) -> None:
-    """End the work on an ask, wherever it is done. Without `withdraws`, its asker is gone.
+    """End the work on an ask, in this process or another. `withdraws=False` means that the asker is gone.
 
-    This is no output of an actor, so it may be called at any time.
+    The tap sees no output, so the kernel may call this outside of a turn.
     """
     withdraws = withdraws or wait.deadline_ns >= ENDLESS_NS
     if wait.target is not None and not given_up(kernel, wait.target.name, wait.id, "", withdraws):
@@ -85,7 +89,7 @@ def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
 
 
 def withdraw(kernel: Kernel, cell: Cell, wait: Wait) -> bool:
-    """Do an `Actor.cancel` of an ask."""
+    """Withdraw an ask for `Actor.cancel`. Return False if the asker has the result already."""
     if wait.__class__ is not Wait or wait.cell is not cell or wait.target is None:
         raise TypeError("self.cancel takes a timer, or what self.ask or self.forward has returned")
     if kernel.tap is not None:
@@ -97,47 +101,48 @@ def withdraw(kernel: Kernel, cell: Cell, wait: Wait) -> bool:
 
 
 # --- at the actor that was asked
-def given_up(kernel: Kernel, name: str, number: int, process: str, withdraws: bool = False) -> bool:
-    """End the work of an actor on an ask from `process` ("" is this one). Return False if there is none to end."""
+def given_up(kernel: Kernel, name: str, ask_id: int, process: str, withdraws: bool = False) -> bool:
+    """End an actor's work on an ask from `process` ("" is this process). Return whether there was work to end."""
     cell = kernel.cells.get(name)
     if cell is None or cell.kind._durability is not None:
         return False
     dispatcher = cell.dispatcher
-    task = kernel.serving.get(number)
+    task = kernel.serving.get(ask_id)
     ask: Wait | RemoteAsk | None = None
-    if dispatcher is not None and (batch := dispatcher.batches.get(number)) is not None:
-        return _leave_batch(kernel, cell, batch, number, process, withdraws)
+    if dispatcher is not None and (batch := dispatcher.batches.get(ask_id)) is not None:
+        return _leave_batch(kernel, cell, batch, ask_id, process, withdraws)
     if task is not None and task.cell is cell:
         ask = task.mail.ask
     elif cell.laters and cell.kind.on_given_up is not Actor.on_given_up:
-        ask = cell.laters.get(number)
+        ask = cell.laters.get(ask_id)
     if ask is None:
-        if kernel.turning is cell and withdraws:  # its turn counts its messages, and may still begin this one
-            kernel.waits.at(kernel.now_ns, partial(given_up, kernel, name, number, process, withdraws))
-        return (withdraws or dispatcher is not None) and take_out(kernel, cell, number, process, withdraws)
+        # A running turn has counted its messages, so none may be removed now. Try again after the turn.
+        if kernel.turning is cell and withdraws:
+            kernel.waits.at(kernel.now_ns, partial(given_up, kernel, name, ask_id, process, withdraws))
+        return (withdraws or dispatcher is not None) and take_out(kernel, cell, ask_id, process, withdraws)
     if ask.process != process or ask.__class__ is BatchAsk or (ask.flags & JOB and not withdraws):
         return False
     if withdraws:
         ask.flags |= WITHDRAWN
-    kernel.direct(cell, "cancel", number)
+    kernel.direct(cell, "cancel", ask_id)
     return True
 
 
-def take_out(kernel: Kernel, cell: Cell, number: int, process: str, withdraws: bool = True) -> bool:
+def take_out(kernel: Kernel, cell: Cell, ask_id: int, process: str, withdraws: bool = True) -> bool:
     """Remove an ask that no handler has begun, and fail it with `NotBegun`. Return whether it was found."""
-    queued = None if cell.dispatcher is None else cell.dispatcher.queued(number)
+    queued = None if cell.dispatcher is None else cell.dispatcher.queued(ask_id)
     if queued is not None:
         if queued.ask is None or queued.ask.process != process or (queued.ask.flags & JOB and not withdraws):
             return False
-        kernel.direct(cell, "cancel", number)  # the actor was fed this message, so its removal is an input
+        kernel.direct(cell, "cancel", ask_id)  # the actor was fed this message, so its removal is an input
         return True
-    deferred = None if cell.deferred is None else cell.deferred.find(number, process)
+    deferred = None if cell.deferred is None else cell.deferred.find(ask_id, process)
     if deferred is not None and cell.deferred is not None:
         if not (withdraws or _is_only_for_its_asker(cell, deferred)):
             return False
-        _drop(kernel, cell, cell.deferred.remove(number, process))
+        _drop(kernel, cell, cell.deferred.remove(ask_id, process))
         return True
-    mail = None if kernel.turning is cell else find_ask(cell, number, process)
+    mail = None if kernel.turning is cell else find_ask(cell, ask_id, process)
     if mail is None or not (withdraws or _is_only_for_its_asker(cell, mail)):
         return False
     if kernel.tap is not None:
@@ -149,17 +154,17 @@ def take_out(kernel: Kernel, cell: Cell, number: int, process: str, withdraws: b
 
 def process_gone(kernel: Kernel, process: str) -> None:
     """End the work for a process that is lost or has stopped."""
-    for number, task in kernel.serving.items():
+    for ask_id, task in kernel.serving.items():
         if task.mail.ask.__class__ is not BatchAsk:
-            given_up(kernel, task.cell.name, number, process)
+            given_up(kernel, task.cell.name, ask_id, process)
     for cell in kernel.cells.values():
         if cell.paused:
             cell.paused.discard(process)
         numbers = list(cell.laters or ())
         if cell.dispatcher is not None:
             numbers += cell.dispatcher.batches
-        for number in numbers:
-            given_up(kernel, cell.name, number, process)
+        for ask_id in numbers:
+            given_up(kernel, cell.name, ask_id, process)
         if cell.bytes and cell.kind._durability is None:
             for mail in [mail for mail in cell.waiting_mail() if mail.ask and mail.ask.process == process]:
                 if _is_only_for_its_asker(cell, mail):
@@ -175,13 +180,14 @@ def _is_only_for_its_asker(cell: Cell, mail: Mail) -> bool:
     return mail.ask.deadline_ns >= ENDLESS_NS or (handler is not None and handler.is_pooled)
 
 
-def _leave_batch(kernel: Kernel, cell: Cell, batch: BatchAsk, number: int, process: str, withdraws: bool) -> bool:
-    ask = batch.waiting.get(number)
+def _leave_batch(kernel: Kernel, cell: Cell, batch: BatchAsk, ask_id: int, process: str, withdraws: bool) -> bool:
+    """Remove one asker from a running batch. Cancel the batch if no asker is left, and the batch has no tells."""
+    ask = batch.waiting.get(ask_id)
     if ask is None or ask.process != process or (ask.flags & JOB and not withdraws):
         return False
     if withdraws:
         ask.flags |= WITHDRAWN
-    del batch.waiting[number]
+    del batch.waiting[ask_id]
     if not (batch.waiting or batch.has_tells):
         batch.flags |= ask.flags & WITHDRAWN
         kernel.direct(cell, "cancel", batch.id)
@@ -199,34 +205,35 @@ def _drop(kernel: Kernel, cell: Cell, mail: Mail) -> None:
 
 # --- in the turn of that actor
 def finish_anyway(kernel: Kernel) -> None:
-    """Let the handler that runs now go on to its end, also if its asker stops waiting."""
+    """Protect the current handler from cancellation."""
     if kernel.current.ask is not None:
         kernel.current.ask.flags |= FINISHING
 
 
-def cancel(kernel: Kernel, cell: Cell, number: int) -> None:
-    """Carry out the command to cancel a message: in its handler, in the queue of that handler, or for its `Later`."""
-    task = kernel.serving.get(number)
+def cancel(kernel: Kernel, cell: Cell, ask_id: int) -> None:
+    """Cancel a message that is in a suspended handler, in a handler's queue, or in a `Later`."""
+    task = kernel.serving.get(ask_id)
     if task is not None:
         if task.cell is cell:
-            _cancel_handler(kernel, cell, task, number)
-    elif cell.dispatcher is not None and cell.dispatcher.queued(number) is not None:
+            _cancel_handler(kernel, cell, task, ask_id)
+    elif cell.dispatcher is not None and cell.dispatcher.queued(ask_id) is not None:
         if kernel.tap is not None:
-            kernel.tap.input(cell, "cancel", number)
-        _drop(kernel, cell, cell.dispatcher.unqueue(number))
+            kernel.tap.input(cell, "cancel", ask_id)
+        _drop(kernel, cell, cell.dispatcher.unqueue(ask_id))
     else:
-        _forget_later(kernel, cell, number)
+        _forget_later(kernel, cell, ask_id)
 
 
-def _cancel_handler(kernel: Kernel, cell: Cell, task: Task, number: int) -> None:
-    del kernel.serving[number]  # it is cancelled only once
+def _cancel_handler(kernel: Kernel, cell: Cell, task: Task, ask_id: int) -> None:
+    """Raise `Cancelled` in a suspended handler, and pass the cancellation on to the ask that the handler awaits."""
+    del kernel.serving[ask_id]  # it is cancelled only once
     wait = task.wait
     ask = task.mail.ask
     assert ask is not None
     if ask.flags & FINISHING:
         return
     if kernel.tap is not None:
-        kernel.tap.input(cell, "cancel", number)
+        kernel.tap.input(cell, "cancel", ask_id)
     wait.leave(task)
     if wait.operation is not None:
         kernel.left_threads.add(task, wait)
@@ -238,7 +245,7 @@ def _cancel_handler(kernel: Kernel, cell: Cell, task: Task, number: int) -> None
 
 
 def _handler_ended(kernel: Kernel, mail: Mail, left: Wait, release: Callable[[], None] | None) -> None:
-    """Free the place of a cancelled handler, once the call or thread that it has `left` has ended, too."""
+    """Free the place of a cancelled handler, and answer the asker. First wait for a thread that the handler `left`."""
 
     def finish() -> None:
         if release is not None:
@@ -276,21 +283,22 @@ def _abort(kernel: Kernel, call: Wait) -> None:
 
 def _acknowledge(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk) -> None:
     """Tell the askers that have withdrawn that their work has ended."""
-    for each in [mail.ask for mail in ask.mails] if isinstance(ask, BatchAsk) else [ask]:
+    asks = [mail.ask for mail in ask.mails] if isinstance(ask, BatchAsk) else [ask]
+    for each in asks:
         if each is not None and each.flags & WITHDRAWN:
             kernel.fail_ask(each, AskCancelled(f"{format_id(each.id)} was cancelled after {cell.name} had begun"))
 
 
-def _forget_later(kernel: Kernel, cell: Cell, number: int) -> None:
+def _forget_later(kernel: Kernel, cell: Cell, ask_id: int) -> None:
     """Forget a `Later` whose asker no longer waits, and tell its actor."""
-    ask = None if cell.laters is None or cell.actor is None else cell.laters.pop(number, None)
+    ask = None if cell.laters is None or cell.actor is None else cell.laters.pop(ask_id, None)
     if ask is None or cell.actor is None:
         return
     if kernel.tap is not None:
-        kernel.tap.input(cell, "cancel", number)
+        kernel.tap.input(cell, "cancel", ask_id)
     cell.handled += 1  # so that `on_turn_end` follows
     _acknowledge(kernel, cell, ask)
     try:
-        cell.actor.on_given_up(number)
+        cell.actor.on_given_up(ask_id)
     except FAILURES as error:
         kernel.life.failed(cell, NOTHING, error, "on_given_up")

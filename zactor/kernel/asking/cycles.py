@@ -1,11 +1,15 @@
-"""Detection of cycles: an ask that waits for itself fails, instead of waiting for its deadline.
+"""Deadlocks of asks: an ask that waits for itself fails with `AskCycle`.
 
-There are two kinds of cycles. If all asks have one root, each ask has the chain of those before it. So the one that
-closes the cycle fails at once. Cycles of several roots have no such chain: a asks b while b asks a. For these, a
-handler that has waited `PROBE_NS` for an answer sends a probe along its ask. An actor that delays this ask, since it
-waits itself, forwards the probe. A probe that returns to its sender has found a cycle (Chandy, Misra and Haas 1983,
-"Distributed Deadlock Detection", the AND model with one resource). Every finder fails the ask with the smallest id, so
-exactly one ask of a cycle fails.
+A busy handler of `a` asks `b`, whose handler asks `a`. Neither can go on. The deadline would end that, but late, and
+with an error that does not name the cause. The kernel finds cycles in two ways:
+
+- Each ask carries the *chain* of the asks that wait for it. If the receiver waits for an ask of that chain, the new ask
+  fails on arrival (`closes`).
+- Chains miss a cycle whose asks began independently: `a` asks `b` while `b` asks `a`. So a handler that has waited
+  `PROBE_NS` sends a *probe* after its ask. A receiver that is waiting, too, sends the probe after its own ask. A probe
+  that meets an ask twice has found a cycle (Chandy, Misra and Haas 1983, "Distributed Deadlock Detection").
+
+Several probes may find the same cycle. Each fails the ask with the smallest id, so only one ask of the cycle fails.
 """
 
 from __future__ import annotations
@@ -23,19 +27,19 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 PROBE_NS_MAX = 1_280_000_000
-"""The longest time between two probes. It doubles each time: the last probe may have missed an ask in flight."""
+"""The longest pause between two probes for one ask. Probes are repeated, since a probe can overtake an ask."""
 
 
 class Cycles:
-    """The waiting asks of one kernel's actors."""
+    """Finds the cycles in which the actors of one kernel wait."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.blocked: dict[Cell, tuple[Wait, int, int]] = {}  # wait, start, time until the next probe
-        self.looking = False
+        self.blocked: dict[Cell, tuple[Wait, int, int]] = {}  # (awaited ask, start of the pause, pause until the probe)
+        self.looking = False  # whether a call of `_probe` is planned
 
     def closes(self, cell: Cell, ask: Wait | RemoteAsk) -> str | None:
-        """Return the cycle as text, if `cell` waits for something that this ask is a part of."""
+        """Return the cycle that an ask to `cell` would close, as text, or None."""
         busy = cell.busy()
         if busy is None or busy.wait.target is None:
             return None
@@ -46,16 +50,14 @@ class Cycles:
         return None
 
     def suspended(self, cell: Cell, wait: Wait) -> None:
-        """Note that a handler which keeps messages waiting now awaits an answer: its own, or it is the first in
-        `blocked`.
-        """
+        """Fail a busy handler's ask to its own actor, and make sure that probes are planned."""
         assert wait.target is not None
         if wait.target.name == cell.name:
             self._kernel.settle(wait, None, AskCycle(_text([cell.name])))
         if not self.looking:
-            self._look(self._kernel.now_ns)
+            self._plan_probes(self._kernel.now_ns)
 
-    def _look(self, now_ns: int) -> None:
+    def _plan_probes(self, now_ns: int) -> None:
         self.looking = True
         self._kernel.waits.at(now_ns + PROBE_NS, self._probe)
 
@@ -69,18 +71,20 @@ class Cycles:
                 self.blocked[cell] = (wait, now_ns, Backoff(PROBE_NS, PROBE_NS_MAX).after(span_ns))
                 self._follow(wait.target, ((cell.name, wait.id),))
         if self.blocked:
-            self._look(now_ns)
+            self._plan_probes(now_ns)
 
     def _follow(self, target: Ref[object], path: Chain) -> None:
         cell = self._kernel.cells.get(target.name)
         if cell is not None:
             self.arrive(cell, path)
         else:
-            self._kernel.mailroom.control(target.name, "$probe", path[0][0], path)
+            origin, _ = path[0]
+            self._kernel.mailroom.control(target.name, "$probe", origin, path)
 
     def arrive(self, cell: Cell, path: Chain) -> None:
         """Handle a probe that reached the target of the last ask in its path."""
-        task = self._holder(cell, path[-1][1])
+        _, ask_id = path[-1]
+        task = self._holder(cell, ask_id)
         if task is None or task.wait.target is None or task.wait.id not in self._kernel.pending:
             return
         edge = (cell.name, task.wait.id)
@@ -90,7 +94,7 @@ class Cycles:
             self._follow(task.wait.target, (*path, edge))
 
     def _holder(self, cell: Cell, number: int) -> Task | None:
-        """Return the suspended handler that keeps this ask waiting: the one that serves it, or the one before it."""
+        """Return the suspended handler that delays an ask: the ask's own handler, or an earlier busy handler."""
         serving = self._kernel.serving.get(number)
         if serving is not None:
             return serving if serving.cell is cell else None

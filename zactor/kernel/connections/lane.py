@@ -1,17 +1,21 @@
-"""One lane of a link: a stream of letters to another process, and the number of frames that came the other way.
+"""One lane of a link: the outbox of letters for another process, and the window that limits the frames in flight.
 
-Frames with letters are numbered from 1 and acknowledged by number. At most `WINDOW_FRAMES` or the bytes of the window
-are in flight unacknowledged. So the messages of a fast sender wait in its own process, where `tell` can raise
-`Overloaded`, and not in hidden queues.
+If each frame went straight to the socket, a fast sender's messages would pile up in the buffers of ZeroMQ and of the
+system. Nobody could count the messages there, or tell the sender to slow down. So frames are numbered and acknowledged,
+and only a *window* of frames may be in flight. The rest waits here, where a full outbox makes `tell` raise
+`Overloaded`.
+
+A letter passes three stations: the open frame (`Lane.batch`), the closed frames (`Lane.frames`), and the frames in
+flight (`Lane.unacknowledged`). No frame is ever sent twice, so the last station keeps only numbers.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from msgspec import Raw
+from msgspec import Raw, Struct
 
 from zactor.errors import TooLarge
 from zactor.kernel.connections.window import WINDOW_FRAMES, Window
@@ -35,51 +39,71 @@ from zactor.kernel.formats.wire import (
 from zactor.message import MESSAGE_SIZE_MAX, Load, encode
 from zactor.values.plain import Unkeepable, encoded
 
+if TYPE_CHECKING:
+    from zactor.kernel.cell import WaitingSender
+
 WINDOW_BYTES = 8 << 20
 """Most bytes in flight on a lane for small messages: enough for a full loopback at 4 ms a turn, and not much to hold.
 For bulk, `window.py` decides."""
 
 LETTERS_FIRST = 32
-"""Letters in the first frame of a pass. Each later one holds twice as many, up to `FRAME_LETTERS`. So the other side
-begins early, and a flood of messages still travels in full frames."""
+"""The letters in the first frame of a pass.
+
+Each further frame holds twice as many, up to `FRAME_LETTERS`. So the receiver begins early, and a flood still travels
+in full frames.
+"""
 
 OWED_MAX = WINDOW_BYTES // 4
-"""Bytes received since the last acknowledgement after which one is sent by itself."""
+"""After receiving this many bytes, a link sends an acknowledgement even without a letter."""
 
 OWED_FRAME = OWED_MAX // (WINDOW_FRAMES // 4)
-"""Bytes that each frame counts for at least, so that one is also sent after a quarter of the window's frames."""
+"""A frame counts as at least this many bytes, so that small frames are acknowledged after a quarter window, too."""
 
 OUTBOX_MESSAGES = 10_000
 OUTBOX_BYTES = 16 << 20
 """Messages and bytes that may wait on one lane before `tell` raises `Overloaded`."""
 
-Closed = tuple[bytes, "list[bytes]", int, int, int]
-"""A closed frame without its header: the encoded rest, blobs, messages in it, bytes of letters, the last ask up to
-there."""
-
-
 _COUNTS = tuple(b"\xdd" + count.to_bytes(4, "big") for count in range(FRAME_LETTERS + 1))
 """The first bytes of an array of so many elements: msgpack's array 32."""
 
 
-class FrameBuilder:
-    """Collects letters for one frame after another. Names that several letters use are written once.
+class ClosedFrame(Struct, gc=False):
+    """A frame that takes no more letters. The header is added when the frame leaves."""
 
-    Consecutive messages of one kind from an actor to another become one letter: the link's `tell` adds their bodies.
+    content: bytes  # names and letters, encoded
+    blobs: list[bytes]
+    messages: int  # without answers and control letters
+    size: int
+    last_ask: int  # the id of the lane's last ask, up to this frame
+
+
+class SentFrame(Struct, gc=False):
+    """The numbers of a frame in flight."""
+
+    sequence: int
+    size: int
+    messages: int
+    last_ask: int
+
+
+class FrameBuilder:
+    """The open frame of a lane. Each letter is encoded at once, so that the sender gets the error for a bad value.
+
+    Consecutive messages with the same envelope share a letter: `PeerLink.tell` adds only their `bodies`.
     """
 
     __slots__ = ("_head", "_head_names", "blobs", "bodies", "count", "letters", "like", "names", "next", "size")
 
     def __init__(self) -> None:
-        self.names: dict[str, int] = {}
-        self._head = b""  # that many names, encoded
-        self._head_names = -1
+        self.names: dict[str, int] = {}  # the index of each name
+        self._head = b""  # the encoded names of the last frame, for use in the next frame
+        self._head_names = -1  # the number of names in `_head`
         self.letters: list[bytes] = []
         self.blobs: list[bytes] = []
         self.size = 0
         self.count = 0  # of messages and other letters
-        self.next = 0  # the id of a message that can be added to the last letter, if all else is `like` it
-        self.like: tuple[Any, ...] = ()
+        self.next = 0  # the id that a message needs to share the last letter
+        self.like: tuple[Any, ...] = ()  # the rest of the envelope that such a message needs
         self.bodies: list[bytes] = []  # bodies of further messages in the last letter
 
     def add(
@@ -100,16 +124,16 @@ class FrameBuilder:
         """Encode one letter. Returns its size in bytes; raises `TooLarge`, or TypeError for a bad value."""
         names = self.names
         known = len(names)
-        a = names.setdefault(kind, known)
-        b = names.setdefault(target, len(names))
-        c = names.setdefault(sender, len(names))
+        kind_index = names.setdefault(kind, known)
+        target_index = names.setdefault(target, len(names))
+        sender_index = names.setdefault(sender, len(names))
         try:
             if blobs or load is not None:
                 rest = (len(blobs),) if load is None else (len(blobs), load)
-                letter = encode((a, b, c, id, cause, root, hlc, body, ask, *rest))
+                letter = encode((kind_index, target_index, sender_index, id, cause, root, hlc, body, ask, *rest))
                 size = len(letter) + sum(map(len, blobs))
             else:
-                letter = encode((a, b, c, id, cause, root, hlc, body, ask))
+                letter = encode((kind_index, target_index, sender_index, id, cause, root, hlc, body, ask))
                 size = len(letter)
             if size > size_max:
                 what = f"{kind} to {target}" if target else "it"  # an answer has no target
@@ -158,7 +182,7 @@ class FrameBuilder:
         self.bodies.clear()
 
     def forget_names(self, known: int) -> None:
-        """Keep only this many names. Else those of letters that are never sent would overflow the frame."""
+        """Remove the names that a refused letter has added. Such names could pile up beyond `NAMES_MAX`."""
         for name in list(self.names)[known:]:
             del self.names[name]
 
@@ -189,13 +213,13 @@ EMPTY = FrameBuilder().close()
 def frame(
     session: int, sequence: int, acknowledged: tuple[int, int, int], rest: bytes, protocol: int = PROTOCOL_VERSION
 ) -> bytes:
-    """A whole frame: its header and a closed batch."""
+    """Return a whole frame: a header, and the `rest` that `FrameBuilder.close` has returned."""
     header = encode((protocol, session, sequence, acknowledged))
     return b"\x96" + header[1:] + rest  # an array of four becomes one of six: msgpack's fixarray 0x9X
 
 
 def greeting(session: int, kind: str, body: Any, protocol: int = PROTOCOL_VERSION) -> bytes:
-    """A frame with one letter that opens or refuses a connection. It is read whatever its protocol is."""
+    """Return a frame that opens or refuses a session. Kernels of all protocol versions can read such a frame."""
     batch = FrameBuilder()
     batch.add(kind, "", "", 0, 0, 0, 0, body)
     return frame(session, 0, (0, 0, 0), batch.close(), protocol)
@@ -208,7 +232,7 @@ def _asking(ask: Asked, left_ns: int) -> Asking:
 
 
 class Lane:
-    """One stream to another process, and the number of frames that came the other way."""
+    """The outbox and the window of one lane, and the count of the frames that came the other way."""
 
     __slots__ = (
         "_closed_bytes",
@@ -238,14 +262,14 @@ class Lane:
     def __init__(self, number: int) -> None:
         self.number = number
         self.window = Window() if number == BULK else Window(WINDOW_BYTES)
-        self.weight = WINDOW_BYTES // self.window.bytes  # the cost of one of its bytes, relative to the smallest window
+        self.weight = WINDOW_BYTES // self.window.bytes  # a smaller window has to be acknowledged sooner
         self.letters_max = LETTERS_FIRST
-        self.waiters: deque[Any] = deque()  # senders that wait for room
+        self.waiters: deque[WaitingSender] = deque()
         self.batch = FrameBuilder()
         self.controls = 0  # letters of the open batch that are not messages
         self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
-        self.quota = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
-        self.frames: deque[Closed] = deque()  # closed frames that wait
+        self.quota = 0  # `PeerLink.tell` may fill the open frame up to this count; 0 closes that fast path
+        self.frames: deque[ClosedFrame] = deque()  # closed frames that wait
         self._closed_messages = 0
         self._closed_bytes = 0
         self.last_ask = 0  # the id of the last ask that was posted
@@ -253,11 +277,11 @@ class Lane:
         self.arrived = 0  # the id of the last ask that was acknowledged
         self.renewed_ns = 0  # the last search for asks that nobody waits for
         self.sent_bytes = 0  # of all frames of the session
-        self.sequence = 0
-        self.unacknowledged: deque[tuple[int, int, int, int]] = deque()  # (sequence, bytes, messages, last ask)
+        self.sequence = 0  # of the last frame that was sent
+        self.unacknowledged: deque[SentFrame] = deque()
         self.unacknowledged_bytes = 0
-        self.received = 0
-        self.granted = 0  # the last acknowledged frame; it is held back while this process holds too much
+        self.received = 0  # the sequence of the last frame that came
+        self.granted = 0  # the sequence that we acknowledge; behind `received` while this process is too full
 
     @property
     def messages(self) -> int:
@@ -272,18 +296,18 @@ class Lane:
     @property
     def in_flight(self) -> int:
         """Messages that were sent and not acknowledged when `acknowledge` was last called."""
-        return sum(entry[2] for entry in self.unacknowledged)
+        return sum(sent.messages for sent in self.unacknowledged)
 
     def empty(self) -> bool:
         """Return whether all letters were sent."""
         return not (self.frames or self.batch.letters)
 
     def full(self) -> bool:
-        """Return whether no further message is accepted. Answers and system letters always are."""
+        """Return whether the outbox refuses further messages. Answers and control letters are never refused."""
         return self.messages >= OUTBOX_MESSAGES or self.size >= OUTBOX_BYTES
 
     def has_capacity(self) -> bool:
-        """Return whether there is room for another whole frame."""
+        """Return whether the outbox could take another whole frame."""
         return (
             self.messages <= OUTBOX_MESSAGES - FRAME_LETTERS
             and self.size <= OUTBOX_BYTES - FRAME_BYTES - MESSAGE_SIZE_MAX
@@ -343,31 +367,31 @@ class Lane:
             self.close()
 
     def close(self) -> None:
-        """Close the open batch as a whole frame."""
+        """Move the open frame behind the closed frames."""
         self.keep(self._sealed(), is_last=True)
         self.quota = 0
         if self.letters_max < FRAME_LETTERS:
             self.letters_max *= 2
 
-    def _sealed(self) -> Closed:
+    def _sealed(self) -> ClosedFrame:
         batch = self.batch
         messages = batch.count - self.controls
         blobs = batch.blobs
         size = batch.size
         self.controls = 0
-        return batch.close(), blobs, messages, size, self.last_ask
+        return ClosedFrame(batch.close(), blobs, messages, size, self.last_ask)
 
-    def keep(self, closed: Closed, *, is_last: bool = False) -> None:
+    def keep(self, closed: ClosedFrame, *, is_last: bool = False) -> None:
         """Keep a closed frame here, to be sent next, or last."""
         if is_last:
             self.frames.append(closed)
         else:
             self.frames.appendleft(closed)
-        self._closed_messages += closed[2]
-        self._closed_bytes += closed[3]
+        self._closed_messages += closed.messages
+        self._closed_bytes += closed.size
 
-    def next(self, acknowledged: int, whole_frames: bool) -> Closed | None:
-        """Take out the next frame that may be sent. `keep` puts it back if sending fails."""
+    def next(self, acknowledged: int, whole_frames: bool) -> ClosedFrame | None:
+        """Take out the next frame, or return None if the window is full. `keep` puts a frame back."""
         if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
             self.acknowledge(acknowledged)
             if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
@@ -376,8 +400,8 @@ class Lane:
             self.letters_max = LETTERS_FIRST
         if self.frames:
             closed = self.frames.popleft()
-            self._closed_messages -= closed[2]
-            self._closed_bytes -= closed[3]
+            self._closed_messages -= closed.messages
+            self._closed_bytes -= closed.size
             return closed
         if whole_frames or not self.batch.letters:
             return None
@@ -387,9 +411,10 @@ class Lane:
         return self._sealed()
 
     def renew(self, left_ns: Callable[[int], int]) -> list[tuple[str, str, str, Letter]]:
-        """Encode all unsent letters again, each ask with the remaining time that `left_ns` returns for its id.
+        """Encode all unsent letters again, each ask with the remaining time that `left_ns(id)` returns.
 
-        Asks without remaining time are removed, and returned with their kind, target and sender.
+        Otherwise an ask that has waited here for long would promise the receiver time that the asker no longer has.
+        Asks without remaining time are removed, and returned with kind, target and sender.
         """
         if self.batch.letters:
             self.close()
@@ -397,13 +422,14 @@ class Lane:
         self.frames = deque()
         self._closed_messages = self._closed_bytes = 0
         expired = []
-        for rest, blobs, *_ in frames:
-            whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
+        for closed in frames:
+            whole = decode_frame(frame(0, 0, (0, 0, 0), closed.content))
             first = 0
             for letter in unfolded(whole.letters):
-                pieces = tuple(blobs[first : first + letter.blobs])
-                first = first + letter.blobs
-                names = whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender]
+                pieces = tuple(closed.blobs[first : first + letter.blobs])
+                first += letter.blobs
+                kind = whole.names[letter.kind]
+                names = (kind, whole.names[letter.target], whole.names[letter.sender])
                 ask = letter.ask
                 left = 0 if ask is None else left_ns(letter.id)
                 if ask is not None and left <= 0:
@@ -415,7 +441,7 @@ class Lane:
                     letter.body,
                     None if ask is None else _asking(ask, left),
                     pieces,
-                    is_message=ask is not None or names[0][:1] != "$",
+                    is_message=ask is not None or not kind.startswith("$"),
                     size_max=FRAME_SIZE_MAX,
                     load=letter.load,
                 )
@@ -425,8 +451,8 @@ class Lane:
         """Yield the letters of messages that will never be sent, with their kind, target and sender."""
         if self.batch.letters:
             self.close()
-        for rest, *_ in self.frames:
-            whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
+        for closed in self.frames:
+            whole = decode_frame(frame(0, 0, (0, 0, 0), closed.content))
             for letter in unbundled(whole.letters):
                 if letter.ask is not None or whole.names[letter.kind][:1] != "$":
                     yield whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender], letter
@@ -434,6 +460,7 @@ class Lane:
     def acknowledge(self, sequence: int) -> None:
         """Note that the other side has received all frames up to `sequence`."""
         unacknowledged = self.unacknowledged
-        while unacknowledged and unacknowledged[0][0] <= sequence:
-            _, size, _, self.arrived = unacknowledged.popleft()
-            self.unacknowledged_bytes -= size
+        while unacknowledged and unacknowledged[0].sequence <= sequence:
+            sent = unacknowledged.popleft()
+            self.arrived = sent.last_ask
+            self.unacknowledged_bytes -= sent.size

@@ -1,27 +1,28 @@
-"""The link with one other process: a pure state machine.
+"""The link with one other process, as a pure state machine: frames and the time go in, frames and events come out.
 
-Its inputs are received frames and the time. Its outputs are frames to send, and events for its owner: the link is open,
-or its session is lost. It uses no actor, no kernel and no socket. Three lanes carry letters in each direction
-(`lane.py`).
+ZeroMQ reconnects silently, and loses the frames that were in flight. A kernel that trusted the socket would deliver
+messages with gaps, or give a restarted process the mail of its predecessor. So each frame names a *session*, and has a
+sequence number within a lane (`lane.py`). `take` refuses a frame of another session, a repeated frame, and a frame
+after a gap. Thus messages arrive at most once, and in order.
 
-A **session** is one connection. Both sides increase its number when they lose the other. Frames of an older session, or
-with a gap before them, are never delivered. HELLO names the sender and the expected receiver. WELCOME says that the
-mailboxes exist, GOAWAY why not, and BYE that no more messages follow.
+A session begins with HELLO, which is answered by WELCOME or GOAWAY. A side that loses the connection raises the number
+of the session and says HELLO again; the higher number wins. An orderly end is a BYE from each side, which says how many
+frames were sent. Just closing the socket would lose the last frames.
 
-`OURS` and `THEIRS` have all states of a link, and the events that lead from one to the next. Only `PeerLink._step`
-changes the state.
+Each direction has a state: `OURS` for sending, `THEIRS` for receiving. Only `PeerLink._transition` changes these
+states. `delivery/peers.py` connects the links to sockets and actors.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import msgspec
 
 from zactor.errors import TooLarge
-from zactor.kernel.connections.lane import EMPTY, LETTERS_FIRST, OWED_FRAME, OWED_MAX, Lane, frame, greeting
+from zactor.kernel.connections.lane import EMPTY, LETTERS_FIRST, OWED_FRAME, OWED_MAX, Lane, SentFrame, frame, greeting
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
 from zactor.kernel.formats.wire import (
@@ -42,12 +43,22 @@ from zactor.kernel.formats.wire import (
 from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
 from zactor.values.packing import without_objects
 
-CLOSED, GREETING, OPEN, PARTING, REFUSED, GONE = "closed", "greeting", "open", "parting", "refused", "gone"
-"""States of our side: nothing was sent, HELLO was sent, WELCOME came, BYE was sent, GOAWAY came, the process is gone.
-Letters are sent only in `open` and `parting`."""
+if TYPE_CHECKING:
+    from zactor.kernel.cell import WaitingSender
 
-NEW, WELCOMED, LEAVING, LOST = "new", "welcomed", "leaving", "lost"
-"""States of the other side: it never greeted, it did, it said BYE, or the session in which it greeted is lost."""
+# The states of our side.
+CLOSED = "closed"  # nothing was sent
+GREETING = "greeting"  # our HELLO has no answer yet
+OPEN = "open"  # letters may leave
+PARTING = "parting"  # we have said BYE; answers may still leave
+REFUSED = "refused"  # GOAWAY came
+GONE = "gone"  # the process has ended
+
+# The states of the other side.
+NEW = "new"  # this incarnation has never greeted
+WELCOMED = "welcomed"  # its letters are accepted
+LEAVING = "leaving"  # it has said BYE; its last frames are still accepted
+LOST = "lost"  # the session in which it greeted is over
 
 OURS: dict[str, dict[str, str]] = {
     CLOSED: {"we say HELLO": GREETING, "a client says HELLO": OPEN, "over": GONE},
@@ -66,21 +77,23 @@ THEIRS: dict[str, dict[str, str]] = {
     LOST: {"it says HELLO": WELCOMED, "a client says HELLO": WELCOMED, "it says WELCOME": WELCOMED, "replaced": NEW},
 }
 
-OLD, REPEATED, GAP = "old session", "repeated", "gap"
-"""Reasons for not delivering the letters of a frame."""
+# The reasons for not delivering the letters of a frame.
+OLD = "old session"
+REPEATED = "repeated"
+GAP = "gap"
 
 LAYOUTS_MAX = 4096
-"""Most kinds of another process whose fields are remembered."""
+"""The most layouts that a link remembers, so that another process cannot fill the memory with layouts."""
 
 ENVELOPE_BYTES = 16 << 10
-"""More bytes than any letter has besides its body. A message near the limit is measured in its own letter."""
+"""An upper bound for the size of an envelope. A message this close to the size limit gets a separate letter."""
 
 Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 """`World.send`: process, lane, frame, blobs."""
 
 
 class LocalIdentity(msgspec.Struct):
-    """This process, as its HELLO describes it. Only members of the run know the `key`."""
+    """The facts of this process for a HELLO. `run` is the id of the topology run, and `key` is the shared secret."""
 
     run: str
     key: str
@@ -90,45 +103,40 @@ class LocalIdentity(msgspec.Struct):
 
 
 class ControlFrame(NamedTuple):
-    """A frame to send at once on control, before all waiting ones. `to`: a source; "" is the process itself."""
+    """Event: send this frame at once, ahead of all waiting frames. `to` is a connection, or "" for the process."""
 
     frame: bytes
     to: str = ""
 
 
 class SessionBegun(NamedTuple):
-    """Tells from which connection of the other side frames may come. `is_open`: letters can be sent, too."""
+    """Event: accept frames from the connection that has greeted. With `is_open`, letters may leave, too."""
 
     is_open: bool
 
 
 class SessionLost(NamedTuple):
-    """A session is over.
-
-    `stays`: the process never greeted, so nothing was sent, and its messages are still here. `lanes` show which asks
-    had been sent. `waiters` are senders that waited for room. `waiting` counts messages that were not sent, and
-    `in_flight` those that may have arrived or not.
-    """
+    """Event: a session is over. The fields are the remains of the session."""
 
     because: str
-    stays: bool
-    lanes: tuple[Lane, ...]
-    sources: set[str]
-    waiters: list[Any]
-    waiting: int
-    in_flight: int
+    stays: bool  # the process never greeted, so nothing was sent, and the outbox stays for the next session
+    lanes: tuple[Lane, ...]  # show which asks had been sent
+    sources: set[str]  # the connections of the session
+    waiters: list[WaitingSender]
+    waiting: int  # the number of messages that were not sent
+    in_flight: int  # the number of messages that may or may not have arrived
 
 
 Event: TypeAlias = ControlFrame | SessionBegun | SessionLost
 
 
 class PeerLink:
-    """The link with one other process, seen from this one."""
+    """This process's side of the link with one other process."""
 
     __slots__ = (
         "_acknowledged",
+        "_awaits_window",
         "_bye_due",
-        "_is_shut",
         "because",
         "has_moved",
         "heard_ns",
@@ -141,6 +149,7 @@ class PeerLink:
         "layouts",
         "life",
         "mail",
+        "needs_flush",
         "ours",
         "owed",
         "paused",
@@ -150,7 +159,6 @@ class PeerLink:
         "rights",
         "session",
         "sources",
-        "stirs",
         "theirs",
         "us",
     )
@@ -172,32 +180,32 @@ class PeerLink:
         self.protocol = us.protocols[1]  # the version that both speak
         self.reads_objects = True  # until its greeting says otherwise
         self.key_format = KEY_FORMAT  # the same
-        self.rights = rights  # of a client with its own key; None: it may do all that members may
-        self.life = life  # the number of the client's life in this session, chosen by the side that answers
+        self.rights = rights  # the limits of a client key; None allows everything
+        # A process numbers each client that it takes in. Another number in a repeated WELCOME shows the client that it
+        # was forgotten in between.
+        self.life = life
         self.is_reachable = True  # by the book
         self.ours = CLOSED
         self.theirs = NEW
         self.because = ""  # why it was refused, or is gone
         self.has_moved = False  # a node has left the process: refs are looked up for each message
-        self.paused: dict[str, deque[Any]] = {}  # by full actor there: the senders that wait for room
-        self.heard_ns = 0
-        self.late_ns = 0  # the delay of its loop, as it reported
-        self.layouts: dict[str, Layout] = {}  # the layouts of messages that it sends
-        self._begin()
+        self.paused: dict[str, deque[WaitingSender]] = {}  # by the name of a full actor there
+        self.heard_ns = 0  # when the last frame came
+        self.late_ns = 0  # the delay of the other loop, by the last heartbeat
+        self.layouts: dict[str, Layout] = {}  # the layouts of the other side's messages
+        self._begin_session()
 
-    def _begin(self) -> None:
-        """Begin a session without any frames."""
+    def _begin_session(self) -> None:
         self.lanes = (Lane(CONTROL), Lane(MAIL), Lane(BULK))
         self.mail = self.lanes[MAIL]
-        self.sources: set[str] = set()  # the connections from it, one a lane
+        self.sources: set[str] = set()  # the incoming connections, one for each lane
         self.owed = 0  # bytes that were received and not acknowledged: see OWED_FRAME
-        self.stirs = False  # whether `flush` has something to send that was not posted
+        self.needs_flush = False  # a received frame has given `flush` something to do
         self._acknowledged = (0, 0, 0)  # the last frame of each lane that the other side has received
-        self._is_shut = False  # whether a frame waits for acknowledgements
-        self._bye_due = (0, 0)  # the frames of mail and bulk that it had sent before its BYE
+        self._awaits_window = False  # whether a frame waits for acknowledgements
+        self._bye_due = (0, 0)  # the last sequences of mail and bulk, by the other side's BYE
 
-    def _step(self, event: str) -> None:
-        """Go to the states that an event leads to."""
+    def _transition(self, event: str) -> None:
         self.ours = OURS[self.ours].get(event, self.ours)
         self.theirs = THEIRS[self.theirs].get(event, self.theirs)
 
@@ -208,17 +216,17 @@ class PeerLink:
 
     @property
     def is_welcome(self) -> bool:
-        """Whether letters from it are accepted."""
+        """Whether letters from the other side are accepted."""
         return self.theirs in (WELCOMED, LEAVING)
 
     @property
     def has_greeted(self) -> bool:
-        """Whether this incarnation ever greeted. Before that, no letter is sent to it."""
+        """Whether this incarnation has ever greeted. No letter leaves before a greeting."""
         return self.theirs != NEW
 
     @property
     def is_leaving(self) -> bool:
-        """Whether it has said BYE."""
+        """Whether the other side has said BYE."""
         return self.theirs == LEAVING
 
     @property
@@ -241,12 +249,12 @@ class PeerLink:
         """Return the HELLO to send, if nothing was said yet and the process can be reached."""
         if self.ours != CLOSED or not self.is_reachable:
             return None
-        self._step("we say HELLO")
+        self._transition("we say HELLO")
         self.heard_ns = now_ns  # its silence is measured from here
         return self.hello()
 
     def hello(self) -> bytes:
-        """Return a HELLO. Sending it twice does no harm."""
+        """Return a HELLO, which may be sent any number of times."""
         us = self.us
         hello = Hello(us.run, us.key, us.process, us.incarnation, self.process, us.protocols, True, KEY_FORMAT, True)
         return greeting(self.session, "$hello", hello)
@@ -254,7 +262,7 @@ class PeerLink:
     def hear_hello(
         self, source: str, session: int, now_ns: int, protocol: int = PROTOCOL_VERSION, reads_objects: bool = True
     ) -> list[Event] | None:
-        """Agree on a session and welcome the other side. Return None if another connection is used instead."""
+        """Agree on a session, and welcome the other side. Return None if the session has another connection."""
         if session < self.session and not self.is_client:  # this side has the newer session
             hello = self.greet(now_ns) if self.ours in (CLOSED, GONE) else self.hello()
             return [] if hello is None else [ControlFrame(hello)]
@@ -262,18 +270,18 @@ class PeerLink:
         if session > self.session:
             if self.is_welcome or self.is_open:
                 events.append(self._end("lost", f"{self.process} opened a new connection"))
-            elif self.ours == GREETING:  # to a HELLO of the last session: it is repeated
-                self._step("lost")
+            elif self.ours == GREETING:  # our HELLO named the old session, and has to be said again
+                self._transition("lost")
             self.session = session
         elif self.is_welcome and source not in self.sources:
             return None
-        self._step("a client says HELLO" if self.is_client else "it says HELLO")
+        self._transition("a client says HELLO" if self.is_client else "it says HELLO")
         self.protocol = protocol
         self.reads_objects = reads_objects
         self.heard_ns = now_ns
         self.sources.add(source)
-        key = self.us.key if self.rights is None else ""
-        welcome = greeting(self.session, "$welcome", Welcome(key, self.life, protocol, reads_objects))
+        secret = self.us.key if self.rights is None else ""
+        welcome = greeting(self.session, "$welcome", Welcome(secret, self.life, protocol, reads_objects))
         events += [SessionBegun(self.is_client), ControlFrame(welcome, source if self.is_client else "")]
         hello = self.greet(now_ns)  # acknowledgements will be sent back, at least
         return events if hello is None else [*events, ControlFrame(hello)]
@@ -281,11 +289,12 @@ class PeerLink:
     def hear_answer(
         self, source: str, kind: str, session: int, welcome: Welcome | None, because: str, now_ns: int
     ) -> list[Event] | None:
-        """Handle a WELCOME that shows our key, a GOAWAY, or news that this client was forgotten. None: it was not
-        awaited.
+        """Handle WELCOME, GOAWAY, or `$forgotten`, by which a process tells a client to greet again.
+
+        Return None for an answer that nobody awaits. `welcome` is None unless the letter has shown the right secret.
         """
         is_answer = session == self.session and self.ours == GREETING
-        is_own = source[-1:] == "#"  # by a connection that this side opened
+        is_own = source[-1:] == "#"  # a connection that this side has opened has no token
         if kind == "$forgotten" and self.is_open and (is_own or source in self.sources):
             return [self._end("lost", f"{self.process} lost its connection to us")]
         if kind == "$goaway" and is_own:
@@ -301,7 +310,7 @@ class PeerLink:
             self.life = welcome.life
             self.protocol = welcome.protocol
             self.reads_objects = welcome.reads_objects
-            self._step("it says WELCOME")
+            self._transition("it says WELCOME")
             self.heard_ns = now_ns
             self.sources.add(source)
             return [SessionBegun(is_open=True)]
@@ -325,10 +334,10 @@ class PeerLink:
             if self.ours == PARTING and self.theirs == LEAVING:
                 in_flight = 0  # all messages have arrived; only the last acknowledgements are missing
             waiters = self.turn_away()
-            self._begin()
+            self._begin_session()
         self.session += 1
         self.because = because
-        self._step(event)
+        self._transition(event)
         return SessionLost(because, stays, lanes, sources, waiters, waiting, in_flight)
 
     def lose(self, because: str) -> SessionLost | None:
@@ -338,7 +347,7 @@ class PeerLink:
         return self._end("over" if self.is_client else "lost", because)
 
     def close(self, because: str, *, is_over: bool = True) -> SessionLost:
-        """Drop all that waits for the process, until it greets again, or for good."""
+        """End the session, and drop the outbox even if the process never greeted. `is_over`: send no new HELLO."""
         return self._end("over" if is_over else "lost", because, stays=False)
 
     def pause(self, actor: str) -> None:
@@ -346,8 +355,8 @@ class PeerLink:
         self.paused.setdefault(actor, deque())
         self.hold()
 
-    def turn_away(self) -> list[Any]:
-        """Remove and return the senders that wait for room: there will be none."""
+    def turn_away(self) -> list[WaitingSender]:
+        """Remove and return all senders that wait for capacity."""
         queues = [*self.paused.values(), *(lane.waiters for lane in self.lanes)]
         self.paused = {}
         waiters = [entry for queue in queues for entry in queue]
@@ -359,32 +368,36 @@ class PeerLink:
         """Begin again with another incarnation of the process."""
         self.incarnation = incarnation
         self.session = 1
-        self._step("replaced")
+        self._transition("replaced")
 
     def read_book(self, gone: str | None, *, is_reachable: bool) -> None:
         """Use the book's entry of the process: whether it runs, or why it never will again."""
         self.is_reachable = is_reachable
         self.hold()
         if gone is None:
-            self._step("a new book")
+            self._transition("a new book")
         else:
             self.because = gone
-            self._step("over")
+            self._transition("over")
 
     # --- goodbye
+    def needs_goodbye(self) -> bool:
+        """Return whether a stop has to wait for this link: the link is open, or letters wait for a WELCOME."""
+        return self.is_open or (self.ours == GREETING and not all(lane.empty() for lane in self.lanes))
+
     def say_bye(self, stamp: int) -> bool:
-        """Say BYE if all messages were sent. Return whether it was said now."""
+        """Post a BYE if all messages have left. Return whether this call has posted the BYE."""
         control, mail, bulk = self.lanes
         if self.ours != OPEN or not (mail.empty() and bulk.empty()):
             return False
-        self._step("we say BYE")
+        self._transition("we say BYE")
         control.post("$bye", "", "", (0, 0, 0, stamp), (mail.sequence, bulk.sequence))
         return True
 
     def hear_bye(self, sent: tuple[int, int]) -> None:
-        """Handle the BYE of the other side, which has the numbers of its frames of mail and of bulk."""
+        """Handle the other side's BYE. `sent` has the last sequences of mail and bulk, which BYE may overtake."""
         self._bye_due = sent
-        self._step("it says BYE")
+        self._transition("it says BYE")
         self.hold()
 
     def has_parted(self) -> bool:
@@ -395,11 +408,12 @@ class PeerLink:
         if not self.is_client and any(lane.unacknowledged or not lane.empty() for lane in self.counted_lanes()):
             return False
         _, mail, bulk = self.lanes
-        return self._bye_due[0] <= mail.received and self._bye_due[1] <= bulk.received
+        last_mail, last_bulk = self._bye_due
+        return last_mail <= mail.received and last_bulk <= bulk.received
 
     # --- heartbeats
     def beat(self, late_ns: int, stamp: int) -> bytes | None:
-        """Send a heartbeat, with this loop's delay. Return the HELLO to repeat, if it was not answered."""
+        """Post a heartbeat with this loop's delay. While our HELLO has no answer, return a HELLO to send instead."""
         if self.ours == GREETING:
             return self.hello()
         if self.ours == OPEN:
@@ -407,7 +421,7 @@ class PeerLink:
         return None
 
     def silent_ns(self, now_ns: int) -> int:
-        """Return how long the process has been silent, if it should not be."""
+        """Return how long the other side has been silent, or 0 if no frame is expected."""
         return now_ns - self.heard_ns if self.is_welcome or self.ours == GREETING else 0
 
     # --- letters out
@@ -431,9 +445,9 @@ class PeerLink:
         load: Load | None = None,
         layout: Layout | None = None,
     ) -> int:
-        """Post an answer. It travels on control, ahead of all messages; a large one uses the bulk lane.
+        """Post a small answer on the control lane, past any flood of messages, and a large answer on the bulk lane.
 
-        Returns the bytes of a large answer, and 0 for any other.
+        Return the size of a large answer, and 0 for a small answer.
         """
         if self.is_over:
             return 0
@@ -464,17 +478,23 @@ class PeerLink:
             self.layouts[kind] = Layout(kind[kind.rfind(MARK) :], text)
 
     def post(self, lane: Lane, *letter: Any) -> None:
-        """Add a message's letter to a lane; see `Lane.post`."""
+        """Add a message to a lane, with the arguments of `Lane.post`. Then open the fast path, if that is safe."""
         lane.post(*letter, is_message=True)
-        if lane is self.mail and not lane.quota and lane.batch.letters and not self._is_held() and lane.has_capacity():
+        if (
+            lane is self.mail
+            and not lane.quota
+            and lane.batch.letters
+            and not self._needs_checks()
+            and lane.has_capacity()
+        ):
             lane.quota = lane.letters_max - 1
 
     def hold(self) -> None:
-        """Close the fast path of `tell`: from here on it has to check before it adds a message."""
+        """Close the fast path of `tell`, so that the next message gets all checks of `Mailroom.deliver`."""
         for lane in self.lanes:
             lane.quota = 0
 
-    def _is_held(self) -> bool:
+    def _needs_checks(self) -> bool:
         return bool(
             self.is_over
             or self.theirs == LEAVING
@@ -483,10 +503,10 @@ class PeerLink:
             or any(lane.waiters for lane in self.lanes)
         )
 
-    def _reopen(self) -> None:
-        """Let `tell` begin the next frame, if all letters were sent."""
+    def _open_fast_path(self) -> None:
+        """Let `tell` begin the next frame without checks, if the outbox is empty."""
         mail = self.mail
-        if not (mail.quota or mail.batch.letters or mail.frames or self.ours == PARTING or self._is_held()):
+        if not (mail.quota or mail.batch.letters or mail.frames or self.ours == PARTING or self._needs_checks()):
             mail.quota = LETTERS_FIRST - 1
 
     def tell(
@@ -500,11 +520,13 @@ class PeerLink:
         hlc: int,
         ask: Asking | None = None,
     ) -> int:
-        """Add a message to the open batch, if no further checks are needed. Returns the number of letters in it.
+        """The fast path: add a message to the open frame, and return the number of messages in that frame.
 
-        0: use `post` instead, as for the last letter of a frame, the first of its kind, and all while there is no room.
-        After the first letter of a batch the link must be flushed. This is the main cost of a message to another
-        process for its sender, so the code is written out for speed.
+        After 1, the caller has to plan a flush. After 0, nothing was added, and the caller has to take the path with
+        all checks. `Lane.quota` stands for these checks: whatever could refuse a message sets the quota to 0 (`hold`).
+
+        `FrameBuilder.add` is written out here. In a flood, a message costs fewer than 7 Python calls in both processes
+        together, so each further call would show.
         """
         lane = self.mail
         batch = lane.batch
@@ -544,7 +566,7 @@ class PeerLink:
         return count + 1
 
     def _tell_packed(self, message: Message[Any], id: int, like: tuple[Any, ...]) -> int:  # noqa: A002
-        """Do a `tell` for a class whose messages are prepared for the encoder."""
+        """The fast path for a class whose values have to be packed for the encoder."""
         lane = self.mail
         (wire, pack) = signed_and_packer(message.__class__)
         if pack is None or wire not in lane.kinds:
@@ -565,7 +587,7 @@ class PeerLink:
         return count
 
     def _tell_alike(self, message: Any, id: int, is_ask: bool) -> int:  # noqa: A002
-        """Add a message to the letter before it, from which only its id and body differ."""
+        """Add only the body of a message to the last letter, whose envelope is the same but for the id."""
         lane = self.mail
         batch = lane.batch
         try:
@@ -587,8 +609,11 @@ class PeerLink:
 
     # --- frames out
     def flush(self, send: Send, now_ns: int = 0, *, whole_frames: bool = False) -> int:
-        """Send all that the windows allow; with `whole_frames` only closed frames. Return how many were sent."""
-        self.stirs = False
+        """Send the frames that the windows allow, and return the number of messages that have left.
+
+        With `whole_frames`, the open frame stays, since the pass may add more letters.
+        """
+        self.needs_flush = False
         if self.ours != OPEN and self.ours != PARTING:
             return 0
         shipped = 0
@@ -598,42 +623,41 @@ class PeerLink:
             while lane.batch.letters or lane.frames:
                 leaving = lane.next(self._acknowledged[lane.number], whole_frames)
                 if leaving is None:
-                    self._is_shut = True
+                    self._awaits_window = True
                     break
-                rest, blobs, messages, size, last_ask = leaving
+                content = leaving.content
                 sequence = lane.sequence + 1
                 if not self.reads_objects:  # names and letters are two values, and so an array of two
-                    rest = without_objects(b"\x92" + rest)[1:]
-                if not send(
-                    self.process, lane.number, frame(self.session, sequence, granted, rest, self.protocol), blobs
-                ):
+                    content = without_objects(b"\x92" + content)[1:]
+                whole = frame(self.session, sequence, granted, content, self.protocol)
+                if not send(self.process, lane.number, whole, leaving.blobs):
                     lane.keep(leaving)
                     break
                 lane.sequence = sequence
-                lane.asked = last_ask
-                lane.unacknowledged.append((sequence, size, messages, last_ask))
-                lane.unacknowledged_bytes += size
-                lane.sent_bytes += size
+                lane.asked = leaving.last_ask
+                lane.unacknowledged.append(SentFrame(sequence, leaving.size, leaving.messages, leaving.last_ask))
+                lane.unacknowledged_bytes += leaving.size
+                lane.sent_bytes += leaving.size
                 if lane is bulk:
                     bulk.acknowledge(self._acknowledged[BULK])
                     bulk.window.sent(sequence, bulk.unacknowledged_bytes, now_ns)
-                shipped += messages
-                self.owed = 0
+                shipped += leaving.messages
+                self.owed = 0  # each frame carries the acknowledgements
         if not (mail.quota or whole_frames):
-            self._reopen()
+            self._open_fast_path()
         if self.owed and (self.owed >= OWED_MAX or self.ours == PARTING or self.theirs == LEAVING):
             self.acknowledge(send)
         return shipped
 
     def acknowledge(self, send: Send, lane: int = CONTROL) -> None:
-        """Acknowledge the received frames, in a frame of its own."""
+        """Send acknowledgements in an empty frame, when no frame with letters is about to leave."""
         control, mail, bulk = self.lanes
         granted = (control.granted, mail.granted, bulk.granted)
         if self.is_open and send(self.process, lane, frame(self.session, 0, granted, EMPTY, self.protocol), []):
             self.owed = 0
 
     def grant(self) -> bool:
-        """Acknowledge all received frames, since there is room again. Return whether any were held back."""
+        """Release the acknowledgements that `take` has held back. Return whether there were any."""
         if all(lane.granted == lane.received for lane in self.lanes):
             return False
         for lane in self.lanes:
@@ -643,25 +667,25 @@ class PeerLink:
 
     # --- frames in
     def take(self, lane: Lane, frame: Frame, size: int, now_ns: int, *, has_capacity: bool) -> str | None:
-        """Receive a frame of `size` bytes on a lane. Returns why its letters must not be delivered, or None.
+        """Check session and order of a received frame. Return why the letters must not be delivered, or None.
 
-        Without room it is accepted, but acknowledged only at the next `grant`: this slows down the other side.
+        Without capacity, the frame is accepted but acknowledged only after `grant`. The sender's window then fills up.
         """
         theirs = self.theirs
         if frame.session != self.session or (theirs != WELCOMED and theirs != LEAVING):
             return OLD
         self.heard_ns = now_ns
-        # The numbers in each frame grow with the time of sending, so the greater ones are the later ones.
+        # Frames of different lanes overtake each other. Acknowledgements only grow, so the greatest is the latest.
         if frame.acknowledged > self._acknowledged:
             self._acknowledged = frame.acknowledged
             bulk = self.lanes[BULK]
             if bulk.unacknowledged:
                 bulk.window.acknowledged(frame.acknowledged[BULK], now_ns)
-            if self._is_shut:
-                self._is_shut = False
-                self.stirs = True
+            if self._awaits_window:
+                self._awaits_window = False
+                self.needs_flush = True
         if theirs == LEAVING or self.ours == PARTING:
-            self.stirs = True
+            self.needs_flush = True
         sequence = frame.sequence
         if not sequence:
             return None
@@ -673,7 +697,7 @@ class PeerLink:
         size *= lane.weight
         self.owed += size if size > OWED_FRAME else OWED_FRAME
         if self.owed >= OWED_MAX:
-            self.stirs = True
+            self.needs_flush = True
         return None
 
     def counted_lanes(self) -> tuple[Lane, ...]:

@@ -1,17 +1,19 @@
 """The rule of progress says when a reader is too slow. Links, streams and all gateways use this one rule.
 
-While bytes wait for a reader, the reader has to take `RATE_MIN` bytes a second. A reader that has fallen `PATIENCE_NS`
-behind that rate is ended. The number of bytes that wait does not matter: a burst is the writer's doing, so the writer
-has to wait. A reader that takes nothing is ended after `PATIENCE_NS`, however fast it was before.
+A reader that stops reading must not hold memory for ever. A limit on the waiting bytes would hit the wrong readers: a
+burst is the writer's doing, and even the fastest reader falls behind a burst.
 
-This module is pure. Its owner counts the bytes, and looks from time to time.
+So only the rate counts. While bytes wait, the reader has to take `RATE_MIN` bytes a second, and is ended after falling
+`PATIENCE_NS` behind that rate. A reader cannot save up more than `PATIENCE_NS` by being fast.
 """
 
 from __future__ import annotations
 
 RATE_MIN = 16 << 10
-"""Bytes a second that a reader has to take. TCP shows progress in steps of up to some 400 KiB, which take 25 s at this
-rate, and so fit into the patience."""
+"""The bytes a second that a reader has to take.
+
+TCP shows progress in jumps of up to some 400 KiB, which take 25 s at this rate, and so fit into the patience.
+"""
 
 PATIENCE_NS = 60_000_000_000
 """The time by which a reader may fall behind `RATE_MIN`."""
@@ -25,7 +27,7 @@ def reading_time_ns(size_bytes: int) -> int:
 
 
 class ReaderProgress:
-    """The progress of one reader. Make it when bytes begin to wait for the reader, and drop it when none wait.
+    """The progress of one reader, from the moment when bytes begin to wait until no bytes wait.
 
     `taken_bytes` is any counter that grows by each byte that the reader takes.
     """

@@ -1,9 +1,11 @@
 """The window of a bulk lane: the number of bytes that may be in flight, unacknowledged.
 
-Three blocks keep two processes busy: one is written, one is read, one is acknowledged. A long route also holds bytes:
-as many as it carries in a round trip. The window is the sum of both. It grows with each round trip until the route is
-full, which shows by longer round trips. It does not grow further, since bytes that wait for a full route would delay
-small messages, too.
+No fixed size fits. A small window leaves a long route idle: 768 KiB for each round trip of 40 ms are 19 MB/s. A large
+window fills the buffers of a short route, and small messages wait behind the bulk.
+
+So the window has two parts. Three blocks keep two processes busy: one block is written, one read, one acknowledged. The
+second part is the bytes that the route carries in a round trip. That part grows until round trips get longer, which
+shows that the route is full.
 """
 
 from __future__ import annotations
@@ -21,29 +23,27 @@ WINDOW_BYTES_MAX = WINDOW_FRAMES * FRAME_BYTES
 """16 MiB, which each side may have to hold for each other process: 400 MB/s at 40 ms."""
 
 NEAR_NS = 2_000_000
-"""The part of a round trip that three blocks cover, at 390 MB/s. Within one computer that is all of it, unless the
-computer is busy."""
+"""The part of a round trip that three blocks cover, at 390 MB/s. Within an idle computer, no trip takes longer."""
 
 SLACK = 4
-"""A route counts as full when a round trip takes this part longer than the shortest: both processes may be busy,
-too."""
+"""A route counts as full when a round trip exceeds the shortest by 1/SLACK. Less may be due to busy processes."""
 
 EASE = 16
-"""The largest part of itself by which the window shrinks at a time, since one late acknowledgement says little."""
+"""The window shrinks by at most 1/EASE at a time, since one late acknowledgement says little."""
 
 ROUTE_NS = 30_000_000_000
-"""The time after which the window begins again: a full route does not show that it has become longer."""
+"""After this time the window starts small again. A route that has become longer looks just like a full route."""
 
 
 class Window:
     """Measures the round trip of one frame at a time, and sets how many `bytes` may be in flight."""
 
-    __slots__ = ("_began_ns", "_frame", "_in_flight", "_left_ns", "_near_ns", "_shortest_ns", "bytes")
+    __slots__ = ("_began_ns", "_frame", "_in_flight", "_near_ns", "_sent_ns", "_shortest_ns", "bytes")
 
     def __init__(self, first_bytes: int = BLOCKS_BYTES) -> None:
         self.bytes = first_bytes
         self._frame = 0  # the frame that is measured now; 0: none
-        self._left_ns = 0
+        self._sent_ns = 0
         self._in_flight = 0  # the most bytes since that frame was sent
         self._shortest_ns = 0  # shortest round trip since the window began; 0: none was measured
         self._near_ns = 0  # the part of it that is not due to distance
@@ -54,7 +54,7 @@ class Window:
         if not self._frame:
             self._frame = frame
             self._in_flight = in_flight
-            self._left_ns = now_ns
+            self._sent_ns = now_ns
         elif in_flight > self._in_flight:
             self._in_flight = in_flight
 
@@ -63,7 +63,7 @@ class Window:
         if not 0 < self._frame <= frame:
             return
         self._frame = 0
-        trip_ns = max(1, now_ns - self._left_ns)
+        trip_ns = max(1, now_ns - self._sent_ns)
         if not self._began_ns:  # the very first frame waits until its connection is open
             self._began_ns = now_ns
             return
@@ -79,7 +79,7 @@ class Window:
         self._follow(trip_ns)
 
     def _follow(self, trip_ns: int) -> None:
-        """Adapt the window to the route: it had room for the bytes in flight if the trip took no longer."""
+        """Set the window to three blocks, plus the measured rate times the delay of the route."""
         distance_ns = max(0, self._shortest_ns - self._near_ns)
         distance_ns += distance_ns // SLACK
         wanted = min(BLOCKS_BYTES + self._in_flight * distance_ns // trip_ns, WINDOW_BYTES_MAX)

@@ -13,16 +13,20 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from zactor.kernel.addresses import ROUTED, WhoLeads
-from zactor.kernel.cell import RemoteAsk, Wait, chain_of
+from zactor.kernel.cell import Mail, RemoteAsk, Wait, chain_of, sender_name
 from zactor.kernel.connections.lane import Lane
 from zactor.kernel.delivery.between_copies import BETWEEN_COPIES
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.kernel.envelopes import shown_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
 from zactor.message import format_id
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+
+LOUD_DEAD_LETTERS = 10
+"""This many dead letters of each reason are logged one by one. Later, only each doubling of the count is."""
 
 SUMS_MAX = 100
 """Most sums between two flushes. Further dead letters are summed by their reason alone."""
@@ -67,6 +71,33 @@ class DeadLetterCounts:
         self.logged: Callable[[], None] = lambda: None  # called when the log has all losses so far
         self.on_unsent_tell: Callable[[str, int], None] | None = None  # of a client, with target and count
         self._sums: dict[tuple[str, str, str, str], tuple[int, int]] = {}  # how many, and the last id
+
+    def add_mail(self, reason: str, mail: Mail, target: str) -> None:
+        """Count one dead letter. Log the letter by itself, or in a sum if there are many of that reason."""
+        kernel = self._kernel
+        if reason_of(reason, getattr(mail.message, "wire", ""), mail.ask) == TAKEN_BACK:
+            kernel.dead[TAKEN_BACK] += 1
+            return
+        name = shown_name(mail.message)
+        count = kernel.dead[reason] + 1
+        is_power_of_two = count.bit_count() == 1
+        if count > LOUD_DEAD_LETTERS and not is_power_of_two:
+            self.add(reason, name, sender_name(mail) or "", target, mail.id)
+            return
+        self.flush()  # the counts in the log must only grow
+        kernel.dead[reason] += 1
+        fields = {
+            "reason": reason,
+            "message": name,
+            "id": format_id(mail.id),
+            "cause": format_id(mail.cause) if mail.cause else None,
+            "root": format_id(mail.root or mail.id),
+            "sender": sender_name(mail),
+            "target": target,
+            "count": kernel.dead[reason],
+        }
+        kernel.world.log(self.level(reason, target), target, "dead_letter", fields)
+        self.logged()
 
     def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
         """Count dead letters. `number` is the id of the last one."""

@@ -1,33 +1,33 @@
-"""The other processes of a run: the book, and the link with each process.
+"""The other processes: frames in both directions, and the consequences of a lost process.
 
-The **book** says which process an actor lives in and which incarnation of it is current; the launcher keeps it. Clients
-are in no book: a HELLO makes them known, until they say goodbye or are lost.
+When a connection breaks, nobody knows which of the last messages were handled. Sending these messages again could run a
+handler twice, and going on silently would leave a gap in their order. So a loss ends the whole *session* (`_lost`):
+open asks fail with `ConnectionLost`, unsent messages become dead letters, and watchers get `Down`.
 
-This module carries out the decisions of a link (`link.py`). Frames are received by `receive` and sent by `flush`, and
-asks to a lost process fail at once. Nothing from other processes is trusted: a frame that cannot be decoded, or is not
-allowed here, is counted with its source and dropped.
+Three things show a loss: the end of a connection (`disconnected`), silence (`heartbeats.py`), and the launcher's
+*address book* (`on_book`). The book names the process of each node, and the current incarnation of each process.
+Clients, whose names begin with `@`, are in no book: a client is known from its HELLO until its goodbye or loss.
 
-The failure detector is here, too. The end of a connection shows that a process was killed. Heartbeats are for processes
-that keep their connection but do nothing: they are paused, in an endless loop, or behind a broken cable.
+A `PeerLink` (`connections/link.py`) makes the decisions for one process. This file carries the decisions out, with the
+world and the actors. Begin with `flush` and `receive`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from zactor.clocks.hlc import merge
 from zactor.errors import ActorStopped, ConnectionLost
-from zactor.kernel.actors.left_threads import name_of
-from zactor.kernel.cell import GATEWAY, Mail, Wait
+from zactor.kernel.asking.cancelling import process_gone
+from zactor.kernel.cell import Mail, Wait, WaitingSender
 from zactor.kernel.connections.lane import Lane, greeting
 from zactor.kernel.connections.link import (
     CLOSED,
     GAP,
-    GREETING,
     OLD,
     ControlFrame,
     Event,
@@ -37,11 +37,12 @@ from zactor.kernel.connections.link import (
 )
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.between_copies import joins_only_copies
-from zactor.kernel.delivery.busy import BUSY, BusyPeers, BusySign
+from zactor.kernel.delivery.busy import BusyPeers
+from zactor.kernel.delivery.greetings import Greetings
+from zactor.kernel.delivery.heartbeats import FailureDetector
 from zactor.kernel.delivery.ledger import reason_of, sent_again
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES
 from zactor.kernel.formats.wire import (
-    BOOK,
     BULK,
     CONTROL,
     FRAME_SIZE_MAX,
@@ -50,47 +51,23 @@ from zactor.kernel.formats.wire import (
     STREAMS_PROTOCOL,
     ConnectionRoute,
     Frame,
-    Hello,
     Letter,
-    Welcome,
     decode_frame,
     lane_of,
 )
 from zactor.message import UNDECODABLE, Opaque, decoder
-from zactor.world import InThread
 
 if TYPE_CHECKING:
     from zactor.kernel.actors.following import FollowedLinks
     from zactor.kernel.scheduler import Kernel
 
-CLIENTS_MAX = 1_100
-"""Most clients at a time: a thousand clients, and some people who watch them."""
-
-EARLY_MAX = 1000
-"""HELLOs that are kept until the next book comes, which others may have got first: as many as a book has processes."""
-
-GREETING_SIZE_MAX = 4096
-
 LOUD_REJECTIONS = 10
-"""Refused frames of one kind that are logged one by one; after that, each time their number doubles."""
+"""This many refused frames of each reason are logged one by one. Later, only each doubling of the count is logged."""
 
 PROGRAM = "a program"
-"""The name under which the losses with all clients are summed: there is no end to their own names."""
+"""The name under which losses with clients are summed. A counter for each client would grow without a bound."""
 
-BEATS = 5
-"""The number of heartbeats in the time after which silence counts as loss."""
-
-GIL_ADVICE = (
-    "the process stood still while this function ran in a thread; unless the process was paused, a call has kept the "
-    "GIL: run it in a subprocess, or raise peer_timeout"
-)
-
-_hello = decoder(Hello)
-_welcome = decoder(Welcome)
-_goaway = decoder(tuple[str, bool])
 _bye = decoder(tuple[int, int])
-_late_ns = decoder(int)
-_busy_sign = decoder(BusySign)
 
 
 class ProcessEntry(msgspec.Struct, frozen=True):
@@ -112,13 +89,11 @@ class Peers:
         self._kernel = kernel
         self.us = us
         self.nodes: dict[str, str] = {}  # the process of each node
-        self._entries: dict[str, ProcessEntry] = {}
-        self._early: dict[str, tuple[str, Frame]] = {}  # HELLOs of incarnations that the present book does not have
-        self._lives = 0  # of clients: one that was forgotten and greets again begins another life in its old session
+        self.entries: dict[str, ProcessEntry] = {}
         self.links: dict[str, PeerLink] = {}
         self.sources: dict[str, tuple[PeerLink, Lane]] = {}  # the connections from which frames are accepted
         self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
-        self.leaving = False
+        self.leaving = False  # this process is saying goodbye
         self.crowded: Callable[[], str] = str  # returns why the world has no room for another client, or ""
         self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a client with its own key
         self.tell_book: Callable[[str], bool] = lambda _source: False  # answers a client that asks for the book
@@ -128,27 +103,25 @@ class Peers:
         self.rejections: Counter[str] = Counter()  # refused frames, by reason
         self.stamps_ahead: Counter[str] = Counter()  # processes whose clock is too far ahead to follow
         self.busy = BusyPeers(kernel)
-        self._timeout_ns = timeout_ns
-        self._interval_ns = timeout_ns // BEATS
-        self._beat_ns = 0  # the time of the next heartbeat
-        self._late_ns = 0  # how late the last one was
-        self._busy_ns = 0  # the time of all turns until then
+        self.has_heartbeats = timeout_ns > 0  # then the kernel has timers even at rest
+        self.greetings = Greetings(kernel, self)
+        self.heartbeats = FailureDetector(kernel, self, timeout_ns)
 
     # --- the book
     def on_book(
         self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
     ) -> None:
-        """Use the launcher's book: the process of each node, the state of each process, and the links that follow."""
+        """Use a new address book: the process of each node, the state of each process, and the links that follow."""
         for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
             self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
             self.links.pop(process).has_moved = True  # refs may keep the link, and the process may come back
-        before = self._entries
-        self._entries = entries
+        before = self.entries
+        self.entries = entries
         for name, process in self.nodes.items():
             if nodes.get(name) != process and process in self.links:
                 self.links[process].has_moved = True
         self.nodes = nodes
-        self._begin_heartbeats()
+        self.heartbeats.begin()
         for process, entry in entries.items():
             if process != self.us.process:
                 self._read_entry(process, entry, before.get(process))
@@ -162,12 +135,10 @@ class Peers:
             function()
         if links:
             self._kernel.following.on_book(links)
-        early = self._early
-        self._early = {}
-        for source, hello in early.values():
-            self._on_hello(source, hello, is_late=True)
+        self.greetings.on_book()
 
     def _read_entry(self, process: str, entry: ProcessEntry, was: ProcessEntry | None) -> None:
+        """Bring the link with a process in line with the new book. `was` is the entry of the book before."""
         link = self.links.get(process)
         if link is None:
             link = self.links[process] = PeerLink(self.us, process, entry.incarnation)
@@ -197,12 +168,12 @@ class Peers:
 
     def gone(self, process: str) -> str | None:
         """Return why a process never comes back, by the book."""
-        entry = self._entries.get(process)
+        entry = self.entries.get(process)
         return None if entry is None else entry.gone
 
     def runs(self, process: str) -> bool:
         """Return whether a process has begun and has not ended, by the book."""
-        entry = self._entries.get(process)
+        entry = self.entries.get(process)
         return entry is not None and entry.reachable
 
     def link_to(self, name: str) -> PeerLink | None:
@@ -211,7 +182,10 @@ class Peers:
 
     # --- frames in
     def receive(self, source: str, data: bytes, blobs: Sequence[bytes] = ()) -> bool:
-        """Receive a frame. Return False if its sender is unknown, or speaks another version of the protocol."""
+        """Check a frame, and pass the letters to `incoming.py`. `source` names the connection: a `ConnectionRoute`.
+
+        Return False if the sender is unknown, or speaks another version of the protocol.
+        """
         size = len(data)
         if blobs:
             size += sum(map(len, blobs))
@@ -225,12 +199,14 @@ class Peers:
             self.note_rejection(source, "undecodable frame", str(error))
             return entry is not None
         if frame.sequence == 0 and frame.letters:
-            return self._on_greeting(source, frame, size)
+            return self.greetings.take(source, frame, size)
         entry = entry or self._further_lane(source)
         if entry is None:  # a client that was forgotten still speaks the version that it has agreed on
-            is_spoken = self.us.protocols[0] <= frame.version <= self.us.protocols[1]
+            lowest, highest = self.us.protocols
+            is_spoken = lowest <= frame.version <= highest
         else:
-            is_spoken = frame.version == entry[0].protocol
+            link, lane = entry
+            is_spoken = frame.version == link.protocol
         if not is_spoken:
             self.note_rejection(source, "wrong version", f"speaks version {frame.version} of the protocol")
             return False
@@ -238,13 +214,12 @@ class Peers:
             if frame.letters or frame.sequence:  # else it is an acknowledgement that crossed a goodbye
                 self.note_rejection(source, "not introduced", "there was no HELLO")
                 if source[:1] == "@":  # a client that was lost for a while, and forgotten, must greet again
-                    self._say(source, greeting(0, "$forgotten", None))
+                    self.send_greeting(source, greeting(0, "$forgotten", None))
             return False
-        link, lane = entry
         kernel = self._kernel
         has_capacity = kernel.held_bytes < PROCESS_BYTES and (kernel.backlogs.takes_bulk or lane.number != BULK)
         problem = link.take(lane, frame, size, kernel.world.now_ns(), has_capacity=has_capacity)
-        if link.stirs:
+        if link.needs_flush:
             self.touch(link)
         if problem is not None:
             self._not_taken(link, lane, frame, problem)
@@ -260,12 +235,13 @@ class Peers:
                     self.stamps_ahead[link.process] += 1
                 kernel.hlc = merged
             if link.rights is None:
-                kernel.mailroom.take(link, frame, size, blobs)
+                kernel.incoming.take(link, frame, size, blobs)
             else:
-                kernel.mailroom.take_allowed(link, link.rights, frame, size, blobs)
+                kernel.incoming.take_allowed(link, link.rights, frame, size, blobs)
         return True
 
     def _not_taken(self, link: PeerLink, lane: Lane, frame: Frame, problem: str) -> None:
+        """Count a frame that is out of order. A gap ends the session, since delivery would skip messages."""
         if problem == OLD:
             if frame.letters:
                 self.note_rejection(link.name, problem, f"session {frame.session}, this is {link.session}")
@@ -279,13 +255,13 @@ class Peers:
         """Count a refused frame. Log it with its source, unless there are too many."""
         self.rejections[reason] += 1
         count = self.rejections[reason]
-        if count <= LOUD_REJECTIONS or count & (count - 1) == 0:
+        if count <= LOUD_REJECTIONS or count.bit_count() == 1:
             fields = {"source": source[:100], "reason": reason, "detail": detail[:200], "count": count}
             self._kernel.world.log("warning", "", "frame_refused", fields)
 
     # --- frames out
     def touch(self, link: PeerLink) -> None:
-        """Have a link's letters sent at the end of this pass."""
+        """Have a link flushed at the end of this pass. Call this after posting a letter."""
         if link.ours == CLOSED:
             self.greet(link.process)
         if link not in self.due:
@@ -296,7 +272,7 @@ class Peers:
     def flush(self) -> None:
         """Send all letters that were posted in this pass."""
         kernel = self._kernel
-        send = kernel.world.send if kernel.tap is None else kernel.ship
+        send = kernel.world.send if kernel.tap is None else self.ship
         due = self.due
         self.due = {}
         for link in due:
@@ -308,182 +284,50 @@ class Peers:
                 if self.leaving or link.is_leaving:
                     self._part(link)
 
+    def ship(self, process: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:
+        """Give a frame to the world and to the tap. Return False if the socket is full."""
+        kernel = self._kernel
+        is_sent = kernel.world.send(process, lane, frame, blobs)
+        if is_sent and kernel.tap is not None:
+            kernel.tap.sent(process, frame, blobs)
+        return is_sent
+
     def writable(self, process: str) -> None:
-        """Send by a connection that has room again, or is new."""
+        """Go on sending to a process whose socket was full, or has just connected."""
         link = self.links.get(process)
         if link is not None and link.is_open:
             self.touch(link)
 
     def relieved(self) -> None:
-        """Acknowledge the frames that were held back while the mailboxes, or the answers that wait, were too many."""
+        """Send the acknowledgements that were held back while this process had too many waiting bytes."""
         for link in self.links.values():
             if link.grant():
                 self.touch(link)
 
     def outbox_messages(self) -> int:
-        """Return the number of messages that were not sent yet, those of senders that wait for room included."""
+        """Return the number of messages that were not sent yet, including the messages of waiting senders."""
         return sum(
             link.outbox_messages + sum(len(lane.waiters) for lane in link.lanes) + sum(map(len, link.paused.values()))
             for link in self.links.values()
         )
 
-    def _say(self, to: str, frame: bytes) -> None:
+    def send_greeting(self, to: str, frame: bytes) -> None:
         """Send a greeting at once, before all waiting frames. `to` is a process, or a source for an answer."""
         self._kernel.world.send(to, CONTROL, frame, [])
 
-    # --- greetings
+    # --- the start of a session
     def greet(self, process: str) -> None:
         """Send a HELLO if none was sent yet, and the process can be reached."""
         link = self.links.get(process)
         hello = None if link is None else link.greet(self._kernel.world.now_ns())
         if hello is not None:
-            self._say(process, hello)
+            self.send_greeting(process, hello)
 
-    def _on_greeting(self, source: str, frame: Frame, size: int) -> bool:
-        """Handle a frame that greets, welcomes or refuses. Return whether its sender is allowed."""
-        letter = frame.letters[0]
-        if len(frame.letters) > 1 or size > GREETING_SIZE_MAX:
-            self.note_rejection(source, "bad HELLO", f"{len(frame.letters)} letters in {size} bytes")
-            return False
-        kind = frame.names[letter.kind] if letter.kind < len(frame.names) else ""
-        if kind == "$hello":
-            return self._on_hello(source, frame)
-        route = ConnectionRoute.parse(source)
-        if kind == BOOK and route is not None and route.process not in self.links and self.tell_book(source):
-            return True
-        link = None if route is None else self.links.get(route.process)
-        if kind == BUSY and route is not None and link is not None and self.rights_of(source) is None:
-            return self._on_busy(source, link, route, letter)
-        events = None
-        if route is not None and link is not None and (CONTROL, link.incarnation) == (route.lane, route.incarnation):
-            welcome = self._welcome_in(letter) if kind == "$welcome" else None
-            because, superseded = _refusal(letter) if kind == "$goaway" else ("", False)
-            events = link.hear_answer(source, kind, frame.session, welcome, because, self._kernel.world.now_ns())
-            if superseded and events:
-                self._kernel.life.end(None, f"{link.process} says: {because}; this is {self.us.incarnation}")
-        if events is None or link is None:
-            self.note_rejection(source, "frame out of place", f"{kind}, which nobody awaits")
-            return False
-        self._follow(source, link, events, again=kind != "$goaway")
-        return True
-
-    def _on_busy(self, source: str, link: PeerLink, route: ConnectionRoute, letter: Letter) -> bool:
-        """Handle the sign of a process whose loop is busy. It comes by a connection of its own."""
-        try:
-            sign: BusySign | None = _busy_sign(letter.body)
-        except UNDECODABLE:
-            sign = None
-        if sign is None or sign.key != self.us.key:
-            self.note_rejection(source, "not introduced", "a sign of life without the key of this run")
-            return False
-        if route.incarnation == link.incarnation:
-            self.busy.take(link.process, sign)
-            if sign.keeps_shards:
-                link.heard_ns = self._kernel.world.now_ns()
-        return True
-
-    def _welcome_in(self, letter: Letter) -> Welcome | None:
-        """Return a WELCOME, or None if it does not show our key."""
-        try:
-            welcome: Welcome = _welcome(letter.body)
-        except UNDECODABLE:
-            return None
-        return welcome if welcome.key == self.us.key else None
-
-    def _on_hello(self, source: str, frame: Frame, *, is_late: bool = False) -> bool:
-        try:
-            hello: Hello = _hello(frame.letters[0].body)
-        except UNDECODABLE as problem:
-            self.note_rejection(source, "bad HELLO", str(problem))
-            return False
-        process = hello.process
-        incarnation = hello.incarnation
-        expected = hello.expected
-        route = ConnectionRoute.parse(source)
-        if route is None or (process, incarnation, CONTROL) != route[:3] or not route.token:
-            self.note_rejection(source, "false name", f"calls itself {process!r} {incarnation}")
-            return False
-        us = self.us
-        link = self.links.get(process)
-        rights = self.rights_of(source)
-        if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
-            self.note_rejection(source, "false name", f"key {rights.name} calls itself {process!r}")
-            return False
-        if self.leaving and (link is None or not _remains(link)):
-            self._refuse(source, frame, f"{us.process} stops")
-            return False
-        key = us.key if rights is None else ""  # a client has its own key, and not that of the run
-        if (hello.run, hello.key, expected) != (us.run, key, us.process):
-            self.note_rejection(source, "wrong HELLO", f"{process!r} looks for {expected!r} of run {hello.run!r}")
-            is_key = hello.run == us.run and expected == us.process
-            what = "another key than" if is_key else f"{expected!r} of run {hello.run!r}, not"
-            self._refuse(source, frame, f"this is {us.process} of run {us.run}; the HELLO was for {what} it")
-            return False
-        protocol = self._protocol_with(source, frame, hello)
-        if not protocol:
-            return False
-        if link is None and process.startswith("@"):
-            link = self._new_client(source, frame, process, incarnation, rights)
-            if link is None:
-                return False
-        if link is None or link.incarnation < incarnation:
-            if process in self._entries or (not is_late and len(self._early) < EARLY_MAX):
-                self._early[process] = (source, frame)  # it was (re)started or added, and the new book has not come yet
-                return True
-            self.note_rejection(source, "unknown process", repr(process))
-            self._refuse(source, frame, f"{process} is not in the book of {us.process}")
-            return False
-        if link.incarnation != incarnation:
-            self.note_rejection(source, "old incarnation", f"{process!r} {incarnation}")
-            self._refuse(source, frame, f"incarnation {link.incarnation} of {process} runs", superseded=True)
-            return False
-        events = link.hear_hello(source, frame.session, self._kernel.world.now_ns(), protocol, hello.reads_objects)
-        if events is None:
-            self.note_rejection(source, "false name", f"{process!r} has another connection")
-            self._refuse(source, frame, f"{process} has another connection")
-            return False
-        link.key_format = hello.key_format
-        if not link.is_client:
-            self.busy.readers[process] = hello.reads_busy
-        self._follow(source, link, events, again=False)
-        return True
-
-    def _protocol_with(self, source: str, frame: Frame, hello: Hello) -> int:
-        """Return the highest protocol that both sides speak, or 0 if there is none: then the greeting was refused."""
-        (low, high), (its_low, its_high) = self.us.protocols, hello.protocols
-        protocol = min(high, its_high)
-        if protocol >= max(low, its_low):
-            return protocol
-        theirs = f"{its_low} to {its_high}"
-        self.note_rejection(source, "wrong version", f"{hello.process!r} speaks {theirs}")
-        known = f"{self.us.process} speaks versions {low} to {high} of zactor's protocol, and {hello.process} {theirs}"
-        self._refuse(source, frame, f"{known}: upgrade the older one")
-        return 0
-
-    def _new_client(
-        self, source: str, frame: Frame, process: str, incarnation: int, rights: Rights | None
-    ) -> PeerLink | None:
-        because = self.crowded()
-        clients = len(self.links) - len(self._entries) + 1  # the book also has this process
-        if not because and clients >= CLIENTS_MAX:
-            because = f"it has {CLIENTS_MAX:,} clients"
-        if because:
-            self.note_rejection(source, "no room for a client", because)
-            self._refuse(source, frame, f"it takes no more clients now: {because}")
-            return None
-        self._lives += 1
-        link = self.links[process] = PeerLink(self.us, process, incarnation, frame.session, self._lives, rights)
-        return link
-
-    def _refuse(self, source: str, hello: Frame, because: str, *, superseded: bool = False) -> None:
-        """Send GOAWAY to the sender of that HELLO, by the connection from which it came."""
-        self._say(source, greeting(hello.session, "$goaway", (because, superseded), hello.version))
-
-    def _follow(self, source: str, link: PeerLink, events: list[Event], *, again: bool) -> None:
-        """Carry out the events of a greeting. `again`: greet again after a loss."""
+    def carry_out(self, source: str, link: PeerLink, events: list[Event], *, again: bool) -> None:
+        """Carry out the events with which a link has answered a greeting. `again`: greet again after a loss."""
         for event in events:
             if isinstance(event, ControlFrame):
-                self._say(event.to or link.process, event.frame)
+                self.send_greeting(event.to or link.process, event.frame)
             elif isinstance(event, SessionLost):
                 self._lost(link, event, again=again)
             else:
@@ -515,6 +359,7 @@ class Peers:
         return self._introduce(source, link, route.lane)
 
     def _introduce(self, source: str, link: PeerLink, lane: int) -> tuple[PeerLink, Lane]:
+        """Accept the frames of a connection from now on, as one lane of a link."""
         link.sources.add(source)
         entry = self.sources[source] = (link, link.lanes[lane])
         if link.is_open:
@@ -525,8 +370,11 @@ class Peers:
     def disconnected(self, source: str, because: str) -> None:
         """Handle the end of a connection by which frames came."""
         entry = self.sources.pop(source, None)
-        if entry is not None and source in entry[0].sources:
-            self.lose(entry[0], because)
+        if entry is None:
+            return
+        link, _ = entry
+        if source in link.sources:
+            self.lose(link, because)
 
     def mend(self, process: str, because: str) -> None:
         """Begin a new session with a process that refuses connections, or after frames were lost."""
@@ -535,7 +383,7 @@ class Peers:
             self.lose(link, because)
 
     def lose(self, link: PeerLink, because: str, *, final: bool = False, again: bool = True) -> None:
-        """Handle the loss of a connection, for ever if `final`. All waits for it fail now, and a new session begins."""
+        """End the session with a process. `final`: the process never returns. `again`: greet for a new session."""
         is_parting = self.leaving or link.is_leaving
         lost = link.close(because) if final else link.lose(because)
         if lost is not None:
@@ -544,30 +392,16 @@ class Peers:
     def _lost(
         self, link: PeerLink, lost: SessionLost, *, again: bool, final: bool = False, is_parting: bool = False
     ) -> None:
+        """Tell all who depended on a session that has ended: senders, askers, working handlers, and watchers.
+
+        Each ask fails with "sent" or "not sent". Only "not sent" proves that no handler has run.
+        """
         kernel = self._kernel
         process = link.process
         because = lost.because
         asks = self._asks_of(link)
         if not lost.stays:
-            # One death ends several sessions: the connection breaks, the book says that the process has ended, and
-            # then that it was replaced. Only the first end is a warning, which also stands for the dead letters.
-            is_usual = link.is_client or (is_parting and not lost.waiting)  # clients come and go; a goodbye may cross
-            is_repeated = process in self.warned_of
-            if not is_usual:
-                self.warned_of.add(process)
-            unsure = self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
-            in_flight = 0 if joins_only_copies(kernel, process) else lost.in_flight
-            at_most = max(0, in_flight - sent_again(asks, lost.lanes)) + sum(unsure.values())
-            peer = PROGRAM if link.is_client else process
-            if at_most:
-                self.lost_messages[peer] += at_most
-            if not is_usual or (at_most and (kernel.ledger.is_on or not link.is_client)):
-                fields = {"peer": peer, "because": because, "outbox": lost.waiting, "lost_at_most": at_most}
-                level = "warning"
-                if is_repeated:
-                    level = "info" if lost.waiting or at_most else "debug"
-                kernel.world.log(level, "", "peer_lost", fields | ({"subscribers": unsure} if unsure else {}))
-                kernel.ledger.flush()
+            self._count_losses(link, lost, asks, is_parting=is_parting)
         for wait in asks:
             assert wait.target is not None
             sent = "sent" if wait.id <= lost.lanes[lane_of(wait.message)].asked else "not sent"
@@ -575,18 +409,47 @@ class Peers:
         if lost.stays:
             self.renew(link, "peer lost")
         else:
-            kernel.process_gone(process)
+            process_gone(kernel, process)
         kernel.watching.lost(process, because, final=final)
         kernel.world.disconnect(process)
         if again:
             self.greet(process)
 
+    def _count_losses(self, link: PeerLink, lost: SessionLost, asks: list[Wait], *, is_parting: bool) -> None:
+        """Drop the unsent messages of a lost session, and log how many more may have been lost in flight.
+
+        One death ends several sessions: the connection breaks, the book says that the process has ended, and then that
+        the process was replaced. Only the first end is a warning, which also stands for the dead letters.
+        """
+        kernel = self._kernel
+        is_usual = link.is_client or (is_parting and not lost.waiting)  # clients come and go; a goodbye may cross
+        is_repeated = link.process in self.warned_of
+        if not is_usual:
+            self.warned_of.add(link.process)
+        unconfirmed = self._forget(link, lost, "peer lost", ConnectionLost(lost.because, "not sent"))
+        in_flight = 0 if joins_only_copies(kernel, link.process) else lost.in_flight
+        at_most = max(0, in_flight - sent_again(asks, lost.lanes)) + sum(unconfirmed.values())
+        peer = PROGRAM if link.is_client else link.process
+        if at_most:
+            self.lost_messages[peer] += at_most
+        has_loss_to_log = at_most and (kernel.ledger.is_on or not link.is_client)
+        if is_usual and not has_loss_to_log:
+            return
+        fields = {"peer": peer, "because": lost.because, "outbox": lost.waiting, "lost_at_most": at_most}
+        if unconfirmed:
+            fields["subscribers"] = unconfirmed
+        level = "warning"
+        if is_repeated:
+            level = "info" if lost.waiting or at_most else "debug"
+        kernel.world.log(level, "", "peer_lost", fields)
+        kernel.ledger.flush()
+
     def _forget(
         self, link: PeerLink, lost: SessionLost, reason: str, error: ActorStopped | ConnectionLost
     ) -> dict[str, int]:
-        """Drop the content of a session: messages become dead letters, and senders that wait for room fail.
+        """Drop the content of a session: unsent messages become dead letters, and waiting senders fail.
 
-        Returns how many published messages each subscriber there may not have handled.
+        Return how many published messages each subscriber in that process may not have handled.
         """
         if link.is_client:
             self.links.pop(link.process, None)
@@ -600,14 +463,14 @@ class Peers:
         self._kernel.subscribing.forget(link.process, is_orderly=reason == "stopped")
         return self._kernel.publishing.forget(link.process)
 
-    def _turn_away(self, waiters: Iterable[Any], reason: str, error: ActorStopped | ConnectionLost) -> None:
-        """Fail the senders that wait for room: there will be none."""
+    def _turn_away(self, waiters: Iterable[WaitingSender], reason: str, error: ActorStopped | ConnectionLost) -> None:
+        """Fail the senders that wait for capacity in a process that takes nothing more."""
         for wait, target, mail in waiters:
             self._kernel.dead_letter(reason, mail, target.name)
             self._kernel.settle(wait, None, error)
 
     def renew(self, link: PeerLink, reason: str = "expired") -> None:
-        """Update the remaining time of asks that were not sent. Those that nobody waits for become dead letters."""
+        """Update the remaining time in the unsent asks of a link. Asks that have ended become dead letters."""
         kernel = self._kernel
         now_ns = kernel.world.now_ns()
 
@@ -631,14 +494,14 @@ class Peers:
 
     # --- goodbye
     def leave(self) -> None:
-        """Say BYE to all processes, after all messages to them were sent. `left` tells when that is done."""
+        """Begin the goodbye of this process: each link sends the last messages, and then BYE. See `left`."""
         self.leaving = True
         self._kernel.publishing.tell_of_losses(is_last=True)
         for link in list(self.links.values()):
             link.hold()
             if link.is_open:
                 self.touch(link)
-            elif not _remains(link):
+            elif not link.needs_goodbye():
                 self._let_go(link, f"{self.us.process} stops")
 
     def give_up(self) -> None:
@@ -652,19 +515,19 @@ class Peers:
 
     def left(self) -> bool:
         """Return whether no frame is in flight in either direction any more."""
-        return not any(map(_remains, self.links.values()))
+        return not any(link.needs_goodbye() for link in self.links.values())
 
     def _part(self, link: PeerLink) -> None:
-        """End a link when one side stops: say BYE in time, and close it when all frames have arrived."""
+        """Go on with a goodbye: say BYE once the outbox is empty, and close the link once all frames have arrived."""
         kernel = self._kernel
         if link.say_bye(kernel.hlc):
-            kernel.shipped += link.flush(kernel.ship, kernel.now_ns)
+            kernel.shipped += link.flush(self.ship, kernel.now_ns)
         if link.has_parted():
             stops = f"{link.process} has stopped"
             for wait in self._asks_of(link):
                 kernel.settle(wait, None, ActorStopped(stops))
             self._let_go(link, stops, is_over=True)  # until the next book: a HELLO would get no answer
-            kernel.process_gone(link.process)
+            process_gone(kernel, link.process)
             kernel.watching.lost(link.process, stops, final=False)
 
     def on_bye(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
@@ -672,77 +535,3 @@ class Peers:
         link.hear_bye(_bye(letter.body))
         self._turn_away(link.turn_away(), "stopped", ActorStopped(f"{link.process} stops"))
         self.touch(link)
-
-    # --- heartbeats
-    @property
-    def has_heartbeats(self) -> bool:
-        """Whether this kernel has timers even at rest, as in every world but the virtual one."""
-        return bool(self._timeout_ns)
-
-    def _begin_heartbeats(self) -> None:
-        if self._timeout_ns and not self._beat_ns:
-            self._next_beat(self._kernel.world.now_ns())
-
-    def _next_beat(self, now_ns: int) -> None:
-        self._beat_ns = now_ns + self._interval_ns
-        self._kernel.waits.at(self._beat_ns, self._beat)
-
-    def late_ns(self) -> int:
-        """Return how late this loop was for its last heartbeat, or is for the next."""
-        return max(self._late_ns, self._kernel.world.now_ns() - self._beat_ns if self._beat_ns else 0)
-
-    def _beat(self) -> None:
-        kernel = self._kernel
-        now_ns = kernel.world.now_ns()
-        self._late_ns = max(0, now_ns - self._beat_ns)
-        if self._late_ns > self._timeout_ns // 2:
-            self._blame_threads()
-        self._busy_ns = kernel.busy_ns
-        for link in list(self.links.values()):
-            if self._late_ns > self._interval_ns:
-                link.heard_ns = now_ns  # this process was late itself: frames from the others are still to be read
-            hello = link.beat(self._late_ns, kernel.hlc)
-            if hello is not None:
-                self._say(link.process, hello)
-            elif link.is_open:
-                self.touch(link)
-            silent_ns = link.silent_ns(now_ns)
-            # A route of an app may block the loop of its gateway. The end of the connection shows a gateway's death.
-            is_gateway = link.is_welcome and link.process.startswith(GATEWAY)
-            if silent_ns > self._timeout_ns and not is_gateway:
-                because = f"{link.process} was silent for {silent_ns / 1e9:.1f} s"
-                if link.is_welcome:
-                    self.lose(link, because)
-                else:  # Messages and asks wait for it. Log it each time: actors may watch it since the last one.
-                    kernel.watching.lost(link.process, because, final=False)
-        self._next_beat(now_ns)
-
-    def _blame_threads(self) -> None:
-        """Name the functions in threads after the loop has stood still, unless a handler has kept it that long."""
-        kernel = self._kernel
-        if kernel.busy_ns - self._busy_ns > self._late_ns // 2:  # `slow_handler` names that one
-            return
-        waits = [*kernel.pending.values(), *(entry[0] for cell in kernel.queue for entry in cell.inputs or ())]
-        for wait in waits:
-            if wait is not None and isinstance(wait.operation, InThread):
-                fields = {"function": name_of(wait.operation.function), "late_ms": round(self._late_ns / 1e6)}
-                kernel.world.log("warning", wait.cell.name, "interpreter_blocked", fields | {"because": GIL_ADVICE})
-                return
-
-    def on_beat(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
-        """Handle a heartbeat."""
-        link.late_ns = _late_ns(letter.body)
-
-
-def _refusal(letter: Letter) -> tuple[str, bool]:
-    """Return the reason of a GOAWAY, and whether a newer incarnation of this process runs."""
-    try:
-        because, superseded = _goaway(letter.body)
-    except UNDECODABLE:
-        return "no reason was given", False
-    return because, superseded
-
-
-def _remains(link: PeerLink) -> bool:
-    """Return whether a goodbye is needed: the process was greeted, and there is or was something to send."""
-    return link.is_open or (link.ours == GREETING and not all(lane.empty() for lane in link.lanes))

@@ -1,8 +1,13 @@
-"""The wire format between kernels: lanes, routes, letters and frames.
+"""The wire format between kernels: lanes, letters and frames.
 
-A **letter** is a message with its envelope; a **frame** is what one process sends another in one piece: a header, the
-names that its letters use, and the letters. Each letter's body is decoded on its own, so a bad one does not affect the
-others. All limits on the letters of a peer are here.
+A call of the socket costs far more than a small message. So a *frame* carries many *letters*, each a message with an
+envelope. The names of actors and classes stand once in a frame, and letters refer to the names by index. A table of
+names for the whole connection would be smaller, but then no frame could be read alone.
+
+The body of a letter stays undecoded until the receiver is known, so one bad body does not spoil the frame. Another
+process is not trusted: the limits on lengths and numbers are part of the types below, which the decoder checks.
+
+Processes of two releases work side by side, so the structs of this file grow only at the end.
 """
 
 from __future__ import annotations
@@ -29,8 +34,10 @@ from zactor.values.bulk import split_answer as split_answer
 from zactor.values.bulk import unsplit as unsplit
 
 PROTOCOLS = (3, 5)
-"""The lowest and the highest version of the protocol between kernels that this one speaks. Two kernels use the highest
-one that both know, as their greetings say. Greetings are only ever extended at the end."""
+"""The lowest and the highest version of the protocol that this kernel speaks.
+
+Two kernels agree on the highest common version in their greetings.
+"""
 
 PROTOCOL_VERSION = PROTOCOLS[1]
 
@@ -41,37 +48,43 @@ BUNDLES_PROTOCOL = 5
 """The first version that has bundles of calls and of answers."""
 
 ENDLESS_NS = 1 << 61
-"""A deadline from which on an ask has none: 73 years. The reader of a stream cancels it instead."""
+"""A deadline of 73 years or more means "no deadline". Streams have such asks, which their readers cancel."""
 
 FRAME_LETTERS = 128
 """Letters after which a frame is closed. A larger frame would not be faster (see tests/bench)."""
 
 NAMES_KEPT = 8
-"""Names that a batch keeps for its next frame, since an actor that sends seldom mostly needs the same ones."""
+"""Up to this many names are kept for the next frame of a lane, which mostly needs the same names."""
 
 NAMES_MAX = 3 * FRAME_LETTERS + NAMES_KEPT + 1
-"""Most names in a frame: those of its letters, those that were kept, and the kind of its bundles."""
+"""The most names in a frame: kind, target and sender of each letter, the kept names, and the kind of bundles."""
 
 FRAME_BYTES = 256 << 10
 """Bytes after which a frame is closed. One more message may come on top."""
 
 FRAME_SIZE_MAX = MESSAGE_SIZE_MAX + FRAME_BYTES + (64 << 10)
-"""Largest size of a frame: a closed one, one largest message, and a header with its names. Larger ones are refused by
-name."""
+"""The largest frame: a nearly full frame, the largest message on top, and the header with the names."""
 
 SOCKET_SIZE_MAX = 2 * FRAME_SIZE_MAX
-"""The largest frame that a socket accepts, so that the sender of a too large one can be named. Beyond it, the
-connection ends."""
+"""The largest frame that a socket accepts.
+
+A socket just drops the connection, so this limit is above `FRAME_SIZE_MAX`, where the kernel can log the sender.
+"""
 
 BOOK = "$book"
 """The kind of a greeting by which a client asks for the book, before it knows any process by name."""
 
-PART, CREDIT = "$part", "$credit"
+PART = "$part"
+CREDIT = "$credit"
 """The kinds of the letters of a stream: see `stream_parts.py`."""
 
 CONTROL, MAIL, BULK = range(3)
 LANES = ("control", "mail", "bulk")
-"""The streams of a connection: kernels and answers, messages, and messages with a `Bulk` field."""
+"""The lanes of a connection.
+
+Control has the kernels' own letters and small answers, mail has messages, and bulk has large answers and messages with
+a `Bulk` field. Order holds only within a lane, so a flood of mail delays no answer.
+"""
 
 
 class ConnectionRoute(NamedTuple):
@@ -89,28 +102,33 @@ class ConnectionRoute(NamedTuple):
     def parse(cls, text: str) -> ConnectionRoute | None:
         """Parse a route from its text. Return None if it has another form."""
         parts = text.rsplit("#", 3)
-        if len(parts) != 4 or not parts[0] or len(text) > 255 or not parts[1].isdecimal() or parts[2] not in LANES:
+        if len(parts) != 4 or len(text) > 255:
             return None
-        return cls(parts[0], int(parts[1]), LANES.index(parts[2]), parts[3])
+        process, incarnation, lane, token = parts
+        if not process or not incarnation.isdecimal() or lane not in LANES:
+            return None
+        return cls(process, int(incarnation), LANES.index(lane), token)
 
 
 class Inspect(Message[dict[str, Any]], wire="$inspect"):
-    """Asks a kernel for the state that `ps` shows. It answers at once, even if its mailboxes are full."""
+    """Asks a kernel for the state that `ps` shows. The kernel answers at once, even if all mailboxes are full."""
 
 
 class Taken(Message[None], wire="$taken"):
-    """Asks a kernel whether it has received all messages that were sent before this one. It answers at once."""
+    """Asks a kernel for an empty answer, which proves that all earlier messages on the lane have arrived."""
 
 
 class Layouts(Message[dict[str, bytes]], wire="$layouts"):
-    """Asks a kernel for the fields of its nodes' messages. It answers at once."""
+    """Asks a kernel for the fields of the nodes' messages."""
 
 
 class IsDurable(Message[None], wire="$durable", idempotent=True):
-    """Asks the kernel of an actor whether that is durable. It answers at once; `Unhandled` means no."""
+    """Asks a kernel whether the target is a durable actor. `Unhandled` means no."""
 
 
-FIRST, AGAIN, TOLD = "$first", "$again", "$told"
+FIRST = "$first"
+AGAIN = "$again"
+TOLD = "$told"
 """The sorts of numbered asks: a client's first attempt, a further one, a message of a durable actor."""
 
 
@@ -134,12 +152,14 @@ def lane_of(message: Any) -> int:
     kind = message.__class__
     if kind is Opaque:
         return BULK if message.blobs else MAIL
-    return CONTROL if kind is Inspect else BULK if bulk_fields(kind) else MAIL
+    if kind is Inspect:
+        return CONTROL
+    return BULK if bulk_fields(kind) else MAIL
 
 
 # --- letters and frames
 AND = ","
-"""Ends each name in the target of a published letter, which is for all of them. No actor has it in its name."""
+"""Follows each name in the target of a published letter: `alarm,counter,`. No actor's name has a comma."""
 
 
 def audiences(names: Iterable[str]) -> list[str]:
@@ -168,22 +188,28 @@ CHAIN_LENGTH_MAX = 64
 """Most nested asks. No protocol needs more, and each of them sends the whole chain."""
 
 
-PATIENT, SHIELDED = 1, 2
-"""The flags of an ask: it waits and is never shed; it came through a balancer or a gateway, and so ends no node."""
+# The flags of an ask.
+PATIENT = 1
+"""A balancer never drops the ask for being old."""
 
-JOB, ACCEPTANCE = 4, 8
-"""Further flags: its first sender does not wait for it, so it is done even if its asker is gone; the asker waits only
-until a balancer has accepted it."""
+SHIELDED = 2
+"""The ask came through a balancer or a gateway. A failure of the handler does not count towards ending the node."""
+
+JOB = 4
+"""The first sender does not wait for the result, so the work goes on even if the asker is gone."""
+
+ACCEPTANCE = 8
+"""The asker waits only until a balancer has accepted the message."""
 
 INDEPENDENT = 16
-"""A further flag: the ask comes from a caller of a gateway who has no other in flight, so it may pass deferred ones."""
+"""The caller at a gateway has no other ask in flight, so this ask may overtake deferred asks."""
 
 
 class Asked(msgspec.Struct, array_like=True, gc=False):
-    """The part of a letter that only an ask has. It has the remaining time and no deadline, since the clocks of two
-    hosts differ.
+    """The part of a letter that only an ask has.
 
-    `chain` ends before the letter, whose sender and id are its last link. The next two fields are for balancers.
+    The letter has the remaining time instead of the deadline, since the clocks of two hosts differ. `chain` has the
+    asks that wait for this ask. `is_idempotent` and `wants_load` are for balancers, which do not decode the message.
     """
 
     left_ns: int
@@ -195,10 +221,10 @@ class Asked(msgspec.Struct, array_like=True, gc=False):
 
 
 Asking: typing.TypeAlias = tuple[int, Chain] | tuple[int, Chain, bool, bool] | tuple[int, Chain, bool, bool, int, bool]
-"""The fields of an `Asked` when it is sent."""
+"""An `Asked` on the sender's side: a plain tuple, without the defaults at the end."""
 
 
-NO_MORE = msgspec.Raw(b"\x90")
+NO_MORE = msgspec.Raw(b"\x90")  # msgpack's empty array
 
 T = typing.TypeVar("T")
 Several = typing.Annotated[list[T], msgspec.Meta(max_length=FRAME_LETTERS)]
@@ -269,8 +295,7 @@ class Letter(msgspec.Struct, array_like=True, gc=False):
     blobs: _Index = 0  # the number of blobs beside the frame that belong to it
     load: Load | None = None  # of the answering actor
     count: typing.Annotated[int, msgspec.Meta(ge=0, lt=FRAME_LETTERS)] = 0
-    """The number of further messages that were sent right after it: they have the next ids, and all else is the
-    same."""
+    """The number of further messages in this letter, with the next ids and otherwise the same envelope."""
     more: msgspec.Raw = NO_MORE
     """The array of their bodies."""
     calls: CallBundle | None = None  # only in a letter of the kind `CALLS`
@@ -280,8 +305,9 @@ class Letter(msgspec.Struct, array_like=True, gc=False):
 class Frame(msgspec.Struct, array_like=True, gc=False):
     """Letters that one process sends another in one piece, on one lane of their connection.
 
-    `sequence` counts the frames of a session and lane that have letters, from 1; in a frame with sequence 0, letters
-    greet or refuse, and without letters it only acknowledges. `acknowledged` is the last sequence taken of each lane.
+    `sequence` numbers the frames of a lane within a session, from 1. A frame with sequence 0 is outside of that order:
+    a greeting, or without letters a mere acknowledgement. `acknowledged` has, for each lane, the last sequence that the
+    sender of this frame has accepted.
     """
 
     version: int
@@ -306,15 +332,15 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
     expected: str
     protocols: tuple[int, int] = (1, 1)
     reads_objects: bool = False
-    """Whether it reads the extensions of `zactor.values.reading`, as zactor does from 0.2.0 on."""
+    """Whether the sender reads the extensions of `zactor.values.reading`, as zactor does from 0.2.0 on."""
     key_format: int = 1
-    """The latest format of the keys of steps that it knows: see `zactor.workflows.calls`."""
+    """The latest format of the idempotency keys of steps that the sender knows: see `zactor.workflows.calls`."""
     reads_busy: bool = False
-    """Whether it takes the signs of `zactor.kernel.delivery.busy`."""
+    """Whether the sender takes the signs of life of `zactor.kernel.delivery.busy`."""
 
 
 class Welcome(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
-    """The answer to a HELLO: the same key, the number of the client's life in the session, and the protocol to use."""
+    """The answer to a HELLO: the secret of the topology run, `PeerLink.life`, and the protocol to use."""
 
     key: str
     life: int

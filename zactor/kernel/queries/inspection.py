@@ -52,7 +52,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
         "now_ns": kernel.world.now_ns(),
         "busy_ns": kernel.busy_ns,
         "bytes_received": kernel.bytes_received,
-        "late_ms": kernel.peers.late_ns() / 1e6,
+        "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
         **({"busy_peers": causes} if (causes := kernel.peers.busy.causes()) else {}),
         "peers": [peer.about(kernel.world.now_ns()) for peer in kernel.peers.links.values()],
         "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
@@ -73,7 +73,7 @@ def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
         "process": kernel.process,
         "incarnation": kernel.incarnation,
         "now_ns": kernel.world.now_ns(),
-        "late_ms": kernel.peers.late_ns() / 1e6,
+        "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
         "actors": shown[:INSPECTED_MAX],
         "actors_in_all": len(shown),
     }
@@ -120,7 +120,7 @@ def _awaited(wait: Wait) -> str | None:
     disk = wait.cell.disk
     if wait.cell.durable is not None:
         return "its disk"
-    if disk is not None and (wait in disk.wanted or any(wait in sync[-1] for sync in waits.syncs.values())):
+    if disk is not None and (wait in disk.wanted or any(wait in sync.waits for sync in waits.syncs.values())):
         return "its disk"
     return "a timer" if wait.id in waits.timers else None
 

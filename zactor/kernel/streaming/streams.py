@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
 from zactor.errors import Failure, Unhandled
+from zactor.kernel.asking.cancelling import given_up
 from zactor.kernel.cell import Cell, Mail, Wait, is_shielded, without_ask
 from zactor.kernel.connections.lane import OUTBOX_BYTES
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
@@ -197,7 +198,7 @@ class Streams:
         ask = mail.ask
         assert ask is not None, "only asks are answered by parts"
         if isinstance(ask, Wait) and (ask.reader is None or ask.id not in kernel.pending):
-            kernel.given_up(cell.name, ask.id, "")
+            given_up(kernel, cell.name, ask.id, "")
         elif kernel.peers.due:
             kernel.peers.flush()
 

@@ -207,7 +207,7 @@ class Publishing:
         if link.is_leaving or link.has_said_bye:
             return self._shut(way, "stopped")
         if lane.frames:  # let the other side begin with them
-            kernel.shipped += link.flush(kernel.ship, kernel.now_ns, whole_frames=True)
+            kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         if lane.messages * SHARE >= OUTBOX_MESSAGES or lane.size * SHARE >= OUTBOX_BYTES - 2 * FRAME_BYTES:
             return self._shut(way, "full")
         if way.has_untold:
