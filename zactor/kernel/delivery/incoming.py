@@ -185,8 +185,11 @@ class IncomingMail:
         if cell.mailbox.__class__ is tuple:
             cell.open_mailbox()
         cell.mailbox.append(mail)
-        if not cell.queued:
-            kernel.schedule(cell)
+        if not cell.queued:  # `Kernel.schedule`, written out: one Python call less for each letter
+            cell.queued = True
+            kernel.queue.append(cell)
+            if not kernel.armed:
+                kernel.arm()
         return True
 
     def _take_alike(self, link: PeerLink, names: list[str], letter: Letter, size: int) -> bool:
