@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
     from zactor.actor import Actor, Down, LinkChanged, Need, NodeConfig, Up, Zone, link, on
     from zactor.clients.blocking import AsyncClient, Client, ClientClosed
+    from zactor.clients.erasure import Erasure, PurgeIncomplete
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.attempts import Attempt
@@ -118,6 +119,7 @@ moved.lend_names(
         "zactor.values.secret": "Secret",
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
+        "zactor.clients.erasure": "Erasure PurgeIncomplete",
         "zactor.durability.idempotency": "AnswerErased IdempotencyKey IdempotencyKeyReused",
         "zactor.entities.messages": "NoSuchEntity",
         "zactor.kernel.addresses": "NoLeader",
@@ -155,6 +157,7 @@ __all__ = [
     "Duration",
     "Entry",
     "Envelope",
+    "Erasure",
     "Failure",
     "Forbidden",
     "GetResult",
@@ -182,6 +185,7 @@ __all__ = [
     "OutcomeUnknown",
     "Overloaded",
     "Policy",
+    "PurgeIncomplete",
     "Ref",
     "Refs",
     "Refused",

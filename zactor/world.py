@@ -325,6 +325,19 @@ class QuickNotes(Protocol):
         """Write over a file of the same size, without a sync or a result. The file may keep its old content."""
 
 
+class Recordings(Protocol):
+    """An optional part of a world, as its attribute `recordings`: the files beside the state that a purge concerns."""
+
+    def begin_anew(self) -> list[str]:
+        """Remove the recording of this process, and go on in a new file. Return the failures."""
+
+    def remove_all(self, node: str) -> list[str]:
+        """Remove all other recordings of a node on this host, in any thread. Return the failures."""
+
+    def states_aside(self, node: str) -> list[str]:
+        """Describe the older states of a node that a launcher has put aside on this host, in any thread."""
+
+
 @runtime_checkable
 class Replaying(Protocol):
     """An optional part of a world: it repeats a recording."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
-from zactor.entities.purge_messages import OpenReserve
+from zactor.entities.purge_messages import CheckPurge, OpenReserve, PurgeProgress, PurgeRecordings
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
@@ -26,6 +26,7 @@ from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, Sha
 from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
 from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open, obstacle
+from .purges import CatchUpOnPurge, ProcessPurges
 from .reclaiming import Reclaimer, ResizeReserve
 from .recovery import plan_recovery
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
@@ -74,6 +75,8 @@ class ShardPlacement(Actor):
         self._exchange = ReportExchange(self, self.census)
         self.reclaimer = Reclaimer(self)
         await self.reclaimer.reserve.open()
+        self.purges = ProcessPurges(self)
+        await self.purges.open()
         self._copies: dict[int, ShardCopy] = {}
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
@@ -228,6 +231,7 @@ class ShardPlacement(Actor):
             census.on_stranger(report.number, because, self.now_ns())
         else:
             census.hear(report)
+            self.purges.hear(report.purged)
         self._is_changed |= census.gist != before
 
     def _report(self) -> ProcessReport:
@@ -261,6 +265,7 @@ class ShardPlacement(Actor):
             drained=memory.drained,
             given_up=census.give_up(self.now_ns()),
             wanted=census.wanted,
+            purged=self.purges.stamp,
         )
         census.hear(report)
         if (gist := census.own_gist) != self._said:
@@ -583,12 +588,19 @@ class ShardPlacement(Actor):
 
     # --- erased entities
     @on(interleave=True)
-    async def change_reserve(self, message: OpenReserve | ResizeReserve) -> None:
-        """Give space of the reserve to full journals, or take it back."""
+    async def reclaim(self, message: OpenReserve | ResizeReserve | CatchUpOnPurge) -> None:
+        """Change the reserve, or make up for a purge, beside all other work."""
         if isinstance(message, OpenReserve):
             await self.reclaimer.open_reserve(message)
-        else:
+        elif isinstance(message, ResizeReserve):
             await self.reclaimer.resize_reserve()
+        else:
+            await self.purges.catch_up(message)
+
+    @on(interleave=True)
+    async def purge(self, message: CheckPurge | PurgeRecordings) -> PurgeProgress:
+        """Answer the caller of a purge."""
+        return await self.purges.serve(message)
 
     # --- when a majority is gone for good
     @on(interleave=True)

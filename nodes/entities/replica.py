@@ -59,6 +59,11 @@ class LeaderStore:
         return copy.replica.store is self and copy._cell.actor is copy
 
     @property
+    def committed_index(self) -> int:
+        """The entry of the log up to which `scan` shows all."""
+        return self._copy.applied_index
+
+    @property
     def trouble(self) -> str:
         """The reason why records wait, or ""."""
         copy = self._copy

@@ -87,6 +87,8 @@ class ProcessReport(msgspec.Struct, frozen=True):
     drained: tuple[int, ...] = ()
     given_up: tuple[int, ...] = ()
     wanted: Layout | None = None
+    purged: int = 0
+    """The stamp of its last purge: see `purges.py`."""
 
     @property
     def gist(self) -> object:

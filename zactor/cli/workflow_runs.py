@@ -1,4 +1,4 @@
-"""The runs of workflows for commands: to count them, and to erase one."""
+"""The runs of workflows for commands: to count and to list them."""
 
 from __future__ import annotations
 
@@ -12,14 +12,13 @@ from typing import Any
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import print_json, print_table
 from zactor.cli.shards import one_line
-from zactor.durability.messages import GiveBack, ListAside
-from zactor.entities.messages import EraseEntity, NoSuchEntity
-from zactor.errors import ActorFailed, Corrupt, Refused, Unhandled, UserError
-from zactor.kernel.addresses import slot_of
+from zactor.durability.messages import ListAside
+from zactor.entities.messages import NoSuchEntity
+from zactor.errors import Refused, UserError
 from zactor.upgrades.waiting_runs import is_workflow as is_workflow
 from zactor.upgrades.waiting_runs import stored_runs
 from zactor.workflows.history import ENDED, PARKED, RUNNING
-from zactor.workflows.messages import EraseRun, ResumeRun, RunStatus
+from zactor.workflows.messages import ResumeRun, RunStatus
 
 STATUSES = (RUNNING, PARKED, *ENDED)
 
@@ -87,24 +86,6 @@ async def statuses_of_runs(
         if len(found) > 2 * limit:
             found = heapq.nsmallest(limit, found, key=itemgetter(0))
     return sorted(found, key=itemgetter(0))[:limit]
-
-
-async def erase_run(client: TopologyClient, address: str, timeout_s: float) -> bool:
-    """Erase a run, so that workflows which wait for it get an error. Return whether anything was stored."""
-    try:
-        was_stored: bool = await client.ask(address, EraseRun(), timeout_s)
-    except (ActorFailed, Unhandled, Corrupt):  # its code cannot open it
-        was_stored = await client.ask(address, EraseEntity(), timeout_s)
-    await _drop_parked(client, address, timeout_s)
-    return was_stored
-
-
-async def _drop_parked(client: TopologyClient, address: str, timeout_s: float) -> None:
-    """Remove the entry of an erased run from the parked messages."""
-    node, _, key = address.partition(":")
-    for each in await client.ask(f"{node}#{slot_of(key)}", ListAside(), timeout_s):
-        if (each.target, each.message) == (address, ResumeRun.__name__):
-            await client.ask(each.id, GiveBack(number=int(each.id.rpartition("#")[2]), drop=True), timeout_s)
 
 
 async def refuse_drop(client: TopologyClient, parked: str, timeout_s: float) -> None:

@@ -22,6 +22,7 @@ from typing import Any, Literal, Self, TypeVar, overload
 from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RoutedAskFuture, RunConnection, SessionAskFuture, SharedAskFuture
 from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of, without_key
+from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
@@ -451,6 +452,29 @@ class AsyncClient(AsyncRunCalls):
             for key in batch:
                 yield key
 
+    async def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Erase entities or runs, without running their code: `await client.erase("carts:ada", purge=True)`.
+
+        Their bytes leave the disks within the `erase_within` of their node. After an error, some of the entities may
+        be erased already, and you can repeat the call.
+
+        Args:
+            entities: Their addresses, as `NODE:KEY`. Give many in one call: a purge rewrites each shard once.
+            purge: Return only when no copy has their bytes. This also removes all recordings of their nodes, and the
+                parked messages for them. It works for entities that were erased before, too.
+            timeout_s: The time for each answer, and for the copies to rewrite their files.
+
+        Raises:
+            UserError: An address is no entity. Nothing was erased.
+            Forbidden: The client's key does not have the right `erase` for a node.
+            PurgeIncomplete: The entities are erased, but a copy is away, or has their bytes for another reason.
+            Failure: A shard did not answer.
+        """
+        from zactor.clients import erasing  # it loads the reader of recordings, which most programs never need
+
+        runs = self._books.runs if isinstance(self._books, BookFile) else None
+        return await erasing.erase(self, entities, purge=purge, timeout_s=to_seconds(timeout_s), runs=runs)
+
     def _key_batches(self, node: str, prefix: str, after: str, timeout_s: TimeSpan) -> AsyncIterator[list[str]]:
         check_keyed(self.book, node)
         for name, text in (("prefix", prefix), ("after", after)):
@@ -563,7 +587,7 @@ class AsyncClient(AsyncRunCalls):
         if not routed and isinstance(node, str) and name not in book.nodes:
             self.ref(name)
         if book.rights is not None:
-            joined.check(what, name)
+            joined.check(book.rights.needed_for(message.wire, what), name)
         if routed:
             return joined, Ref(name), True
         if name in book.sharded and not (name in book.nodes and message.wire.startswith(("zactor.", "$"))):

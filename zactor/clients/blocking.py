@@ -29,6 +29,7 @@ from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.blocking_map import blocking_map
 from zactor.clients.connection import CLOSE_S
+from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
@@ -308,6 +309,13 @@ class Client(RunCalls):
             return await anext(batches, [])
 
         return itertools.chain.from_iterable(iter(lambda: self._wait(batch), []))
+
+    def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Erase entities or runs, without running their code: `client.erase("carts:ada", purge=True)`.
+
+        With `purge` this returns when no copy has their bytes. Arguments and errors are those of `AsyncClient.erase`.
+        """
+        return self._wait(lambda: self._client.erase(*entities, purge=purge, timeout_s=timeout_s))
 
     def names(self, nodes: str | None = None) -> list[str]:
         """Return the names of all nodes, of the replicas of one (`store`), or of those that match (`store/*`).

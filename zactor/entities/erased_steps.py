@@ -54,6 +54,11 @@ class ErasedSteps:
         self._put(name, _Entry(key, self._shard.entries.message(due)))
         self._attempt(name)
 
+    def count_of(self, keys: set[str]) -> int:
+        """Count the steps of these entities that have not ended."""
+        names = [rows.ERASED_STEP + name for name, _ in self._shard.entries.of(rows.ERASED_STEP)]
+        return sum(1 for name in names if self._get(name).key in keys)
+
     def _get(self, name: str) -> _Entry:
         key, due, *others = self._shard.entries.values[name]
         return _Entry(key, (due[0], due[1]), *others)

@@ -117,6 +117,8 @@ class ShardCounts(msgspec.Struct, frozen=True, array_like=True):
     stored: int
     parked: int
     unsent: int
+    has_runs: bool | None = None
+    """Whether its entities are runs of a workflow. Older versions do not say."""
 
 
 class CountShard(Message[ShardCounts], wire=f"{BUILT_IN}CountShard", idempotent=True):

@@ -24,6 +24,8 @@ from zactor.entities.messages import (
     RowPage,
     ShardCounts,
 )
+from zactor.entities.purge_messages import CountLeftovers, PurgeEntities
+from zactor.entities.purging import count_leftovers, purge_entities
 from zactor.entities.rewriting import PageRewriter, list_shared
 from zactor.entities.store import DamagedRows
 from zactor.errors import Unhandled
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
 SERVED = (
     Activate,
     AdoptState,
+    CountLeftovers,
     CountShard,
     EraseEntity,
     GetCopy,
@@ -42,12 +45,16 @@ SERVED = (
     ListAside,
     ListKeys,
     ListShared,
+    PurgeEntities,
     PutCopy,
     ReadEntities,
     RewriteEntities,
     WentBack,
 )
 
+
+_PARKED_RUN = "ResumeRun"
+"""The name of the parked message that stands for a parked run."""
 
 _FOR_ONE_ENTITY = (Activate, EraseEntity, GetCopy, PutCopy)
 
@@ -85,16 +92,21 @@ class ShardOperating:
                 return PageRewriter(self._shard, message).run()
             case EraseEntity():
                 return self._erase(request.key)
+            case CountLeftovers():
+                return count_leftovers(self._shard, message.keys)
+            case PurgeEntities():
+                return purge_entities(self._shard, message.keys)
             case Activate():
                 return self._activate(request.key)
         return self._shard.shell.operating.serve(request)
 
     def _erase(self, key: str) -> bool:
-        if erase_damaged(self._shard, key):
-            return True
-        entity = self._shard.entity(key)
-        was_stored = entity.is_stored
-        entity.remove()
+        was_stored = erase_damaged(self._shard, key)
+        if not was_stored:
+            entity = self._shard.entity(key)
+            was_stored = entity.is_stored
+            entity.remove()
+        self._shard.shell.parked.discard(f"{self._host.node}:{key}", _PARKED_RUN)
         return was_stored
 
     def _activate(self, key: str) -> None:
@@ -153,7 +165,8 @@ class ShardOperating:
         slots = slots_of(shard.store.shard, shards)
         unsent = sum(map(len, shard.shell.delivery.outboxes.values()))
         numbers = shard.active, shard.stored, len(shard.shell.parked.numbers), unsent
-        return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers)
+        has_runs = hasattr(shard.cell.kind, "_declare_handlers")
+        return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers, has_runs)
 
 
 def _narrowed(page: RowPage, only: tuple[str, ...]) -> RowPage:

@@ -15,6 +15,7 @@ from zactor.durability.kept_values import KeptValue, kept_value
 from zactor.durability.outbox import Outbox, Outgoing, is_too_much
 from zactor.entities import rows
 from zactor.entities.store import NotCached
+from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import Mail
 from zactor.message import Message, decoder, encode
 
@@ -72,6 +73,16 @@ class ShardOutboxes:
             log = ChannelRows(shard, slot, target)
             shard.shell.delivery.resume(Outbox(log, unread=log.last - first + 1))
             self._cursor = rows.channel_prefix(slot, target) + rows.END
+
+    def count_from(self, keys: set[str]) -> int:
+        """Count the messages that these entities may have told. Those that are only on the disk all count."""
+        slots = set(map(slot_of, keys))
+        senders = {f"{self._shard.node}:{key}" for key in keys}
+        count = 0
+        for outbox in self._shard.shell.delivery.outboxes.values():
+            if outbox.log.slot in slots:
+                count += outbox.unread + sum(1 for each in outbox.messages if each.sender.name in senders)
+        return count
 
     def read(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:
         """Return the next messages whose shapes have some marks, and where further ones start. Raises `NotCached`."""

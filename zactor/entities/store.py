@@ -14,6 +14,7 @@ from typing import Protocol, TypeAlias, cast
 from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import Sharding
+from zactor.world import Recordings
 
 PLACEMENT = "entities.placement"
 """The kind of the child that starts, moves and repairs the copies of a process. It has no settings and no links.
@@ -76,6 +77,10 @@ class ShardStore(Protocol):
     @property
     def trouble(self) -> str:
         """The reason why records wait, such as a full disk; or ""."""
+
+    @property
+    def committed_index(self) -> int:
+        """The entry of the log up to which `scan` shows all."""
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return the first `limit` committed rows from `start` up to before `end`, in order. It never waits.
@@ -149,6 +154,11 @@ def busy_with(actor: Actor, instance: str) -> str:
     peers = actor._cell.kernel.peers
     sign = peers.busy.sign_of(peers.process_of(instance))
     return sign.because if sign is not None and sign.keeps_shards else ""
+
+
+def recordings_of(actor: Actor) -> Recordings | None:
+    """Return the recordings of an actor's process; None in a world whose recordings are no files."""
+    return getattr(actor._cell.kernel.world, "recordings", None)
 
 
 def wake(actor: Actor, function: Callable[[], None] | None = None) -> None:

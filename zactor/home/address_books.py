@@ -40,6 +40,7 @@ class BookFile:
     def __init__(self, home: Home | None, path: Path | None = None) -> None:
         self.name = "" if home is None else home.name
         self._home = home
+        self.runs = None if home is None else home.folder / "runs"
         self._path = path
         self._has_run = False  # whether the run of `path` was seen to hold the lock
         self._seen: tuple[Path, int, int] | None = None  # path, time of change, inode

@@ -55,19 +55,19 @@ def write(home: Home, programs: Programs) -> None:
 
 def admitted(programs: Programs, public: str, rights: Rights) -> Programs:
     """Return the clients with another one. Raises `UserError` if its name is taken."""
-    if any(rights.name == each.name and each.may for each in programs.values()):
+    if any(rights.name == each.name and each.granted for each in programs.values()):
         raise UserError(f"there is a key {rights.name} already; give this one another name, or revoke that one")
     return {**programs, public: rights}
 
 
 def revoked(programs: Programs, name: str) -> Programs:
     """Return the clients with a revoked key, which has no rights any more. Raises `UserError` if there is none."""
-    valid = {public: rights for public, rights in programs.items() if rights.may}
+    valid = {public: rights for public, rights in programs.items() if rights.granted}
     found = next((public for public, rights in valid.items() if rights.name == name), None)
     if found is None:
         names = [rights.name for rights in valid.values()]
         raise UserError(f"there is no key {name!r}.{did_you_mean(name, names)} There are: {', '.join(names) or 'none'}")
-    void = [*(public for public, rights in programs.items() if not rights.may), found][-REVOKED_MAX:]
+    void = [*(public for public, rights in programs.items() if not rights.granted), found][-REVOKED_MAX:]
     del valid[found]
     return valid | {public: Rights(programs[public].name, ()) for public in void}
 

@@ -69,7 +69,7 @@ class PodRun(Run):
 
     def merge_clients(self, memory: AgentMemory) -> None:
         """Add the keys of clients from a pod or from the Secret. A key that is revoked anywhere stays revoked."""
-        revoked = {key: rights for key, rights in memory.clients.items() if not rights.may}
+        revoked = {key: rights for key, rights in memory.clients.items() if not rights.granted}
         merged = {**memory.clients, **self.programs, **revoked}
         if merged != self.programs:
             self.programs = merged

@@ -30,6 +30,7 @@ from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
+from zactor.live.recordings import LiveRecordings
 from zactor.live.sharded_state import check_sharding
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
@@ -277,10 +278,12 @@ class NodeProcess:
         """Begin the recording, unless all nodes have `record: off`. If one node wants all, all are recorded in full."""
         wanted = {instance.record for instance in self._assignment.instances}
         path = Path(self._assignment.recording)
+        sink = None
         if wanted - {"off"}:
             sink = Mapped(path, 0 if "full" in wanted else RING_BYTES)
             sink.put_aside = self._keep_failure
             self._recorder = Recorder(self.world.kernel, sink, self._about)
+        self.world.recordings = LiveRecordings(self.world.kernel, path, sink)
         if "full" not in wanted:
             # A process that fails again and again keeps the recordings of its first and of its last failure.
             older = self._assignment.incarnation - 2

@@ -28,7 +28,7 @@ from zactor.live.logs import Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
-from zactor.world import Call, InThread, Operation, PortOperation, Read, Write
+from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
 
 LEAVE_S = 0.5
@@ -79,6 +79,7 @@ class LiveWorld:
         self.loop = asyncio.get_running_loop()
         self.book: Book | None = None
         self.listeners, self.folder = "", Path()  # for `zactor.clients.sidecar`
+        self.recordings: Recordings | None = None
         self.book_readers: set[asyncio.Event] = set()  # the same; each is set by a new book
         self._timer: asyncio.TimerHandle | None = None
         self._calls = LibraryCalls(self._call_done)

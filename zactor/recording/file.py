@@ -15,6 +15,7 @@ import bisect
 import contextlib
 import ctypes
 import errno
+import fcntl
 import mmap
 import os
 import re
@@ -213,15 +214,25 @@ class Mapped:
         self._ready = ready
         self._tape.move(self._map, self._tape.at, ready - len(END) if self._in_place else end, self._ordinal)
 
+    def begin_file(self) -> None:
+        """Go on in a new file, since the present one was removed. Raises `DiskFull`."""
+        self._change_file()
+        self._begin_segment()
+
+    def _change_file(self) -> None:
+        try:
+            handle = _create(self._path)
+        except OSError as error:
+            raise DiskFull(f"{error.strerror}") from error
+        os.close(self._handle)
+        self._handle = handle
+        self._first = self._ordinal + 1
+        self._maps = []
+
     def _begin_segment(self) -> None:
         ordinal = self._ordinal + 1
         if not self.full and ordinal - self._first >= self._count_max and self.put_aside():
-            try:
-                kept, self._handle = self._handle, _create(self._path)
-            except OSError as error:
-                raise DiskFull(f"{error.strerror}") from error
-            os.close(kept)
-            self._first, self._maps = ordinal, []
+            self._change_file()
         index = ordinal - self._first
         if not self.full and index >= self._count_max:
             place = self._maps[index % self._count_max]
@@ -266,7 +277,22 @@ def _start_of(ordinal: int, size: int) -> bytes:
 
 
 def _create(path: Path) -> int:
-    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    with contextlib.suppress(OSError):  # a file system without locks
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    return handle
+
+
+def is_being_written(path: Path) -> bool:
+    """Return whether a process that runs has this recording open. An empty one may just be created. Raises OSError."""
+    with path.open("rb") as file:
+        if not file.read(1):
+            return True
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
 
 
 def _file_system(handle: int) -> int:

@@ -120,6 +120,7 @@ class Recorder:
         self._readings: list[Any] = []
         self.segment = 0  # changes when another one begins
         self._begun = False
+        self._has_start = sink.full  # the file will always have the first input, so it needs no checkpoints
         self._rolled = False  # whether a segment has begun that has no checkpoints yet
         self._wanted: set[Cell] = set()  # who has no checkpoint in this segment
         self._untried: list[Cell] = []  # those of them who may have been idle ever since
@@ -137,6 +138,19 @@ class Recorder:
         self.flush()
         self._kernel.tap = None
         self._sink.close()
+
+    def write_waiting(self) -> None:
+        """Write the entries that wait for the next record."""
+        if self._pending or self._outputs:
+            self._write_pending()
+
+    def begin_anew(self, begin_file: Callable[[], None]) -> None:
+        """Go on in the file that `begin_file` gives the sink. As in a ring, its actors begin with checkpoints."""
+        self._has_start = False
+        try:
+            begin_file()
+        except DiskFull as problem:
+            self._stop(problem)
 
     # --- what the kernel calls
     def mail(self, cell: Cell, count: int) -> None:
@@ -579,7 +593,7 @@ class Recorder:
 
     def _mailbox(self, cell: Cell) -> list[Any] | None:
         """Rows for all messages of a mailbox, which count as written then. None for too many, or when all is kept."""
-        if self._sink.full or len(cell.mailbox) > CHECKPOINT_MAIL_MAX or cell.waiting_count() > len(cell.mailbox):
+        if self._has_start or len(cell.mailbox) > CHECKPOINT_MAIL_MAX or cell.waiting_count() > len(cell.mailbox):
             return None
         if not cell.mailbox:
             if cell.track is not None:
@@ -660,8 +674,8 @@ class Recorder:
         head = self._head()
         self._sink.append(head)
         self._sink.append(head)
-        self.segment += self._begun and not self._sink.full
-        self._rolled = not self._sink.full and self._begun  # what the first segment begins with is the beginning
+        self.segment += self._begun and not self._has_start
+        self._rolled = not self._has_start and self._begun  # what the first segment begins with is the beginning
         self._begun = True
         self._wanted, self._untried = set(), []
         self._room = self._sink.payload_max * 2 // CHECKPOINTS_SHARE

@@ -169,6 +169,8 @@ class RunDriver:
             raise Forbidden(f"only a command may erase {context.name}")
         for asker, key in run.attributes.get(ASKERS, ()):
             context.tell(Ref(asker), failure_of(key, NoSuchEntity(f"{context.name} was erased before its end")))
+        if run.header.status == PARKED:
+            context.unpark(ResumeRun)
         run.unload()
         context.erase()
         return bool(context.is_stored)

@@ -49,7 +49,8 @@ def key() -> None:
 def new(
     name: NameArgument,
     may: Annotated[
-        str, typer.Option("--may", metavar="RIGHT,...", help="The rights of the key: any of ask, tell and watch.")
+        str,
+        typer.Option("--may", metavar="RIGHT,...", help="The rights of the key: any of ask, tell, watch and erase."),
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,
@@ -70,13 +71,13 @@ def new(
 
     if token:
         place = _find(*flags)
-        _new_token(place, Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"])), output)
+        _new_token(place, _rights(name, may, _nodes(place.topology, node or ["*"])), output)
         return
     file = output or Path(f"{name}{KEY_SUFFIX}")
     if file != STANDARD and file.suffix != KEY_SUFFIX:
         raise UserError(f"{file}: the name of a key file ends in {KEY_SUFFIX}, by which it is known")
     place = _find(*flags)
-    rights = Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"]))
+    rights = _rights(name, may, _nodes(place.topology, node or ["*"]))
     if not place.topology.hosts and all(each.kind != "gateway.zeromq" for each in place.topology.nodes.values()):
         hint = "for an HTTP gateway make a token, with --token"
         raise UserError(f"{place.home.name} has neither hosts nor a gateway.zeromq, so no client needs a key; {hint}")
@@ -104,6 +105,8 @@ def new(
 
 def _new_token(place: _Place, rights: Rights, file: Path | None) -> None:
     """Make a token, and print it or write it to a file. The topology keeps only its hash."""
+    if rights.may_erase:
+        raise UserError("no gateway erases, so a token cannot have the right erase; leave it out, or make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)
@@ -135,14 +138,14 @@ def _issue(place: _Place, request: Admit, file: Path, content: bytes) -> None:
 def list_(as_json: JsonOption = False, flags: TopologyFlags = ONLY) -> None:
     """List the keys and tokens, and their rights."""
     place = _find(*flags)
-    known = {public: rights for public, rights in place.programs().items() if rights.may}
+    known = {public: rights for public, rights in place.programs().items() if rights.granted}
     if as_json:
         for public, rights in known.items():
-            about = {"key": rights.name, "may": rights.may, "nodes": rights.nodes, "public": public}
+            about = {"key": rights.name, "may": rights.granted, "nodes": rights.nodes, "public": public}
             print_json(about | {"token": is_token(public)})
     elif known:
         names = {public: f"{each.name} (token)" if is_token(public) else each.name for public, each in known.items()}
-        rows = ((names[public], ",".join(each.may), " ".join(each.nodes)) for public, each in known.items())
+        rows = ((names[public], ",".join(each.granted), " ".join(each.nodes)) for public, each in known.items())
         print_table(("KEY", "MAY", "NODES"), rows)
     else:
         say(f"{place.home.name} has no keys or tokens; make one with: {command_name()} key new KEY")
@@ -182,6 +185,17 @@ class _Place(NamedTuple):
             client_keys.write(self.home, request.applied(client_keys.read(self.home)))
         else:
             ask_launcher(self.home, request)
+            if isinstance(request, Admit) and request.rights.may_erase:
+                self._check_may_erase(request.rights)
+
+    def _check_may_erase(self, wanted: Rights) -> None:
+        """Take a new key back if an older launcher has admitted it without the right `erase`."""
+        stored = [each for each in client_keys.read(self.home).values() if each.name == wanted.name]
+        if stored and wanted not in stored:
+            if wanted.may:
+                ask_launcher(self.home, RevokeRequest(wanted.name))
+            hint = "`down` and `up` start the new one"
+            raise UserError(f"the launcher of {self.home.name} is older than the right erase; {hint}")
 
 
 def _find(topology: str | None, folder: Path | None) -> _Place:
@@ -208,12 +222,13 @@ def _checked_name(name: str) -> str:
     return name
 
 
-def _rights(written: str) -> tuple[Right, ...]:
+def _rights(name: str, written: str, nodes: tuple[str, ...]) -> Rights:
     words = written.split(",")
     for word in words:
         if word not in get_args(Right):
-            raise UserError(f"--may takes {', '.join(RIGHTS)}, not {word!r}")
-    return tuple(right for right in RIGHTS if right in words)
+            raise UserError(f"--may takes {', '.join(get_args(Right))}, not {word!r}")
+    may = tuple(right for right in RIGHTS if right in words)
+    return Rights(_checked_name(name), may, nodes, may_erase="erase" in words)
 
 
 def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:

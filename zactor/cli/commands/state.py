@@ -21,13 +21,13 @@ from zactor.cli.message_args import ExactOption
 from zactor.cli.shards import ask_any, one_line
 from zactor.cli.upgrade import upgrade
 from zactor.clients.entities import node_of, raise_for_damage
+from zactor.clients.erasure import Erasure, PurgeIncomplete
 from zactor.clients.state_copies import check_durable, copy_of
 from zactor.durability.entries import TIMER, Entries, name_of
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState
 from zactor.durability.timers import CANCELLED, ONCE, Timer
 from zactor.entities.copies import RecoverShards
-from zactor.entities.messages import EraseEntity
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_duration, format_size
@@ -145,13 +145,22 @@ def _timers_of(entries: Entries) -> list[dict[str, str]]:
 @app.command()
 def erase(
     entities: Annotated[list[str], typer.Argument(metavar="NODE:KEY...", help="Entities, such as carts:ada.")],
+    purge: Annotated[
+        bool, typer.Option("--purge", help="Wait until no copy has their bytes, and remove their nodes' recordings.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before they are erased.")] = False,
     timeout: TimeoutOption = "30s",
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Erase entities with their attributes, tables and timers. Their code does not run."""
+    """Erase entities with their attributes, tables and timers. Their code does not run.
+
+    Their bytes leave the disks within the node's `erase_within`, or at once with `--purge`. A purge names what it
+    cannot reach, and exits with 1 if a copy may still have the bytes. See: zactor help gdpr
+    """
     timeout_s = seconds(timeout)
     what = one_line(entities[0]) if len(entities) == 1 else f"{len(entities):,} entities"
+    if purge:
+        what += ", and all recordings of the node"
     for address in entities:
         if ":" not in address:
             raise UserError(f"{one_line(address)} is no entity; write NODE:KEY, and see the keys by: zactor state list")
@@ -160,15 +169,22 @@ def erase(
     if not yes and not typer.confirm(f"Erase {what}?", err=True):
         raise typer.Exit(FAILED)
 
+    def show(erasure: Erasure, *, is_purged: bool) -> None:
+        erased = set(erasure.erased)
+        for address in entities:
+            outcome = "erased" if address in erased else "nothing is stored"
+            typer.echo(f"{one_line(address)}: {outcome}{'; purged' if is_purged else ''}")
+        if erasure.elsewhere:
+            typer.echo("\n  ".join(["a purge does not reach:", *erasure.elsewhere]))
+
     async def work(client: TopologyClient) -> None:
         for address in entities:
             check_durable(client, address)
-        for address in entities:
-            if workflow_runs.is_workflow(client, node_of(address)):
-                was_stored = await workflow_runs.erase_run(client, address, timeout_s)
-            else:
-                was_stored = await client.ask(address, EraseEntity(), timeout_s)
-            typer.echo(f"{one_line(address)}: {'erased' if was_stored else 'nothing is stored'}")
+        try:
+            show(await client.erase(*entities, purge=purge, timeout_s=timeout_s), is_purged=purge)
+        except PurgeIncomplete as error:
+            show(error.erasure, is_purged=False)
+            raise
 
     run(work, *flags)
 

@@ -16,8 +16,9 @@ from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WA
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
-Right = Literal["ask", "tell", "watch"]
+Right = Literal["ask", "tell", "watch", "erase"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
+"""The rights that a client key has unless they are named. Only these may stand in `Rights.may`."""
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
 CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
@@ -26,6 +27,21 @@ answer that its rights allow. The others are for processes, which trust each oth
 
 FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun")}
 """The built-in messages of durable nodes that a client may ask."""
+
+_ERASING = (
+    "EraseEntity",
+    "EraseRun",
+    "OpenReserve",
+    "CountLeftovers",
+    "PurgeEntities",
+    "CheckPurge",
+    "PurgeRecordings",
+)
+FOR_ERASERS = {f"{BUILT_IN}{name}" for name in _ERASING}
+"""The built-in messages that need the right `erase`."""
+
+_ABOUT_SHARDS = {WhoLeads.wire, f"{BUILT_IN}CountShard"}
+"""Questions that an erasure asks, too."""
 
 FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
 """Other messages that only commands may send, since they change the shards of a node."""
@@ -43,10 +59,21 @@ class Rights(msgspec.Struct, frozen=True):
     name: str
     may: tuple[Right, ...] = RIGHTS
     nodes: tuple[str, ...] = ("*",)
+    may_erase: bool = False
+    """The right `erase`. In `may` it would keep zactor 0.2.0 from reading the address book."""
+
+    @property
+    def granted(self) -> tuple[Right, ...]:
+        """All rights. A client key that was revoked has none."""
+        return (*self.may, "erase") if self.may_erase else self.may
+
+    def needed_for(self, wire: str, usual: Right) -> Right:
+        """Return the right by which this client may send a message: `erase`, or else the usual one."""
+        return "erase" if wire in FOR_ERASERS or (self.may_erase and wire in _ABOUT_SHARDS) else usual
 
     def allow(self, what: Right, actor: str) -> bool:
         """Return whether the client may do that to an actor."""
-        return what in self.may and covers(self.nodes, actor)
+        return (self.may_erase if what == "erase" else what in self.may) and covers(self.nodes, actor)
 
     def concern(self, actor: str) -> bool:
         """Return whether the client may do anything to an actor."""
@@ -57,7 +84,7 @@ class Rights(msgspec.Struct, frozen=True):
         return f"key {self.name} does not let you {what} {actor}; it is for: {self}"
 
     def __str__(self) -> str:
-        return f"{', '.join(self.may)} {' '.join(self.nodes)}"
+        return f"{', '.join(self.granted)} {' '.join(self.nodes)}"
 
     def objection(self, process: str, kind: str, target: str, sender: str, letter: Letter) -> str:
         """Return why a letter of this client is refused, or "". `process` is the client's name in this run."""
@@ -70,7 +97,8 @@ class Rights(msgspec.Struct, frozen=True):
         wire, chain = kind.partition("#")[0], () if letter.ask is None else letter.ask.chain
         if wire == WhoLeads.wire:
             return "" if self.concern(target) else self.refusal("ask", target)
-        if (kind.startswith(BUILT_IN) and wire not in FOR_PROGRAMS) or wire in FOR_OPERATORS:
+        is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS
+        if (kind.startswith(BUILT_IN) and not is_open) or wire in FOR_OPERATORS:
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"
@@ -78,6 +106,7 @@ class Rights(msgspec.Struct, frozen=True):
         if has_session and not all(_may_use(self.name, *each) for each in chain[::3]):
             return "a client uses only its own idempotency keys"
         what: Right = "tell" if letter.ask is None or (chain and chain[1][0] == SENT) else "ask"
+        what = self.needed_for(wire, what)
         return "" if self.allow(what, target) else self.refusal(what, target)
 
 

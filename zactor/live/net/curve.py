@@ -103,7 +103,7 @@ class Admission:
     def admit(self, programs: Mapping[str, Rights]) -> None:
         """Admit these clients from now on, besides those with the run's own key."""
         self.programs = programs
-        self.users = self._own | {z85.decode(key.encode()): key for key, rights in programs.items() if rights.may}
+        self.users = self._own | {z85.decode(key.encode()): key for key, rights in programs.items() if rights.granted}
 
     def _drain(self) -> None:
         while not self._socket.closed and self._socket.get(zmq.EVENTS) & zmq.POLLIN:

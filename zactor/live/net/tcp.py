@@ -207,14 +207,14 @@ class Tcp:
 
     def _is_revoked(self, source: str) -> bool:
         rights = self.rights_of(source)
-        return rights is not None and not rights.may
+        return rights is not None and not rights.granted
 
     def _cast_out_revoked(self) -> None:
         """Close the connections of clients whose keys were revoked."""
         assert self._monitor is not None
         for source in list(self._programs):
             rights, identity = self.rights_of(source), self._identities.get(source)
-            if identity is not None and rights is not None and not rights.may:
+            if identity is not None and rights is not None and not rights.granted:
                 self._monitor.shut(identity, "revoked key", f"key {rights.name} was revoked")
                 if identity in self._sources:  # else it has just ended by itself
                     self._cast_out(identity, NOWHERE)

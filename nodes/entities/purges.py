@@ -1,0 +1,134 @@
+"""The part of a process in a purge: it says when its copies are clean, and removes its recordings.
+
+The log of a shard tells its copies to merge. But any process of the node may have recorded the entity: it may have
+had a copy before, or have passed a message on. So the order to remove recordings does not travel in a log. Each
+process reports the stamp of its last purge, and a process that was away finds a higher stamp in the reports of others.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from zactor.entities.purge_messages import CheckPurge, PurgeProgress, PurgeRecordings
+from zactor.entities.store import Residue, recordings_of
+from zactor.errors import Corrupt, DiskFull
+from zactor.message import Message
+from zactor.replication.logfiles import TAKEN
+from zactor.world import List
+
+from .copyfolder import GIVEN_UP, REPLACED, read_note, write_note
+from .reclaiming import CopyResidue
+
+if TYPE_CHECKING:
+    from .placement import ShardPlacement
+
+PURGED = "purged"
+"""The file with the stamp of the last purge."""
+
+CATCH_UP_S = 2.0
+"""Seconds from the news of a purge until it is made up. A process that was paused first records its old frames."""
+
+
+class CatchUpOnPurge(Message[None]):
+    """A timer message: other processes have reported this stamp. A process that `is_new` has nothing from before."""
+
+    stamp: int
+    is_new: bool
+
+
+class ProcessPurges:
+    """The purges of one process. `stamp` is that of the last one whose recordings it has removed."""
+
+    def __init__(self, placement: ShardPlacement) -> None:
+        self._placement = placement
+        self.stamp = 0
+        self._heard = 0
+
+    async def open(self) -> None:
+        """Read the stamp. Without it the process purges once too often, which does no harm."""
+        with suppress(Corrupt):
+            self.stamp = await read_note(self._placement.disk, PURGED, int) or 0
+
+    def hear(self, stamp: int) -> None:
+        """Take the stamp from the report of another process."""
+        placement = self._placement
+        if stamp > max(self.stamp, self._heard):
+            self._heard = stamp
+            is_new = not placement.memory.genesis and not placement.memory.is_lost and placement.setback is None
+            placement.after(CATCH_UP_S, CatchUpOnPurge(stamp=stamp, is_new=is_new))
+
+    async def catch_up(self, message: CatchUpOnPurge) -> None:
+        """Make up for a purge whose caller has not reached this process."""
+        if message.stamp <= self.stamp:
+            return
+        if message.is_new:
+            await self._remember(message.stamp)
+        else:
+            await self._purge_recordings(message.stamp)
+
+    async def serve(self, message: CheckPurge | PurgeRecordings) -> PurgeProgress:
+        """Answer the caller of a purge."""
+        if isinstance(message, CheckPurge):
+            return await self._check(message.indexes)
+        return await self._purge_recordings(max(message.stamp, self.stamp + 1))  # the caller's clock may be behind
+
+    async def _purge_recordings(self, stamp: int) -> PurgeProgress:
+        placement = self._placement
+        recordings = recordings_of(placement)
+        failures: list[str] = []
+        aside: list[str] = []
+        if recordings is not None:
+            failures += recordings.begin_anew()
+            failures += await placement.in_thread(recordings.remove_all, placement.host.node)
+            aside = await placement.in_thread(recordings.states_aside, placement.host.node)
+        if failures:
+            placement.log.error("recordings_not_purged", because=failures[0])
+        else:
+            placement.log.info("recordings_purged")
+            await self._remember(stamp)
+        return PurgeProgress(blocked=tuple(failures), elsewhere=tuple(aside))
+
+    async def _remember(self, stamp: int) -> None:
+        self.stamp = max(self.stamp, stamp)
+        self._placement.note_change()
+        with suppress(DiskFull):  # the reports still have it, until this process ends
+            await write_note(self._placement.disk, PURGED, self.stamp)
+
+    async def _check(self, indexes: dict[int, int]) -> PurgeProgress:
+        cell = self._placement._cell
+        waits = []
+        blocked = []
+        elsewhere = []
+        for shard, index in indexes.items():
+            residue = self._placement.reclaimer.residue_of(shard)
+            if residue is None:
+                waits.append(f"its copy of shard {shard} starts")
+                continue
+            listing = List(residue.copy._cell.folder, "")
+            folder = f"state/{listing.folder}"
+            because = _wait_of(residue, index)
+            if residue.copy.table.patches:
+                elsewhere.append(f"the damaged blocks in {folder}, which cannot be rewritten")
+            for name in await cell.kernel.waits.operate(cell, listing, None):
+                if name.startswith(GIVEN_UP):
+                    blocked.append(f"{folder}/{name} is a copy that was given up; remove that folder")
+                elif name.startswith(REPLACED) or name == TAKEN:
+                    because = because or "is being replaced"
+            if because:
+                waits.append(f"its copy of shard {shard} {because}")
+        return PurgeProgress(tuple(waits), tuple(blocked), tuple(elsewhere))
+
+
+def _wait_of(residue: CopyResidue, index: int) -> str:
+    """Return why a copy may still have what was purged up to an entry, or ""."""
+    copy = residue.copy
+    if not copy.has_group:
+        return "" if copy.condition.summary() is None else "is damaged or outdated, and waits to be replaced"
+    if residue.merged_index >= index:
+        return ""
+    if copy.applied_index < index or copy.snapshotter.is_installing:
+        return "has a full disk" if copy.saving.is_full else "has not caught up"
+    if residue.is_merging or copy.table.residue is Residue.PURGED:
+        return f"cannot be rewritten: {residue.failure}" if residue.failure else "is being rewritten"
+    return ""

@@ -1,0 +1,164 @@
+"""After a purge, no state, recording or new save of a node has the customer. The tests share real processes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.entities.customers import Deliver, GetAddress, Leave, Pass, Register
+from tests.live.running import PATIENCE_S, eventually
+from tests.nodes.gateway.serving import Served, served
+from zactor import AnswerErased, AsyncClient, Client, Forbidden, PurgeIncomplete, UserError
+from zactor.entities.purge_messages import PurgeEntities, PurgeRecordings
+
+pytestmark = pytest.mark.live
+
+FILE = Path(__file__).with_name("customers.py")
+NODES = {
+    "people": {"kind": "./customers.py:Customer", "copies": 3, "shards": 2},
+    "runs": {"kind": "./customers.py:Delivery", "shards": 2, "record": "full"},
+    "post": {"kind": "./customers.py:Post"},
+}
+PROCESSES = {"shared": {"nodes": ["people/0", "runs"]}}
+
+
+@pytest.fixture(scope="module")
+def shop() -> Iterator[Served]:
+    with (
+        served(NODES, FILE, processes=PROCESSES, hosts={"a": {"address": "127.0.0.1"}}) as running,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        patch.setenv("XDG_RUNTIME_DIR", running.place.environment["XDG_RUNTIME_DIR"])
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(shop: Served) -> Iterator[Client]:
+    with Client("served") as joined:
+        yield joined
+
+
+def grep(shop: Served, word: str) -> list[str]:
+    """Return all files that have a word, except logs, crash reports and the files of the post."""
+    found = shop.place.run(f"grep -rlaF {word} . -D skip --exclude='*.jsonl' --exclude='*.txt'").out.split()
+    return [path for path in found if "post" not in path]
+
+
+def register(client: Client, name: str) -> str:
+    return client.ask(f"people:{name}", Register(address=f"{name} Street"), PATIENCE_S, idempotency_key="first")
+
+
+def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Served, client: Client) -> None:
+    register(client, "bob")
+    register(client, "Quokka")
+    client.ask("runs:Quokka-1", Deliver(address="Quokka Street"), PATIENCE_S)
+    client.start("runs:Quokka-2", Deliver(address="Quokka Street", seconds=3600))
+    client.ask("post", Pass(to="people:Quokka", address="Quokka Street!"), PATIENCE_S)
+    eventually(lambda: "Register" in shop.zactor("lost -n people"))
+    assert {".rec", ".1"} <= {Path(path).suffix for path in grep(shop, "Quokka")}
+
+    said = shop.zactor("state erase people:Quokka runs:Quokka-1 runs:Quokka-2 --purge --yes")
+    shop.zactor("save saved")
+
+    assert grep(shop, "Quokka") == []
+    assert said.count(": erased; purged") == 3
+    assert all(place in said for place in ("older saves", "logs", "sent to others"))
+    assert not list(shop.place.folder.glob("saved/**/@reserve"))
+    with pytest.raises(AnswerErased):
+        register(client, "Quokka")
+    assert register(client, "bob") == client.ask("people:bob", GetAddress()) == "bob Street"
+    client.ask("runs:later", Deliver(address="Elm Street"), PATIENCE_S)
+    for address in ("people:bob", "runs:later", "post"):
+        assert "as recorded" in shop.zactor(f"replay {address}")
+
+
+def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, client: Client) -> None:
+    shop.zactor("stop people/1")
+    register(client, "Numbat")  # the leader must not send these entries to the copy that returns
+    shop.zactor("start people/1")
+    shop.zactor("stop people/2")
+    client.ask("people:Numbat", Register(address="Numbat Lane"), PATIENCE_S)
+
+    done = shop.place.run("zactor state erase people:Numbat --purge --yes")
+
+    assert (done.code, done.out.splitlines()[0]) == (1, "people:Numbat: erased")
+    assert "people/2 is away, and purges when it returns" in done.err
+    assert {"people/2/" in path for path in grep(shop, "Numbat")} == {True}
+    shop.zactor("start people/2")
+    eventually(lambda: not grep(shop, "Numbat"))
+    eventually(lambda: sum("people/2" in each["node"] for each in shop.events("recordings_purged")) > 0)
+    assert client.erase("people:Numbat", purge=True).erased == ()
+
+
+def test_a_purge_names_the_messages_that_an_entity_has_told_and_loses_none(shop: Served, client: Client) -> None:
+    register(client, "Dingo")
+    shop.zactor("stop post")
+    client.ask("people:Dingo", Leave(tells="post"), PATIENCE_S)
+
+    with pytest.raises(PurgeIncomplete, match="may have 1 of their told messages"):
+        client.erase("people:Dingo", purge=True)
+
+    shop.zactor("start post")
+    eventually(lambda: not any(json.loads(row)["unsent"] for row in shop.zactor("ps people --json").splitlines()))
+    client.erase("people:Dingo", purge=True)
+    assert grep(shop, "Dingo") == []
+
+
+def test_a_client_with_a_key_needs_the_right_erase(shop: Served, client: Client) -> None:
+    register(client, "Wombat")
+    assert shop.zactor("key new usual").endswith("ask, tell, watch *")
+    assert shop.zactor("key new eraser --may erase --node people").endswith(": erase people")
+
+    with Client(shop.place.folder / "usual.key") as usual:
+        with pytest.raises(Forbidden, match="does not let you erase people:Wombat"):
+            usual.erase("people:Wombat")
+        for name, message in {"people#0": PurgeEntities(keys=()), "people/0": PurgeRecordings(stamp=1)}.items():
+            with pytest.raises(Forbidden):
+                usual.ask(name, message)
+    with Client(shop.place.folder / "eraser.key") as eraser:
+        with pytest.raises(Forbidden):
+            eraser.ask("people:Wombat", GetAddress())
+        with pytest.raises(Forbidden):
+            eraser.erase("people:Wombat", "runs:later")
+        assert eraser.erase("people:Wombat", purge=True).erased == ("people:Wombat",)
+
+    assert grep(shop, "Wombat") == []
+    assert shop.zactor("key revoke eraser") == "eraser: revoked"
+    assert "no gateway erases" in shop.place.run("zactor key new web --token --may ask,erase").err
+
+
+def test_a_purge_of_a_thousand_keys_rewrites_each_shard_once(shop: Served) -> None:
+    addresses = [f"people:Emu{number}" for number in range(1000)]
+
+    def merges() -> Counter[Path]:
+        files = shop.place.folder.glob(".zactor/**/people/**/snapshot.[0-9]*")
+        return Counter({file.parent: int(file.suffix[1:]) for file in files})
+
+    async def work() -> Counter[Path]:
+        async with AsyncClient("served") as client:
+            await client.erase(*addresses[:20], purge=True)  # no merge is pending after that
+            await asyncio.gather(*(client.ask(each, Register(address="Emu Park"), PATIENCE_S) for each in addresses))
+            before = merges()
+            assert (await client.erase(*addresses, purge=True)).erased == tuple(addresses)
+            return merges() - before
+
+    assert list(asyncio.run(work()).values()) == [1] * 6
+    assert grep(shop, "'Emu Park'") == []
+
+
+@pytest.mark.parametrize(
+    ("entity", "says"),
+    [("people", "write NODE:KEY"), ("post:a", "no keyed node"), ("people:", "empty"), (["people:a"], r"erase\(\*")],
+)
+def test_one_wrong_address_erases_nothing(client: Client, entity: str, says: str) -> None:
+    register(client, "bob")
+
+    with pytest.raises(UserError, match=says):
+        client.erase("people:bob", entity, purge=True)
+
+    assert client.ask("people:bob", GetAddress()) == "bob Street"

@@ -1,0 +1,32 @@
+"""The outcomes of `Client.erase`."""
+
+from __future__ import annotations
+
+import msgspec
+
+from zactor.errors import Failure
+
+__wire__ = "zactor"
+
+
+class Erasure(msgspec.Struct, frozen=True):
+    """The result of `Client.erase`."""
+
+    erased: tuple[str, ...]
+    """The addresses for which something was stored."""
+
+    elsewhere: tuple[str, ...] = ()
+    """After a purge: the places outside of the nodes that may have data of the entities, such as older saves."""
+
+    remaining: tuple[str, ...] = ()
+    """In a `PurgeIncomplete`: a sentence for each place within the nodes that may still have their bytes."""
+
+
+class PurgeIncomplete(Failure):
+    """The entities are erased, but their nodes may still have their bytes, such as in a copy that is away.
+
+    The text names these places. A copy purges by itself when it can. Call `erase` again to learn that it has.
+    """
+
+    erasure: Erasure = Erasure(())
+    """The entities that were erased, and the places that remain."""

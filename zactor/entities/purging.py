@@ -1,0 +1,38 @@
+"""The part of a shard that serves a purge.
+
+A purge removes what was kept for an entity. It leaves what the entity has sent: a told message or a step may be a
+payment, and its receiver counts on it. Those are counted instead, so that the caller can name them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from zactor.entities.purge_messages import ShardLeftovers
+
+if TYPE_CHECKING:
+    from zactor.entities.shard import Shard
+
+
+def count_leftovers(shard: Shard, keys: Collection[str]) -> ShardLeftovers:
+    """Count what these entities have sent, and the shard still has."""
+    addresses = {f"{shard.node}:{key}" for key in keys}
+    parked = map(shard.shell.parked.about, shard.shell.parked.numbers)
+    return ShardLeftovers(
+        index=shard.store.committed_index,
+        told=shard.outboxes.count_from(set(keys)),
+        parked=sum(1 for each in parked if each.sender in addresses and each.target not in addresses),
+        steps=shard.erased_steps.count_of(set(keys)),
+        older_processes=tuple(shard.erasures.older_processes()),
+    )
+
+
+def purge_entities(shard: Shard, keys: Collection[str]) -> None:
+    """Drop the parked messages for these entities and their kept answers, and ask all copies for a merge."""
+    addresses = {f"{shard.node}:{key}" for key in keys}
+    parked = shard.shell.parked
+    for number in list(parked.numbers):
+        if parked.about(number).target in addresses:
+            parked.remove(number, "message_dropped")
+    shard.erasures.purge(keys)
