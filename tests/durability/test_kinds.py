@@ -26,7 +26,7 @@ from zactor.actor import describe
 from zactor.durability import client_sessions, outbox
 from zactor.durability.entries import Entries
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
-from zactor.kernel.connections.rights import Rights
+from zactor.kernel.connections.rights import FOR_ERASERS, Rights
 from zactor.kernel.formats.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
 from zactor.message import CLIENT_NUMBER, first_id
 
@@ -207,6 +207,11 @@ def test_a_session_is_for_durable_actors_and_commands_are_for_operators() -> Non
         ground.virtual.result(ground.virtual.outside("p").ask(ref("b"), GetCopy(offset=0)))
     assert not objection(Do.wire, AGAIN)
     assert objection(Do.wire, TOLD)
+    assert objection(GetCopy.wire, AGAIN)
+    assert all("does not let you erase a" in objection(wire, AGAIN) for wire in FOR_ERASERS)
+    rights = Rights("privacy", (), may_erase=True)
+    assert not any(objection(wire, AGAIN) for wire in FOR_ERASERS)
+    assert objection(Do.wire, AGAIN)
     assert objection(GetCopy.wire, AGAIN)
 
 

@@ -78,11 +78,11 @@ def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Serve
 
 
 def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, client: Client) -> None:
-    shop.zactor("stop people/1")
-    register(client, "Numbat")  # the leader must not send these entries to the copy that returns
-    shop.zactor("start people/1")
+    register(client, "Numbat")
+    eventually(lambda: any("people/2/" in path for path in grep(shop, "Numbat")))
+    purges = len(shop.events("recordings_purged"))
     shop.zactor("stop people/2")
-    client.ask("people:Numbat", Register(address="Numbat Lane"), PATIENCE_S)
+    client.ask("people:Numbat", Register(address="Numbat Lane"), PATIENCE_S)  # it must never get this entry
 
     done = shop.place.run("zactor state erase people:Numbat --purge --yes")
 
@@ -91,7 +91,7 @@ def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, c
     assert {"people/2/" in path for path in grep(shop, "Numbat")} == {True}
     shop.zactor("start people/2")
     eventually(lambda: not grep(shop, "Numbat"))
-    eventually(lambda: sum("people/2" in each["node"] for each in shop.events("recordings_purged")) > 0)
+    eventually(lambda: len(shop.events("recordings_purged")) == purges + 3)
     assert client.erase("people:Numbat", purge=True).erased == ()
 
 
