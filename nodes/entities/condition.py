@@ -57,7 +57,7 @@ class CopyCondition:
         folder = self._folder
         found = folder.found
         if found is None:
-            loss, _, _ = folder.damage.partition("; remove this folder")
+            loss, _, _ = folder.damage.partition("; bring back a save")
             return CopyReport(folder.identity, folder.lineage, (-1, 0), flaw=self.flaw, takes_part=False, loss=loss)
         last_term = found.entries[-1].term if found.entries else found.head.term
         last_index = found.head.index + len(found.entries)

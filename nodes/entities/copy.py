@@ -190,8 +190,8 @@ class ShardCopy(RaftPeer):
             await finish_setting_aside(self.disk)
             await self.founding.start(await self.storage.open())
         except UnusableLog as error:
-            if sharding.copies > 1:
-                raise
+            if sharding.copies > 1:  # the copy is replaced without an operator
+                raise Corrupt(error.finding) from None
             raise Corrupt(f"{error.finding}; bring back a save with: zactor restore") from None
 
     def service(self) -> Service:

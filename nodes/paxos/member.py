@@ -121,8 +121,11 @@ class PaxosMember(member.Member[MultiPaxos]):
         self._storage.is_alone = not others
         self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
         self.quorums_of(name for name in (self.ref.name, *self.roster.refs) if self.may_accept(name))
-        await finish_setting_aside(self.disk)
-        await self.find_group(PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore))
+        with self._storage.advising():
+            await finish_setting_aside(self.disk)
+            await self.find_group(
+                PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore)
+            )
 
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002

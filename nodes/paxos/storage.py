@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.errors import Corrupt, UserError
 from zactor.message import decoder, encode
-from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog
+from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog, describe_missing
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
 from zactor.storage.journal import DamagedRecord, LostEnd
@@ -134,7 +134,8 @@ class PaxosStorage(LogFiles[PaxosHead]):
             promised = max(promised, Ballot(self._length.known.facts[0] + 1, ""))
         missing = [slot for slot in range(head.index + 1, chosen + 1) if slot not in accepted]
         if missing:
-            raise UnusableLog(f"slot {missing[0]} was chosen, and is in no journal")
+            cause = f": {SNAPSHOT}{self.snapshot_number} may be an older one" if self.snapshot_number else ""
+            raise UnusableLog(f"slot {missing[0]} was chosen, and is in no journal{cause}")
         behind = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
         self._facts = promised.number, 0, 0, 0
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
@@ -223,7 +224,7 @@ def _in_a_row(journals: list[int], first: int) -> list[int]:
     newest = max(journals, default=0)
     missing = [number for number in range(first, newest + 1) if number not in journals]
     if missing or (first > 1 and newest < first):
-        raise UnusableLog(f"{JOURNAL}{(missing or [first])[0]} is missing")
+        raise UnusableLog(describe_missing(min(missing, default=first), journals))
     while first - 1 in journals:
         first -= 1
     return [number for number in journals if number >= first]

@@ -118,8 +118,9 @@ class RaftPeer(ServingMember[Raft]):
         self.founding = Joining(self, self._storage)
         self.regrouping = RaftRegrouping(self)
         self.set_up(self.peers, self.service(), self._storage, RaftSnapshots(self, self._storage))
-        await finish_setting_aside(self.disk)
-        await self.find_group(self.founding, await self._storage.recover(self.sessions.restore))
+        with self._storage.advising():
+            await finish_setting_aside(self.disk)
+            await self.find_group(self.founding, await self._storage.recover(self.sessions.restore))
 
     def service(self) -> Service:
         """Return a service that hosts a new, empty state machine. Raises `UserError`."""

@@ -131,7 +131,7 @@ class LogRecovery:
         """With what the log owes: how it ended when it was whole last."""
         known = self._hard_state
         owed = (known.owed_term, known.owed_index)
-        if not self._is_whole:
+        if not self.is_whole:
             owed = max(owed, self._ended)
         index, term = self._base
         if owed <= (term, index):
@@ -139,9 +139,14 @@ class LogRecovery:
         return HardState(known.term, known.voted_for, *owed)
 
     @property
-    def _is_whole(self) -> bool:
+    def begins_behind_snapshot(self) -> bool:
+        """Whether entries are missing between the snapshot and the first record."""
+        return self._start is not None and self._start[0] > self._base[0]
+
+    @property
+    def is_whole(self) -> bool:
         """Whether this is the log that was written: one with the same last entry is the same (log matching)."""
-        if self._start is None or self._start[0] > self._base[0]:
+        if self._start is None or self.begins_behind_snapshot:
             return False
         index, term = self._start
         if self._entries:

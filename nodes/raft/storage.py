@@ -15,7 +15,7 @@ import msgspec
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
 from zactor.replication.identity import PeerMemory, write_down
-from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog
+from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog, describe_missing
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
 from zactor.storage.journal import DamagedRecord, Hole, LostEnd
@@ -107,14 +107,16 @@ class RaftStorage(LogFiles[RaftHead]):
         if lost_end := self._lost_end():
             damaged += [lost_end] * (lost_end not in damaged)
             replay.lose_end(self._length.known.facts)
+        if replay.begins_behind_snapshot and not damaged:
+            damaged.append(f"{SNAPSHOT}{self.snapshot_number} is older than the beginning of its journal")
         if not replay.is_known and head is None and not damaged:
             return None
         if not replay.is_known:
             raise UnusableLog("; ".join(["no journal says what this peer has promised", *damaged]))
         if head is None and members is None:
             raise UnusableLog(f"where the log begins is damaged or gone: {'; '.join(damaged)}")
-        if lost_end and self.is_alone:
-            raise Corrupt(f"{lost_end}; {choices_when_alone()}")
+        if self.is_alone:
+            self._refuse_loss(replay, lost_end, damaged)
         head = head or self.head(members=cast("Members", members))
         entries = replay.entries
         self._facts = facts_of(
@@ -125,6 +127,14 @@ class RaftStorage(LogFiles[RaftHead]):
             await self._tell_anew(head, replay)
         await self._settle()
         return RaftDiskState(replay.hard_state, head, entries, torn_size, damaged)
+
+    def _refuse_loss(self, replay: LogRecovery, lost_end: str, damaged: list[str]) -> None:
+        """Raise `Corrupt` if entries are lost. A peer without others would wait for ever for a leader to bring them."""
+        if lost_end:
+            raise Corrupt(f"{lost_end}; {choices_when_alone()}")
+        if damaged and not replay.is_whole and self._length.known.size:
+            finding = f"damage has cost entries of the log: {'; '.join(damaged)}"
+            raise Corrupt(f"{finding}; {choices_when_alone()}, starting the node, and calling `zactor raft recover`")
 
     async def _restore(
         self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None], damaged: list[str]
@@ -151,7 +161,7 @@ class RaftStorage(LogFiles[RaftHead]):
         expected = min(first, *journals) if journals else first
         for number in journals:
             if number != expected:
-                damaged.append(f"{JOURNAL}{expected} is missing")
+                damaged.append(describe_missing(expected, journals))
                 replay.lose()
             begin = await self._read_journal(number, replay, damaged)
             if begin is not None and number == 1:

@@ -171,6 +171,35 @@ def test_failovers_neither_lose_nor_repeat_a_published_message(shape: Shape, see
         assert (stage.ask("counter", Add(amount=0)), stage.logged("published_missed")) == (90, [])
 
 
+@only_in(THREE_COPIES)
+@pytest.mark.parametrize(("survivor", "can_lead"), [(0, True), (1, True), (2, True), (2, False)])
+def test_messages_that_came_without_a_majority_are_handled_or_named(
+    stage: Simulated, shape: Shape, survivor: int, can_lead: bool
+) -> None:
+    stage.add("source", Source)
+    stage.subscribe("counter", "source")
+    stage.ask("source", Add())
+    stage.run(1)
+    others = [name for name in shape.instances("counter") if name != f"counter/{survivor}"]
+    for name in others:
+        stage.kill(name, stay=True)
+    stage.run(3)
+    for _ in range(5):
+        stage.ask("source", Add())
+    if not can_lead:
+        stage.actor(f"counter/{survivor}/shards/0").core.campaign = lambda **_how: None
+        stage.actor(f"counter/{survivor}/shards/0").condition.unfit_until_ns = 1 << 62
+
+    for name in others:
+        stage.start(name)
+    stage.run(6)
+    stage.ask("source", Add())
+    stage.run(1)
+
+    missed = {each["because"][:10] for each in stage.logged("published_missed")}
+    assert (stage.ask("counter", Add(amount=0)), missed) == ((7, set()) if can_lead else (2, {"at least 5"}))
+
+
 def with_small_mailboxes(stage: Simulated, shape: Shape) -> None:
     """Subscribe the counter to a source, and let each of its processes hold ten messages."""
     stage.add("source", Source)

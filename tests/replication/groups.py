@@ -1,7 +1,8 @@
-"""The same counter on three kinds of copies: a shard, a store on Raft, and one on Paxos."""
+"""The same counter on each kind of copies: a shard, a store on Raft or on Paxos, and metadata servers."""
 
 from __future__ import annotations
 
+from nodes.files import FilesClient
 from nodes.kv import KvClient
 from tests.launchers.shardkeepers import Add, Cart
 from zactor import Actor, Replicated, on
@@ -26,10 +27,32 @@ class Counting(Actor):
         return count
 
 
+class CountingFolders(Actor):
+    """Counts by the folders of a file system."""
+
+    store: Replicated
+
+    def on_start(self) -> None:
+        self.files = FilesClient(self, self.store)
+
+    @on
+    async def add(self, message: Add) -> int:
+        count = len([entry async for entry in self.files.list("/")])
+        for number in range(count, count + message.count):
+            await self.files.mkdir(f"/{number}")
+        return count + message.count
+
+
 def group(stage, kind: str, tmp_path, copies: int = 3) -> str:
     """Add the copies, let them begin, and return the address that counts."""
     if kind == "shard":
         stage.add("box", Cart, shards=1, replicas=copies, copies=copies)
+    elif kind == "metadata":
+        settings = "{copies: 1, heartbeat: 200ms, election_timeout: 600ms}"
+        node = f"{{kind: files.metadata, replicas: {copies}, links: {{servers: disk}}, settings: {settings}}}"
+        (tmp_path / "box.yaml").write_text(f"name: box\nnodes:\n  box: {node}\n  disk: {{kind: files.server}}\n")
+        stage.add_topology(tmp_path / "box.yaml")
+        stage.add("user", CountingFolders, store=NAMES[:copies])
     else:
         settings = "{machine: kv.store, heartbeat: 200ms, election_timeout: 600ms}"
         node = f"{{kind: {kind}.peer, replicas: {copies}, links: {{peers: box}}, settings: {settings}}}"

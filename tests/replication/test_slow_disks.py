@@ -74,6 +74,33 @@ def test_callers_of_a_shard_alone_learn_what_is_wrong_with_its_disk(simulated, t
     assert simulated.ask(address, Add(), 10.0) > 0
 
 
+def test_callers_learn_of_the_full_disk_of_a_shard_that_starts_again(simulated, tmp_path):
+    address = group(simulated, "shard", tmp_path, copies=1)
+    simulated.do("full_disk", "box/0")
+    simulated.sim.machines["box/0"].capacity_bytes = 1  # another program takes the space that the start frees
+    simulated.kill("box/0")
+
+    with pytest.raises(Failure, match="the disk of box/0 is full"):
+        simulated.ask(address, Add(count=0), 6.0)
+    simulated.heal()
+    assert simulated.ask(address, Add(), 10.0) == 1
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_messages_between_copies_are_no_losses(simulated, tmp_path, kind):
+    address = group(simulated, kind, tmp_path)
+    leader = leader_of(simulated, kind)
+    follower = next(name for name in NAMES if name != leader)
+    simulated.pause(follower)
+    simulated.ask(address, Add(), 10.0)
+    simulated.launcher.stop(follower)
+    simulated.run(2.0)
+
+    kernel = simulated.kernel(leader)
+    assert set(+kernel.dead) <= {"taken back"}
+    assert not kernel.peers.lost_messages
+
+
 def test_a_process_warns_while_its_disk_is_slow_stalled_or_full():
     disk = DiskWarnings()
     for token in range(5):

@@ -50,6 +50,14 @@ class Publications:
             return False
         return not self.was_taken(mail)
 
+    def last_taken(self) -> dict[str, int]:
+        """Return for each publisher the id of the last message that was taken since the topology started."""
+        return {
+            publisher: max(Mark(*each).id for each in marks)
+            for publisher, (topology_run, marks) in self._entries.of(PUBLISHED)
+            if topology_run == self._cell.kernel.peers.us.run
+        }
+
     def take(self, mail: Mail) -> None:
         """Note a published message."""
         kernel = self._cell.kernel

@@ -21,7 +21,7 @@ from zactor.durability.state_store import DurableRequest
 from zactor.durability.steps import may_have_steps
 from zactor.durability.store import SNAPSHOT_BYTES
 from zactor.entities.entity import Entity
-from zactor.entities.messages import ShareStrikes
+from zactor.entities.messages import ListPublished, ShareStrikes
 from zactor.entities.operating import SERVED
 from zactor.entities.outboxes import EntityOutboxes
 from zactor.entities.recorded import EntityRecorder, EntityTap
@@ -74,6 +74,7 @@ def prepare(cell: Cell) -> None:
     cell.sharding = cell.sharding or Sharding()
     passed = [each.message for each in placement_kind()._handlers.values() if each.message.wire.startswith("zactor.")]
     own: dict[Any, Callable[..., Any]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
+    own[ListPublished] = _list_published
     own[GetStepsState] = lambda actor, _message: steps_of(actor._cell).state()
     own |= dict.fromkeys(SERVED, _serve) | {kind: _pass_on for kind in passed if kind.__module__ != Actor.__module__}
     cell.handlers = cell.handlers | {
@@ -96,6 +97,11 @@ def _who_leads(actor: Actor, _message: WhoLeads) -> Leaders:
     host = host_in(actor._cell)
     terms = {number: shard.store.term for number, shard in host.shards.items()}
     return Leaders(host.sharding.shards, host.is_keyed, terms, host.troubles | host.refusals)
+
+
+def _list_published(actor: Actor, message: ListPublished) -> tuple[tuple[str, int], ...]:
+    subscriber = host_in(actor._cell).subscriber
+    return () if subscriber is None else subscriber.listed(message.taken)
 
 
 def _share_strikes(actor: Actor, message: ShareStrikes) -> Any:

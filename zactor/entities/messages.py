@@ -129,3 +129,12 @@ class ShareStrikes(Message[tuple[tuple[int, int], ...]], wire=f"{BUILT_IN}ShareS
     """Gives a process of the same node the strikes of its sender, and asks for its own. See `strikes.py`."""
 
     strikes: tuple[tuple[int, int], ...]
+
+
+class ListPublished(Message[tuple[tuple[str, int], ...]], wire=f"{BUILT_IN}ListPublished", idempotent=True):
+    """Asks a process of the same node for the publisher and id of each published message that it has got.
+
+    `taken` has for each publisher the id up to which no message is wanted. See `subscriber.py`.
+    """
+
+    taken: dict[str, int]

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.errors import Corrupt
 from zactor.message import decoder, encode
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
 from zactor.storage.length import LENGTH
 
+from .logfiles import UnusableLog
 from .snapshots import JOURNAL, SNAPSHOT
 
 if TYPE_CHECKING:
@@ -116,10 +116,7 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
     """
     known = await _read(disk)
     if (known is None and has_log) or (known is not None and known.identity and not has_log):
-        raise Corrupt(
-            f"{IDENTITY if known is None else 'the journal'} is missing from this folder; put back a copy that is "
-            "whole, or remove the folder: the peer then comes back as a learner, with what the others have"
-        )
+        raise UnusableLog(f"{IDENTITY if known is None else 'the journal'} is missing from this folder")
     if known is None:
         known = PeerMemory(draw_token(rng))
         await write_down(disk, known)
@@ -158,7 +155,7 @@ async def _read(disk: Disk) -> PeerMemory | None:
     if not content:
         return None
     if len(records) != 1:
-        raise Corrupt(f"{IDENTITY} is damaged; put back a copy of this folder that is whole, or remove the folder")
+        raise UnusableLog(f"{IDENTITY} is damaged")
     known: PeerMemory = _decode(records[0])
     return known
 

@@ -13,6 +13,7 @@ in progress and none is made.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 import msgspec
@@ -43,6 +44,7 @@ AHEAD = 256 << 10
 """Zeros that are written ahead of small saves: a sync then takes three fifths of the time."""
 
 MEND = "remove this folder, and the peer comes back as a learner that is sent everything"
+MEND_ALONE = "put back a whole copy of the folder, or bring back a save with `zactor restore`"
 
 
 class UnusableLog(Corrupt):
@@ -59,6 +61,13 @@ UnusableLog.wire = Corrupt.wire  # other processes get only the text
 def finding_of(error: Corrupt) -> str:
     """Return what is damaged, without the advice for a peer."""
     return error.finding if isinstance(error, UnusableLog) else str(error)
+
+
+def describe_missing(number: int, journals: list[int]) -> str:
+    """Say that a journal is missing. If only later journals are left, a snapshot had probably replaced it."""
+    if journals and min(journals) > number:
+        return f"there is no whole {SNAPSHOT}{min(journals)}, and {JOURNAL}{number} is missing"
+    return f"{JOURNAL}{number} is missing"
 
 
 class SnapshotHead(Protocol):
@@ -120,6 +129,16 @@ class LogFiles(Generic[H]):
         raise NotImplementedError
 
     # --- after a start
+    @contextmanager
+    def advising(self) -> Iterator[None]:
+        """Change the advice of an `UnusableLog` if this member is alone: its folder has the only data."""
+        try:
+            yield
+        except UnusableLog as error:
+            if self.is_alone:
+                raise Corrupt(f"{error.finding}; {MEND_ALONE}") from None
+            raise
+
     def _open(self, number: int) -> Journal:
         """The next journal to be read."""
         if self.number >= (self.snapshot_number or 1):

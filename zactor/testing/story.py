@@ -16,7 +16,7 @@ import msgspec
 from zactor.actor import Down, LinkChanged, Up
 from zactor.debug.shown import kind_of, own_message, text_of
 from zactor.debug.shown import unpacked as unpacked
-from zactor.entities.messages import ShareStrikes
+from zactor.entities.messages import ListPublished, ShareStrikes
 from zactor.kernel.addresses import WhoLeads
 from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
 from zactor.kernel.envelopes import shown_name
@@ -39,7 +39,7 @@ LOGS_MAX = 100_000
 """Log events that are kept for `logged`."""
 
 _HIDDEN = STAMPS | {"root", "traceback"}
-_ROUTINE = (WhoLeads, ShareStrikes)
+_ROUTINE = (WhoLeads, ShareStrikes, ListPublished)
 
 
 class _Event(msgspec.Struct):

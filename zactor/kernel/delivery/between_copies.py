@@ -44,6 +44,7 @@ BETWEEN_COPIES = frozenset(
         "raft.Vote",
         "replication.Full",
         "replication.Superseded",
+        "zactor.durable.ListPublished",
         "zactor.durable.ShareStrikes",
     }
 )
