@@ -78,6 +78,7 @@ if TYPE_CHECKING:
         GetStatus,
         RunCancelled,
         RunEnded,
+        RunNotReplayable,
         RunParked,
         RunStatus,
         start_of,
@@ -94,7 +95,9 @@ moved.lend_names(
         "zactor.durability.session": "Session",
         "zactor.durability.attempts": "Attempt",
         "zactor.durability.outcomes": "NotStorable",
-        "zactor.workflows.messages": "CancelRun GetResult GetStatus RunCancelled RunEnded RunParked RunStatus start_of",
+        "zactor.workflows.messages": (
+            "CancelRun GetResult GetStatus RunCancelled RunEnded RunNotReplayable RunParked RunStatus start_of"
+        ),
         "zactor.durability.step_functions": "renamed",
         "zactor.workflows.calls": "new_arguments",
         "zactor.workflows.workflow": "Workflow",
@@ -192,6 +195,7 @@ __all__ = [
     "Replicated",
     "RunCancelled",
     "RunEnded",
+    "RunNotReplayable",
     "RunParked",
     "RunStatus",
     "Secret",

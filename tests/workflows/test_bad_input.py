@@ -102,7 +102,7 @@ def test_check_finds_a_run_that_looks_at_files_or_calls_a_service_itself(module_
 
 
 async def awaits_asyncio(self, go):
-    await asyncio.sleep(0)
+    await asyncio.to_thread(print)
 
 
 async def returns_a_socket(self, go):
@@ -121,7 +121,7 @@ async def forgets_a_step_that_fails(self, go):
 @pytest.mark.parametrize(
     ("run", "text"),
     [
-        (awaits_asyncio, "give a coroutine of asyncio to self.step"),
+        (awaits_asyncio, "give the function to self.step"),
         (returns_a_socket, "the result of Scripted.run cannot be stored"),
         (tells_a_wrong_field, "Note.text"),
         (forgets_a_step_that_fails, "ValueError: invalid literal"),

@@ -247,17 +247,21 @@ class EntityReplay(EntityTap):
             self.has_stopped = True
             if self._debugger is None:
                 raise Stopped
-            main = self._entity.memory and self._entity.memory.main  # a run that waits goes on after its await
-            frame = main and main._coroutine.cr_frame
-            break_at(self._debugger, self._function_of(message), frame.f_lineno if frame else 0)
+            function = self._function_of(message)
+            kind: Any = self._entity.cell.kind
+            if self._entity.memory is not None and function is kind.run:  # a run that waits goes on after an await
+                kind._break_in_run(self._debugger)
+            else:
+                break_at(self._debugger, function)
 
     def _function_of(self, message: Any) -> Any:
         """Return the code of the user that a message leads to."""
         kind = self._entity.cell.kind
-        if hasattr(kind, "_declare_handlers"):  # a workflow
-            return kind.run
         wire = message.message.wire if message.__class__ is DurableAsk else message.wire
-        return kind._durability.handlers[kind._wires.get(wire, kind._wires[message.wire]).message].function
+        function = kind._durability.handlers[kind._wires.get(wire, kind._wires[message.wire]).message].function
+        if hasattr(kind, "_declare_handlers"):  # in a workflow only a query wraps a function of the user
+            return getattr(function, "__wrapped__", kind.run)
+        return function
 
     # --- the taps of entity and kernel
     def opening(self, _entity: Entity) -> bool:

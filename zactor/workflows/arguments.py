@@ -268,7 +268,7 @@ class _Copier:
             return copy.copy(value)
         if kind.__module__.startswith("zactor.") and is_handle(value):  # such as `self.log`
             return value
-        is_plain = self._is_plain_class(kind)
+        is_plain = is_plain_class(kind, self._module)
         if not is_plain and isinstance(value, Iterator | AsyncIterator):
             return self._copy_iterator(value)
         if is_handle(value) and (_is_resource(value) or self._is_outside(value)):
@@ -304,13 +304,6 @@ class _Copier:
         self._depth += 1
         with_attributes(made, self._copy(attributes_in(value)))
         self._depth -= 1
-
-    def _is_plain_class(self, kind: type) -> bool:
-        """Return whether the objects of a class are only their attributes, which users' code has given them."""
-        bases = [each for each in kind.__mro__[:-1] if each.__module__ not in ("abc", "typing", "collections.abc")]
-        return bool(bases) and all(
-            is_of_user(each.__module__, self._module) and vars(each).keys().isdisjoint(_OWN_COPYING) for each in bases
-        )
 
     def _copy_iterator(self, value: Any) -> Any:
         is_outside = self._is_outside(value)
@@ -389,6 +382,14 @@ class _Copier:
         found += [vars(base)[name] for base in kind.__mro__ for name in names & vars(base).keys()]
         inner = [part for each in found for part in _parts_of(each, names)]
         return set(map(id, (*found, *inner, *(part for each in inner for part in _parts_of(each, names)))))
+
+
+def is_plain_class(kind: type, workflow_module: str) -> bool:
+    """Return whether the objects of a class are only their attributes, which users' code has given them."""
+    bases = [each for each in kind.__mro__[:-1] if each.__module__ not in ("abc", "typing", "collections.abc")]
+    return bool(bases) and all(
+        is_of_user(each.__module__, workflow_module) and vars(each).keys().isdisjoint(_OWN_COPYING) for each in bases
+    )
 
 
 def _holds_values(function: FunctionType) -> bool:

@@ -1,38 +1,41 @@
-"""The awaitables of a run, and its coroutines. Pure.
+"""The awaitables that `self` gives a run: those of commands, and `gather` and `first`. Pure.
 
-One event wakes one awaitable, and coroutines go on in the order in which they were woken. So the order of the events
-decides everything, and work in parallel replays alike.
+They are no futures of asyncio. A cancelled future has no result any more, but a compensation has to await its step
+again, to learn what it must undo. So a cancellation only takes a waiter away from a `Promise`.
+
+One event settles one promise, and tasks go on in the order in which they were woken. So the order of the events decides
+everything, and work in parallel replays alike.
 """
 
 from __future__ import annotations
 
-import contextvars
+import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Awaitable, Coroutine, Generator, Iterable
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from zactor.errors import Cancelled
-from zactor.kernel.events import is_muted
 from zactor.workflows.history import NO_TIME, RunCommand
+from zactor.workflows.loop.driven import EXITS_MAX, Unloaded
+from zactor.workflows.loop.frames import as_coroutine
+from zactor.workflows.loop.tasks import DirectWait, LoopTask, Waiter
 
 if TYPE_CHECKING:
     from zactor.workflows.execution import Execution
 
-EXITS_MAX = 100
-"""Awaits that raise `GeneratorExit` in a run that is being unloaded. Code that swallows so many stays suspended."""
 
-
-class Promise:
+class Promise(DirectWait):
     """A result that comes later. It may be awaited several times."""
 
-    __slots__ = ("error", "execution", "is_done", "value", "waiters")
+    __slots__ = ("error", "execution", "is_done", "value")
 
     def __init__(self, execution: Execution) -> None:
         self.execution = execution
         self.is_done = False
         self.value: Any = None
         self.error: BaseException | None = None
-        self.waiters: list[Promise] = []
+        self.loop = execution.loop
+        self.waiters = []
 
     def __await__(self) -> Generator[Promise, None, Any]:
         execution = self.execution
@@ -42,7 +45,9 @@ class Promise:
         if not self.is_done or execution.is_closed:
             try:
                 yield self
-            except GeneratorExit:  # also when Python frees a run that nobody has closed
+            except Unloaded:
+                raise GeneratorExit from None
+            except GeneratorExit:  # Python frees a run that nobody has closed
                 execution.is_closed = True
                 raise
         if self.error is not None:
@@ -60,17 +65,9 @@ class Promise:
         for waiter in waiters:
             waiter.wake(self)
 
-    def add_waiter(self, waiter: Promise) -> None:
-        """Note that a coroutine or a `Join` waits for this."""
-        self.waiters.append(waiter)
-
-    def remove_waiter(self, waiter: Promise) -> None:
-        """Note that a waiter has given up."""
-        self.waiters.remove(waiter)
-
-    def wake(self, part: Promise) -> None:
-        """Go on, since something that this waits for is done."""
-        raise NotImplementedError
+    def add_done_callback(self, _callback: object) -> NoReturn:
+        """Explain to a caller of `asyncio.wait` that this is no future."""
+        raise TypeError("a step, an ask, a sleep or a `receive` is no task: give it to asyncio.create_task first")
 
 
 class CommandPromise(Promise):
@@ -91,15 +88,16 @@ class CommandPromise(Promise):
         self.key = ""
         self.attempt = 1
         self.due_ns = NO_TIME
-        self.is_abandoned = self.was_awaited = False
+        self.is_abandoned = False
+        self.was_awaited = False
 
-    def add_waiter(self, waiter: Promise) -> None:
+    def add_waiter(self, waiter: Waiter) -> None:
         """Note the waiter, and with the first one that this is awaited."""
         if not self.waiters:
             self.execution.awaits(self)
         self.waiters.append(waiter)
 
-    def remove_waiter(self, waiter: Promise) -> None:
+    def remove_waiter(self, waiter: Waiter) -> None:
         """Remove the waiter, and note with the last one that this is not awaited any more."""
         self.waiters.remove(waiter)
         if not self.waiters:
@@ -107,65 +105,16 @@ class CommandPromise(Promise):
 
 
 class Branch(Promise):
-    """A coroutine of a run: `run` itself, or one that was given to `gather` or `first`.
+    """The result of a task that zactor has made: for `run` itself, or for a coroutine in `gather` or `first`."""
 
-    It has its own context variables, as a task of asyncio has.
-    """
-
-    __slots__ = ("_context", "_coroutine", "awaited", "interruption")
+    __slots__ = ("task",)
 
     def __init__(self, execution: Execution, coroutine: Coroutine[Any, Any, Any]) -> None:
         Promise.__init__(self, execution)
-        self._coroutine = coroutine
-        self._context = contextvars.copy_context()
-        self.awaited: Promise | None = None
-        self.interruption: BaseException | None = None
-        execution.branches[self] = None
-        execution.ready.append(self)
-
-    def wake(self, part: Promise) -> None:  # noqa: ARG002
-        """Have the coroutine go on in this turn."""
-        self.awaited = None
-        self.execution.ready.append(self)
-
-    def cancel(self) -> None:
-        """Raise `Cancelled` at the await of the coroutine, in this turn."""
-        self.interruption = Cancelled()
-        if self.awaited is not None:
-            self.awaited.remove_waiter(self)
-            self.wake(self)
-
-    def advance(self) -> None:
-        """Run the coroutine until it waits or ends."""
-        error = self.interruption
-        self.interruption = None
-        try:
-            awaited = self._call(self._coroutine.send if error is None else self._coroutine.throw, error)
-        except StopIteration as end:
-            del self.execution.branches[self]
-            self.settle(end.value, None)
-        except KeyboardInterrupt:
-            raise
-        except BaseException as problem:
-            del self.execution.branches[self]
-            self.settle(None, problem)
-        else:
-            if isinstance(awaited, Promise) and awaited.execution is self.execution:
-                self.awaited = awaited
-                awaited.add_waiter(self)
-            else:
-                own = "self.step, ask, sleep, receive, gather and first"
-                self.interruption = TypeError(f"a workflow awaits only {own}; give a coroutine of asyncio to self.step")
-                self.wake(self)
-
-    def close(self) -> None:
-        """Raise `GeneratorExit` at the await of the coroutine."""
-        self._call(self._coroutine.close)
-
-    def _call(self, method: Callable[..., Any], *values: Any) -> Any:
-        if self._context.get(is_muted, False) != is_muted.get():
-            self._context.run(is_muted.set, is_muted.get())
-        return self._context.run(method, *values)
+        self.task = LoopTask(execution.loop, coroutine)
+        self.task.on_end = self.settle
+        if execution.new_errors:
+            execution.note_task(self.task)
 
 
 class Join(Promise):
@@ -186,8 +135,8 @@ class Join(Promise):
                 execution.sees_error(part)
             self.wake(part)
 
-    def wake(self, part: Promise) -> None:
-        """Count a part."""
+    def wake(self, part: Promise, /) -> None:
+        """Count a part that has ended."""
         if self.is_done:
             return
         self._count -= 1
@@ -205,7 +154,7 @@ class Join(Promise):
 
 
 async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], return_exceptions: bool) -> list[Any]:
-    """Do a `Workflow.gather`."""
+    """Wait for all awaitables. Unlike in asyncio, the first error cancels the others, and waits for their ends."""
     parts = _promises(execution, "gather", awaitables)
     if parts:
         last = await _joined(execution, parts, len(set(parts)), ends_at_error=not return_exceptions)
@@ -218,7 +167,7 @@ async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], r
 
 
 async def first(execution: Execution, awaitables: tuple[Awaitable[Any], ...]) -> tuple[int, Any]:
-    """Do a `Workflow.first`."""
+    """Wait for one awaitable. The others are cancelled, and their compensations are over when this returns."""
     if not awaitables:
         raise TypeError("self.first takes at least one awaitable; with none it would wait for ever")
     parts = _promises(execution, "first", awaitables)
@@ -237,7 +186,7 @@ async def _joined(execution: Execution, parts: list[Promise], count: int, *, end
         cancelled = error
     others = [each for each in dict.fromkeys(parts) if isinstance(each, Branch) and not each.is_done]
     for branch in others:
-        branch.cancel()
+        branch.task.cancel()
     for branch in others:
         while not branch.is_done:
             ended = Join(execution, [branch], 1, ends_at_error=False)
@@ -261,11 +210,15 @@ def _promises(execution: Execution, method: str, awaitables: tuple[Awaitable[Any
             getattr(each, "close", bool)()
         return [Promise(execution)]
     for each in awaitables:
-        if not (isinstance(each, Promise) or inspect.iscoroutine(each)):
+        if not (isinstance(each, Promise | asyncio.Future) or inspect.iscoroutine(each)):
             hint = f"write self.{method}(*items)" if isinstance(each, Iterable) else "give it to self.step"
             raise TypeError(
-                f"self.{method} takes coroutines and what self returns, not a {type(each).__name__}: {hint}"
+                f"self.{method} takes coroutines, tasks and what self returns, not a {type(each).__name__}: {hint}"
             )
     unique = {id(each): each for each in awaitables}
-    made = {name: each if isinstance(each, Promise) else Branch(execution, each) for name, each in unique.items()}  # type: ignore[arg-type]
+    made = {name: each if isinstance(each, Promise) else _branch(execution, each) for name, each in unique.items()}
     return [made[id(each)] for each in awaitables]
+
+
+def _branch(execution: Execution, awaitable: Any) -> Branch:
+    return Branch(execution, as_coroutine(awaitable) if isinstance(awaitable, asyncio.Future) else awaitable)

@@ -77,6 +77,8 @@ class RunCheck:
                 return tables
         elif not run.signals or run.header.status in ENDED:  # the replay reads the values as the older version did
             return tables
+        if run.header.status in ENDED:  # only its outcome can hold up a deploy
+            tables = tables._replace(history=tables.history[-1:])
         return migrated(tables, run.shapes, run.header.status)[0]
 
     def _check_signals(self, tables: RunTables) -> None:
@@ -97,11 +99,8 @@ class RunCheck:
                 again = self._changed_arguments(run, self._tables_of(run), changed)
             except RunDiffers:  # the code reads the clock to choose its way
                 again = changed
-        for number, first in changed.items():
-            digests = again[number].digests if number in again else {}
-            positions = sorted(position for position, _ in first.digests.items() & digests.items())
-            if positions:
-                raise _other_arguments(first, positions[0])
+        if (differs := other_arguments(changed, again)) is not None:
+            raise differs
 
     def _changed_arguments(
         self, run: StoredRun, tables: RunTables, before: dict[int, ChangedArguments]
@@ -146,7 +145,16 @@ class RunCheck:
         return "\n".join(lines)
 
 
-def _other_arguments(changed: ChangedArguments, position: int) -> RunDiffers:
+def other_arguments(changed: dict[int, ChangedArguments], again: dict[int, ChangedArguments]) -> RunDiffers | None:
+    """Return the first argument that has the same new value in two replays, as a difference."""
+    for number, first in changed.items():
+        digests = again[number].digests if number in again else {}
+        if positions := [position for position, _ in first.digests.items() & digests.items()]:
+            return _difference(first, min(positions))
+    return None
+
+
+def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
     old = changed.old
     new = changed.new
     if new.sort == STEP:

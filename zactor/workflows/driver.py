@@ -37,7 +37,8 @@ from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.backlog import Arrived, Backlog
 from zactor.workflows.callers import answer_askers
 from zactor.workflows.effects import RunEffects
-from zactor.workflows.execution import ContinueAsNew, Execution
+from zactor.workflows.ending import ContinueAsNew
+from zactor.workflows.execution import Execution
 from zactor.workflows.history import (
     ALL_STEPS,
     ARRIVALS,
@@ -48,7 +49,6 @@ from zactor.workflows.history import (
     HEADER,
     HISTORY,
     LOSSES,
-    NO_TIME,
     PARKED,
     REFUSED,
     RETRYING,
@@ -65,8 +65,8 @@ from zactor.workflows.history import (
 from zactor.workflows.limits import ARRIVALS_SIZE_MAX, FULL, SIGNALS_SIZE_MAX, HistoryFull, TurnFull
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunEnded
 from zactor.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
-from zactor.workflows.retrying import failure_text, look_ahead, place_of_failure, reopen
-from zactor.workflows.run_events import log_commit, log_refusal, warn_of_signals
+from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
+from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
 from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
 
@@ -348,6 +348,8 @@ class RunDriver:
             del run.attributes[SIGNALS][signal.row_key]
         if run.context.cell.kernel.log_debug:
             log_commit(run, execution, turn)
+        if execution.loop.warnings:
+            log_warnings(run, execution)
         if execution.outputs:
             self._effects.send(execution, encoded)
         if execution.abandoned:
@@ -421,18 +423,20 @@ class RunDriver:
     def _fail(self, execution: Execution, turn: RunTurn, error: BaseException, *, has_waited: bool) -> None:
         """Park the run for a turn that has failed, unless it can go on without that turn."""
         run = self.run
+        if execution.loop.uses_asyncio:
+            trial = new_execution(run.entity, run.context.name, run.header.nonce)
+            take_back_error(execution, error, list(run.attributes[HISTORY].values()), trial)
+            trial.close()
         cause = execution.call_of_error(error)
-        woken = execution.woken
         is_reopened = cause is not None and reopen(execution, cause, run.attributes[HISTORY], self._arrivals)
         is_full = isinstance(error, HistoryFull | TurnFull)
-        is_timeout = woken is not None and woken.error is error and woken.command.span_ns != NO_TIME
         if isinstance(error, HandlerFull):
             run.unload()
         elif (is_full and turn.event not in (STARTED, CANCELLED) and self._arrivals.advance_cancellation()) or (
             is_reopened and (has_waited or self._is_retry)
         ):
             self._reload()
-        elif is_timeout and self._is_retry and turn.number not in self._overdue:
+        elif self._is_retry and is_timeout(execution, error) and turn.number not in self._overdue:
             # The code cannot go on with this timeout, so a signal or an answer that came late may count.
             self._overdue += (turn.number,)
             self._reload()

@@ -1,27 +1,30 @@
-"""An execution is one run in memory: its coroutines, and what they wait for. Pure.
+"""An execution is one run in memory: its tasks, and the commands that they wait for. Pure.
 
-It has no effects of its own. A live turn leaves its commands in its row, and their messages in `outputs`, for the
-driver. A replayed turn compares its commands with those of the row. Invariant: the rows alone decide what the code
-sees, so each value is decoded from its row, also in the live turn. Read `turn`, then `command`.
+Python cannot store a coroutine. So a run comes back by a replay: its code runs again, and gets the stored events. That
+goes wrong if the live code has seen anything that the rows lack. So each value is decoded from its row, also in the
+live turn, and each turn runs the loop until all tasks wait.
+
+An execution has no effects. A live turn leaves its commands in its row, and their messages in `outputs`.
+A replayed turn compares its commands with those of the row. Read `turn`, then `command`.
 """
 
 from __future__ import annotations
 
-import contextlib
 import heapq
 import random
-import threading
-from collections import deque
+import sys
+from asyncio import Future, _get_running_loop
 from collections.abc import Iterable
 from itertools import zip_longest
 from typing import Any
 
 from zactor.durability.stored_errors import error_from
-from zactor.errors import Cancelled, Refused
+from zactor.errors import Refused
 from zactor.kernel import events
 from zactor.values.stored import dumps, loads
-from zactor.workflows.awaiting import EXITS_MAX, Branch, CommandPromise, Join, Promise
-from zactor.workflows.calls import Call, RunCalls, advice_on_renames
+from zactor.workflows.awaiting import Branch, CommandPromise, Promise
+from zactor.workflows.calls import Call, RunCalls, advice_on_renames, origin_of
+from zactor.workflows.ending import ContinueAsNew, leaves_of, run_to_end
 from zactor.workflows.history import (
     ALL_STEPS,
     ASK,
@@ -29,6 +32,7 @@ from zactor.workflows.history import (
     ENTRIES_MAX,
     NO_TIME,
     PATCH,
+    PYTHON_MARK,
     RECEIVE,
     RETRYING,
     RETURNED,
@@ -36,16 +40,26 @@ from zactor.workflows.history import (
     SLEEP,
     STARTED,
     STEP,
+    TIMEOUT,
     RunCommand,
     RunTurn,
     read_turn,
     shorten_functions,
 )
 from zactor.workflows.limits import RESERVE_ENTRIES, RESERVE_SIZE, RESULTS_SIZE_MAX, history_full
+from zactor.workflows.loop.driven import EXITS_MAX
+from zactor.workflows.loop.set_order import NumberedGathering
+from zactor.workflows.loop.tasks import LoopCallback, LoopTask
+from zactor.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.workflows.user_code import is_cleaning_up, place_of
 
 CLEANUPS_MAX = 100
 """Awaits in `finally` blocks that a look ahead skips. A block with more counts as one that catches its error."""
+
+STUCK = "nothing but a cancellation"
+"""The beginning of the `waits_for` of a run whose tasks only wait for each other."""
+
+_THIS_PYTHON = f"{PYTHON_MARK}{sys.version_info.major}.{sys.version_info.minor}"
 
 _LONG = "$long "
 """The beginning of the mark that says from which command on `should_continue_as_new` is true."""
@@ -73,48 +87,59 @@ class RunDiffers(Exception):
         return f"{did} here; the new code {does}{now}{before}{self.targets}"
 
 
-class ContinueAsNew(BaseException):
-    """Ends a history. Its argument is the encoded first message of the next one."""
-
-
-class _Interrupted(BaseException):
-    """Ends the code of a turn that parks its run whatever the code does."""
-
-
 class Execution:
     """One run of `workflow`, which is an object for this execution alone."""
 
+    # Beyond 30 attributes in its `__dict__`, Python would give each waiting run its own keys: 1.6 KB.
+    __slots__ = (
+        "__weakref__", "_cleaning_tasks", "_commands", "_given", "_is_long", "_is_unloaded", "_marks", "_patches",
+        "_python", "_recorded", "_rng", "_streams", "_times", "_unread", "abandoned", "address", "awaited", "calls",
+        "caught", "cleanups", "exits", "failed", "has_ended", "has_returned", "in_flight", "is_cancelled", "is_closed",
+        "is_for_queries", "is_live", "keyed", "length", "loop", "main", "new_errors", "nonce", "now_ns", "numbers",
+        "open", "outputs", "receiving", "size", "turns", "unseen_errors", "woken", "workflow",
+    )  # fmt: skip
+
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
+        self.loop = RunLoop()
+        self.loop.execution = self
+        self.loop.module = workflow.__module__
         self.workflow = workflow
         self.address = address
         self.nonce = nonce
         workflow._execution = self
         self.calls = RunCalls(workflow, address, nonce)
-        self.is_live = self.is_closed = self._is_unloaded = False
+        self.is_live = False
+        self.is_closed = False
+        self._is_unloaded = False
+        self.is_for_queries = False  # no turn may follow on its replay
         self.is_cancelled = False  # its code has got `Cancelled`
-        self.has_ended = False  # its code has, and the run waits for the steps that nobody has awaited
-        self._thread = 0  # the one that runs its code now
-        self.now_ns = self.turns = self.numbers = self.length = self.size = self.exits = 0
+        self.has_returned = False  # the user's `run` is over, and tasks may be left
+        self.has_ended = False  # all tasks are over, too, and the run waits for the steps that nobody has awaited
+        self.now_ns = 0
+        self.turns = 0
+        self.numbers = 0
+        self.length = 0
+        self.size = 0
+        self.exits = 0
         self.main: Branch | None = None
         self.woken: CommandPromise | None = None  # the last one that has got its result
-        self.branches: dict[Branch, None] = {}
-        self.ready: deque[Branch] = deque()
         self.open: dict[int, CommandPromise] = {}  # by number: all without a result
         self.keyed: dict[str, CommandPromise] = {}  # the steps and asks among them
-        self.awaited: dict[CommandPromise, None] = {}
+        self.awaited: dict[CommandPromise, None] = {}  # without the timeouts of asyncio
         self.receiving: dict[CommandPromise, None] = {}
         self.in_flight: dict[CommandPromise, None] = {}  # steps and asks that a crash could lose
         self.outputs: list[CommandPromise] = []
         self.abandoned: list[CommandPromise] = []  # steps, in this turn
         # Steps and asks that have failed, each with the index of the turn that has its error:
+        self.failed: dict[CommandPromise, int] = {}
         self.unseen_errors: dict[CommandPromise, int] = {}  # the code has not got it
         self.new_errors: dict[CommandPromise, int] = {}  # the code has got it in this turn, and not before
         self.cleanups: list[CommandPromise] = []  # commands of this turn by `finally` blocks that such an error passes
         self.caught: set[Any] = set()  # for the driver: the sorts of such turns whose error the code catches later
-        self._failed: list[CommandPromise] = []
+        self._cleaning_tasks: list[int] = []  # the numbers of the tasks that such blocks have made
+        self._unread: list[Future[Any]] = []  # failed tasks whose errors nobody has read in their turns
         self._streams: dict[int, Any] = {}  # those that steps have got, by their ids
-        self._fatal: Exception | None = None
-        self.fatal_place = ""
+        self._python = ""  # the last `PYTHON_MARK`
         self._is_long = False
         self._times: list[tuple[int, int]] = []  # a heap of due times with numbers; some are outdated
         self._commands: list[RunCommand] = []  # of this turn
@@ -125,38 +150,75 @@ class Execution:
         self._rng: random.Random | None = None
 
     # --- turns
-    def replay(self, rows: Iterable[bytes]) -> None:
-        """Go through a history. Raises `RunDiffers`."""
+    def replay(self, rows: Iterable[bytes], *, is_end: bool = False) -> None:
+        """Go through a history, or with `is_end` through the row that has ended it. Raises `RunDiffers`."""
         for row in rows:
             turn = read_turn(row)
             self._recorded = [each for each in turn.commands if each.sort != PATCH]
             self._marks = [each.name for each in turn.commands if each.sort == PATCH]
+            for mark in self._marks:
+                if mark.startswith(PYTHON_MARK):
+                    self._python = mark
             try:
                 self._take(turn)
+                self._compare(turn, is_end=is_end)
             except ValueError as problem:
                 raise RunDiffers("stored a value", "", f"cannot read it: {problem}", "") from None
-            self._compare(turn)
+            except RunDiffers as differs:
+                if self._python not in ("", _THIS_PYTHON):
+                    version = self._python.removeprefix(PYTHON_MARK)
+                    differs.targets += f"; Python {version} wrote this history, and may order tasks otherwise"
+                    differs.advice = (
+                        differs.advice or f"if the code is the same, let these runs end on Python {version}"
+                    )
+                raise
             self.size += len(row)
             self.outputs.clear()
 
     def turn(self, turn: RunTurn) -> None:
         """Do a live turn, and fill in its row. Raises what parks the run whatever its code does, such as a limit."""
+        loop = self.loop
         self.is_live = True
         try:
             self._take(turn)
         finally:
             self.is_live = False
-        if self._fatal is not None:
-            raise self._fatal
-        turn.commands, turn.drawn = self._commands, self._drawn()
+        if loop.failure is not None:
+            raise loop.failure
+        if loop.uses_asyncio and self._python != _THIS_PYTHON:
+            self._python = _THIS_PYTHON
+            self._commands.append(RunCommand(PATCH, _THIS_PYTHON, "", ""))
+        turn.commands = self._commands
+        if self._rng is not None:
+            turn.drawn = self._drawn()
         if len(turn.commands) > 1:
             shorten_functions(turn.commands)
-        if self.awaited:
-            command = next(iter(self.awaited)).command
-            turn.waits_for = str(command)
+        for promise in self.awaited:  # the oldest one
+            command = promise.command
+            turn.waits_for = command.name if command.sort == STEP else str(command)
             turn.place = command.place
+            return
+        if self.main is not None and not self.main.is_done:
+            self._describe_wait(turn)
+
+    def _describe_wait(self, turn: RunTurn) -> None:
+        """Say where a run stands that awaits no command. Raises the error of a task that has left the others stuck."""
+        due = self.next_due()
+        if due is not None and due.command.sort == STEP:  # the pause of a step that nobody awaits
+            due = next((each for each in self.open.values() if each.waiters), None)
+        if due is not None:
+            turn.waits_for = str(due.command)
+            turn.place = due.command.place
+            return
+        for failed in self.unread_failures():
+            error = failed.exception()
+            raise error if isinstance(error, Exception) else RuntimeError(f"a task raised {error!r}")
+        places = self.loop.places_of(list(self.loop.tasks.values()))
+        turn.waits_for = f"{STUCK}: its tasks wait at {', '.join(places)}"
+        turn.place = places[0] if places else ""
 
     def _take(self, turn: RunTurn) -> None:
+        loop = self.loop
         self.now_ns = turn.at_ns
         self._commands = []
         self._given = 0
@@ -165,28 +227,45 @@ class Execution:
         if self.new_errors or self.abandoned:
             self.new_errors = {}
             self.cleanups = []
+            self._cleaning_tasks = []
             self.abandoned = []
         self.calls.begin_turn(turn, is_live=self.is_live)
         if turn.event == STARTED:
-            self.main = Branch(self, self._run(loads(turn.body)))
+            self._begin(turn)
         elif turn.event == CANCELLED:
-            self._cancel(all_steps=turn.number == ALL_STEPS)
+            loop.ready.append(LoopCallback(self._cancel, (turn.number == ALL_STEPS,), None))
         elif turn.event == RETRYING:
             self._pause(self.open[turn.number], turn.pause_ns)
         else:
             self._settle(self.open[turn.number], turn)
-        self._advance()
+        loop.run_ready()
+        if loop.new_errors:
+            self._keep_unread()
 
-    def _advance(self) -> None:
-        self._thread = threading.get_ident()
-        try:
-            while self.ready and self._fatal is None:
-                self.ready.popleft().advance()
-        finally:
-            self._thread = 0  # between turns
+    def _begin(self, turn: RunTurn) -> None:
+        # Libraries keep the tasks of all runs in one table, so each run numbers its tasks from another base.
+        origin = origin_of(self.address) if turn.origin is None else turn.origin
+        self.loop.first_number = origin << 24
+        self.loop.last_task = self.loop.first_number
+        self.main = Branch(self, run_to_end(self, loads(turn.body)))
+
+    def _keep_unread(self) -> None:
+        """Warn of each task that has failed in this turn while nobody waited for it, and keep it for the run's end."""
+        for failed in self.loop.new_errors:
+            if failed._log_traceback:
+                self._unread.append(failed)
+                self.loop.warn_of_error(failed)
+        self.loop.new_errors = ()
+
+    def unread_failures(self) -> list[Future[Any]]:
+        """Return the failed tasks whose errors the code has not read, the oldest task first."""
+        unread: list[Any] = [each for each in (*self._unread, *self.loop.new_errors) if each._log_traceback]
+        tasks = [each for each in unread if isinstance(each, LoopTask | NumberedGathering)]
+        return sorted(tasks, key=lambda task: task.number)
 
     def _settle(self, promise: CommandPromise, turn: RunTurn) -> None:
-        value, error = (loads(turn.body), None) if turn.event == RETURNED else (None, error_from(turn.body))
+        value = loads(turn.body) if turn.event == RETURNED else None
+        error = None if turn.event == RETURNED else error_from(turn.body)
         self.woken = self.open.pop(turn.number)
         self.keyed.pop(promise.key, None)
         self.awaited.pop(promise, None)
@@ -195,51 +274,30 @@ class Execution:
         if promise.command.sort == STEP and promise.details.streams:
             promise.details.end_generators()
         if error is not None and promise.key:
-            self._failed.append(promise)
+            self.failed[promise] = self.turns - 1
             is_seen = promise.waiters and not self.has_ended
             (self.new_errors if is_seen else self.unseen_errors)[promise] = self.turns - 1
         promise.settle(value, error)
 
-    def _cancel(self, *, all_steps: bool) -> None:
+    def _cancel(self, all_steps: bool) -> None:
         assert self.main is not None
+        if self.has_returned and not self.has_ended:  # the outcome stands, but a task holds up the end
+            for task in list(self.loop.tasks.values()):
+                task.cancel()
+            return
+        self.loop.is_cancelled = True
         self.is_cancelled = True
         for step in (*self.keyed.values(), *self.unseen_errors) if all_steps else ():
             if step.command.sort == STEP and not step.waiters:
                 self._abandon(step)
-        self.main.cancel()
+        self.main.task.cancel()
 
-    async def _run(self, message: Any) -> Any:
-        """Run the user's code. Its end waits for the steps that nobody has awaited."""
-        try:
-            value = await self.workflow.run(message)
-        except (ContinueAsNew, Refused, Cancelled) as end:
-            await self._finish_steps(with_cancelled=isinstance(end, ContinueAsNew))
-            raise
-        await self._finish_steps(with_cancelled=True)
-        return value
-
-    async def _finish_steps(self, *, with_cancelled: bool) -> None:
-        """Wait for all steps that nobody has awaited, and raise the error of the first that was given and has failed.
-
-        So the end does not depend on when a step fails. A run that has outlived its cancellation goes on with the steps
-        that this has reached.
-        """
-        self.has_ended = True
-        if not (self.keyed or self.unseen_errors):
-            return
-        steps = [
-            step
-            for step in (*self.keyed.values(), *self.unseen_errors)
-            if step.command.sort == STEP and (not step.is_abandoned or (with_cancelled and not step.was_awaited))
-        ]
-        if running := [step for step in steps if not step.is_done]:
-            await Join(self, running, len(running), ends_at_error=False)
-        for step in sorted(steps, key=lambda step: step.number):
-            await step
+    def _entries_max(self) -> int:
+        return ENTRIES_MAX + RESERVE_ENTRIES if self.is_cancelled else ENTRIES_MAX
 
     def _pause(self, step: CommandPromise, pause_ns: int) -> None:
         if pause_ns != NO_TIME:
-            if self.is_live and self.length >= ENTRIES_MAX + RESERVE_ENTRIES * self.is_cancelled:
+            if self.is_live and self.length >= self._entries_max():
                 raise history_full(self.address, f"{ENTRIES_MAX:,} entries")
             self.length += 1
             step.attempt += 1
@@ -250,19 +308,23 @@ class Execution:
     def skip_cleanups(self) -> None:
         """Give each of the `cleanups` the result None, and those that follow. The execution is useless afterwards."""
         self.is_live = True
-        for _ in range(CLEANUPS_MAX):
+        for _ in range(CLEANUPS_MAX * max(1, len(self.loop.tasks))):
             if not self.cleanups:
                 return
             if not (promise := self.cleanups.pop(0)).is_done:
                 self._settle(promise, RunTurn(self.now_ns, RETURNED, promise.number, dumps(None)))
-                self._advance()
+                self.loop.run_ready()
 
-    def _compare(self, turn: RunTurn) -> None:
+    def _compare(self, turn: RunTurn, *, is_end: bool) -> None:
         assert self.main is not None
+        if (failure := self.loop.failure) is not None:
+            if isinstance(failure, RunDiffers):
+                raise failure
+            raise RunDiffers("went on", turn.place, f"fails: {failure}", self.loop.failure_place)
         for old, new in zip_longest(self._recorded, self._commands):
             if old is None or new is None or not old.is_same_as(new):
                 raise self._difference(turn, old, new)
-        if self.main.is_done:
+        if self.main.is_done != is_end:
             raise self._difference(turn, None, None)
         if turn.drawn and self._drawn() not in (0, turn.drawn):  # an id that a step was given would be another one
             raise RunDiffers("drew from `self.rng`", "", "draws more or less before it waits", turn.place)
@@ -271,12 +333,13 @@ class Execution:
         """Return a mark of how far this turn has drawn its random stream; 0 if it has none."""
         if self._rng is None:
             return 0
-        words = self._rng.getstate()[1]  # those of the Mersenne Twister, and then its position
+        _version, words, _gauss = self._rng.getstate()  # the words of the Mersenne Twister, and then its position
         return int(words[0] & 0xFFFF) << 10 | int(words[-1])
 
     def _difference(self, turn: RunTurn, old: RunCommand | None, new: RunCommand | None) -> RunDiffers:
         assert self.main is not None
-        did = (f"waited for `{turn.waits_for}`", turn.place) if old is None else (f"did `{old}`", old.place)
+        waited = f"waited for `{turn.waits_for}`" if turn.waits_for else "ended"
+        did = (waited, turn.place) if old is None else (f"did `{old}`", old.place)
         if new is not None:
             if old is not None and (old.sort, old.name, old.function) == (new.sort, new.name, new.function):
                 return RunDiffers(*did, "sends it elsewhere", new.place, f": to {new.target}, not to {old.target}")
@@ -289,7 +352,7 @@ class Execution:
         if (error := self.main.error) is not None and not isinstance(error, ContinueAsNew):
             return RunDiffers(*did, f"raises {type(error).__name__}: {error!s:.200}", self.place_of(error))
         if self.main.is_done or not self.awaited:
-            return RunDiffers(*did, "ends", "")
+            return RunDiffers(*did, "ends" if self.main.is_done else "waits for its tasks", "")
         command = next(iter(self.awaited)).command
         return RunDiffers(*did, f"waits for `{command}`", command.place)
 
@@ -298,17 +361,26 @@ class Execution:
 
         It leaves no cycle, so the run is freed at once, and not by the garbage collector.
         """
-        self.is_closed = self._is_unloaded = True
-        for branch in reversed(list(self.branches)):
-            with events.muted(), contextlib.suppress(Exception, Cancelled, ContinueAsNew, _Interrupted):
-                branch.close()
-            branch.awaited = None
-        self.workflow = self.main = None
-        self.woken = self._fatal = None
-        for each in (self.branches, self.open, self.keyed, self.awaited, self.receiving, self.in_flight):
+        self.is_closed = True
+        self._is_unloaded = True
+        if self.workflow is None:
+            return
+        self.loop.unload(vars(self.workflow))
+        if not self.loop.uses_asyncio:  # else a library may still hold the loop
+            del self.loop.execution
+        self.loop.failure = None
+        self.workflow = None
+        self.main = None
+        self.woken = None
+        for each in (self.open, self.keyed, self.awaited, self.receiving, self.in_flight, self.failed):
             each.clear()
-        for few in (self.unseen_errors, self.new_errors, self.cleanups, self.abandoned, self._failed, self._streams):
+        for few in (self.unseen_errors, self.new_errors, self.cleanups, self.abandoned, self._unread, self._streams):
             few.clear()
+
+    def __del__(self) -> None:
+        """Unload a run that nobody has closed. Python would end its tasks on any loop, even on that of another run."""
+        if self.loop.uses_asyncio:
+            self.close()
 
     # --- the context of the code
     def command(self, command: RunCommand, details: Any, call: Call | None = None) -> CommandPromise:
@@ -316,17 +388,17 @@ class Execution:
         promise = CommandPromise(self, command, self.numbers, details)
         if self.is_closed and self.is_silent:
             return promise
-        if self._thread != threading.get_ident():
+        if _get_running_loop() is not self.loop:
             raise RuntimeError("a workflow uses self only in its `run`, and not in the function of a step")
         recorded = self._recorded[self._given] if not self.is_live and self._given < len(self._recorded) else None
         if recorded is None and (self.length >= ENTRIES_MAX or self.size > SIZE_MAX):
             self._check_room(command)
         if self.is_live and command.sort == STEP and details.streams:
             self._check_streams(command, details)
-        if self._fatal is not None:
+        if self.loop.failure is not None:
             return self._interrupt(promise)
-        if recorded is not None:  # a time that has begun keeps its length
-            command.span_ns = recorded.span_ns
+        if recorded is not None and recorded.span_ns != command.span_ns:
+            self._keep_span(command, recorded)
         if call is not None:
             promise.key = self.calls.identify(command, call, promise.number, recorded)
         self._given += 1
@@ -338,7 +410,7 @@ class Execution:
             self.open[promise.number] = promise
             if command.span_ns != NO_TIME:
                 promise.due_ns = self.now_ns + command.span_ns
-            if self.new_errors and self.is_live and is_cleaning_up():
+            if self.new_errors and command.name != TIMEOUT and self._is_cleaning_up():
                 self.cleanups.append(promise)
         if sort <= ASK:
             self.keyed[promise.key] = promise
@@ -348,36 +420,46 @@ class Execution:
             self.outputs.append(promise)
         return promise
 
+    def _keep_span(self, command: RunCommand, recorded: RunCommand) -> None:
+        """Let a time that has begun keep its length. Under another Python it may be the time of another task."""
+        if self._python not in ("", _THIS_PYTHON) and recorded.sort == command.sort:
+            differs = RunDiffers(f"did `{recorded}`", recorded.place, "gives it another time", command.place)
+            self.loop.fail(differs, command.place)
+        command.span_ns = recorded.span_ns
+
+    def _is_cleaning_up(self) -> bool:
+        task = self.loop.task
+        return self.is_live and (is_cleaning_up() or (task is not None and task.number in self._cleaning_tasks))
+
+    def note_task(self, task: LoopTask) -> None:
+        """Count the commands of a new task among the `cleanups`, if such a block has made the task."""
+        if self._is_cleaning_up():
+            self._cleaning_tasks.append(task.number)
+
     def _check_room(self, command: RunCommand) -> None:
         """Look at a history that is full unless the run is cancelled."""
-        is_counted_out = self.length >= ENTRIES_MAX + RESERVE_ENTRIES * self.is_cancelled
+        is_counted_out = self.length >= self._entries_max()
         if self.is_cancelled and not is_counted_out and self.size <= RESULTS_SIZE_MAX + RESERVE_SIZE and self.is_live:
             return
         error = history_full(self.address, f"{ENTRIES_MAX:,} entries" if is_counted_out else f"{SIZE_MAX >> 20} MiB")
         if not self.is_live:  # older versions let the code catch this, and have stored such turns
             raise error
-        self._fail(error, command.place)
+        self.loop.fail(error, command.place)
 
     def _check_streams(self, command: RunCommand, call: Any) -> None:
         for each in call.streams:
             if each.is_of_run and self._streams.setdefault(id(each.stream), call) is not call:
                 hint = "make it in the step, or give the step a list"
-                self._fail(
+                self.loop.fail(
                     TypeError(f"the argument {call.describe(each)} is used up by an earlier step: {hint}"),
                     command.place,
                 )
-
-    def _fail(self, error: Exception, place: str) -> None:
-        """Have this turn park the run. The code gets no exception that it could take for that of a step."""
-        if self._fatal is None:
-            self._fatal = error
-            self.fatal_place = place
 
     def _interrupt(self, promise: CommandPromise) -> CommandPromise:
         """End the code of a turn that parks the run. Code that swallows even that stays at its next await."""
         self.exits += 1
         if self.exits < EXITS_MAX:
-            raise _Interrupted
+            raise TurnInterrupted
         return promise
 
     @property
@@ -393,7 +475,7 @@ class Execution:
         return self._is_long
 
     def patched(self, name: str, place: str) -> bool:
-        """Do a `Workflow.patched`."""
+        """Return whether the run takes a new branch: in a replay only if the turn has the mark of that name."""
         if name not in self._patches:
             self._patches[name] = self.is_live or name in self._marks
             if self.is_live:
@@ -414,7 +496,8 @@ class Execution:
 
     def awaits(self, promise: CommandPromise) -> None:
         """Note that a command has got its first waiter."""
-        self.awaited[promise] = None
+        if promise.command.sort != SLEEP or promise.command.name != TIMEOUT:
+            self.awaited[promise] = None
         promise.was_awaited = True
         if promise.command.sort == RECEIVE:
             self.receiving[promise] = None
@@ -427,7 +510,7 @@ class Execution:
 
     def gives_up(self, promise: CommandPromise) -> None:
         """Note that a command has lost its last waiter."""
-        del self.awaited[promise]
+        self.awaited.pop(promise, None)
         self.receiving.pop(promise, None)
         if promise.command.sort == STEP:
             self._abandon(promise)
@@ -445,12 +528,15 @@ class Execution:
     # --- for the driver
     def call_of_error(self, error: BaseException | None, *, may_be_old: bool = False) -> CommandPromise | None:
         """Return the step or the ask that has raised an error, unless an earlier turn has shown the code that error."""
-        calls = self._failed if may_be_old else self.new_errors
-        return next((each for each in calls if each.error is error), None)
+        calls = {id(each.error): each for each in (self.failed if may_be_old else self.new_errors)}
+        if id(error) in calls or not isinstance(error, BaseExceptionGroup):
+            return calls.get(id(error))
+        causes = (self.call_of_error(each, may_be_old=may_be_old) for each in error.exceptions)  # of a `TaskGroup`
+        return next((each for each in causes if each is not None and not isinstance(each.error, Refused)), None)
 
     def place_of(self, error: BaseException) -> str:
         """Return the last line of users' code that led to an error."""
-        return place_of(error, type(self.workflow).__module__)
+        return place_of(leaves_of(error)[0], self.loop.module) or place_of(error, self.loop.module)
 
     def next_due(self) -> CommandPromise | None:
         """Return the sleep, the timeout or the pause of a step that ends first."""

@@ -34,6 +34,12 @@ STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 
 VERBS = ("step", "ask", "sleep", "receive", "tell", "publish", "patched")
 
+TIMEOUT = "timeout"
+"""The name of a `sleep` command for any other timer of asyncio than `asyncio.sleep`."""
+
+PYTHON_MARK = "$python "
+"""The beginning of the mark that names the Python whose asyncio has ordered this turn and the next ones."""
+
 STARTED, RETURNED, RAISED, RETRYING, CANCELLED = range(5)
 """Sorts of events: the first message; the result or the exception of a command; a failed attempt; a cancellation."""
 
@@ -88,7 +94,8 @@ class RunCommand(msgspec.Struct, array_like=True, gc=False):
         return is_same_call and self.sort == other.sort and self.target == other.target
 
     def __str__(self) -> str:
-        return self.name if self.sort == STEP else f"{VERBS[self.sort]} {self.name}".rstrip()
+        is_named = self.sort == STEP or (self.sort == SLEEP and self.name)
+        return self.name if is_named else f"{VERBS[self.sort]} {self.name}".rstrip()
 
 
 class RunTurn(msgspec.Struct, array_like=True, gc=False):

@@ -19,6 +19,10 @@ class RunParked(Refused):
     """The run has no result so far: it has failed, and waits for `zactor lost retry`."""
 
 
+class RunNotReplayable(Refused):
+    """A query has no answer, since today's code goes another way than the history of its run."""
+
+
 class RunEnded(Refused):
     """A signal came after the end of its run."""
 

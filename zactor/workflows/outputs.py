@@ -36,7 +36,7 @@ def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
                 if command.sort == PUBLISH:
                     check_topic(type(execution.workflow), command.target, type(promise.details.message))
             except (TypeError, Failure) as problem:
-                execution.fatal_place = command.place
+                execution.loop.failure_place = command.place
                 raise type(problem)(f"{command.place}: {problem}") from None
     return encoded
 
@@ -54,7 +54,7 @@ def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: 
             if not together.add(command.target, size):
                 has_room = False
             if not alone.add(command.target, size):
-                execution.fatal_place = command.place
+                execution.loop.failure_place = command.place
                 raise outbox_full(command.target)
     if not has_room:
         raise HandlerFull

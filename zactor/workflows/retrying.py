@@ -2,10 +2,11 @@
 
 A history cannot be rewound, since its commands have had effects. So a call is made again only under one condition:
 no stored turn has shown the code that error. Then the call can have another result, and nothing that the run has done
-contradicts it. Three ways lead there:
+contradicts it. Four ways lead there:
 
 - The error came in the turn that parks the run. That turn is not stored.
 - It came earlier, when nobody awaited the step. Its row becomes that of a failed attempt: see `reopen`.
+- It ended a task that the run awaits only now, and nothing has followed from that: see `take_back_error`.
 - It passes a `finally` or a `with` that awaits. `look_ahead` finds out whether it would leave `run` afterwards. Then
   the run is parked before that block has any effect, and the block runs once, after the retry.
 """
@@ -23,8 +24,9 @@ from zactor.kernel import events
 from zactor.workflows.arrivals import AnswerArrival, AskAgainArrival, RunArrival, StepArrival
 from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.backlog import Backlog
-from zactor.workflows.execution import Execution
-from zactor.workflows.history import CANCELLED, NO_TIME, RETRYING, STARTED, STEP, RunTurn, read_turn, stored
+from zactor.workflows.ending import leaves_of
+from zactor.workflows.execution import Execution, RunDiffers
+from zactor.workflows.history import CANCELLED, NO_TIME, RETRYING, STARTED, STEP, TIMEOUT, RunTurn, read_turn, stored
 
 ERROR_LENGTH_MAX = 300
 """Characters of the error in the row of a failed attempt."""
@@ -52,7 +54,7 @@ def failure_text(execution: Execution, error: BaseException) -> str:
 
 def place_of_failure(execution: Execution, turn: RunTurn, error: BaseException) -> str:
     """Return the user's line for a turn that has failed. If none has raised, it is that of the last await."""
-    if place := execution.fatal_place or execution.place_of(error):
+    if place := execution.loop.failure_place or execution.place_of(error):
         return place
     call = execution.call_of_error(error) or execution.open.get(turn.number) or execution.woken
     if call is not None and turn.event not in (STARTED, CANCELLED):
@@ -86,6 +88,50 @@ def look_ahead(execution: Execution, rows: Iterable[bytes], turn: RunTurn) -> Ba
     return error if execution.call_of_error(error) is not None else None
 
 
+def take_back_error(execution: Execution, error: BaseException, rows: list[bytes], trial: Execution) -> None:
+    """Let the old error of a step count as new, if the run has done the same as it would have without that error.
+
+    A replay on `trial` decides that. In its history the step is still to be made, with the other steps of its line
+    that have ended tasks which nobody has awaited.
+    """
+    cause = execution.call_of_error(error, may_be_old=True)
+    if cause is None or cause.command.sort != STEP:
+        return
+    unread = (execution.call_of_error(task._exception, may_be_old=True) for task in execution.unread_failures())
+    line = cause.command.place, cause.command.name
+    steps = [each for each in (cause, *unread) if each is not None and (each.command.place, each.command.name) == line]
+    indexes = {step: execution.failed[step] for step in steps if not isinstance(step.error, Refused)}
+    for index in indexes.values():
+        if index < len(rows):
+            if read_turn(rows[index]).commands:
+                return
+            rows[index] = _as_failed_attempt(rows[index])
+    trial.calls.purpose = "check"
+    try:
+        with events.muted():
+            trial.replay(rows)
+    except RunDiffers:
+        return
+    if not trial.calls.changed_arguments:
+        execution.new_errors.update(indexes)
+
+
+def _as_failed_attempt(row: bytes) -> bytes:
+    turn = read_turn(row)
+    again = failed_attempt(turn.at_ns, turn.number, turn.body, NO_TIME)
+    return stored(msgspec.structs.replace(again, waits_for=turn.waits_for, place=turn.place))
+
+
+def is_timeout(execution: Execution, error: BaseException) -> bool:
+    """Return whether the error of a turn is that of the timeout which has woken the run."""
+    woken = execution.woken
+    if woken is None or woken.command.span_ns == NO_TIME:
+        return False
+    if woken.command.name == TIMEOUT:
+        return any(isinstance(each, TimeoutError) for each in leaves_of(error))
+    return any(each is woken.error for each in leaves_of(error))
+
+
 def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[int, bytes], backlog: Backlog) -> bool:
     """Have a call made again whose error parks the run. Return False if a retry cannot do that, as for a timeout.
 
@@ -101,9 +147,7 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
     for step, index in failed.items():
         is_stored = index < execution.turns - 1
         if is_stored and step.key in alike and step.command.sort == STEP and not isinstance(step.error, Refused):
-            turn = read_turn(history[index])
-            again = failed_attempt(turn.at_ns, turn.number, turn.body, NO_TIME)
-            history[index] = stored(msgspec.structs.replace(again, waits_for=turn.waits_for, place=turn.place))
+            history[index] = _as_failed_attempt(history[index])
             reopened.add(step.key)
 
     def changed(arrival: RunArrival) -> RunArrival | None:

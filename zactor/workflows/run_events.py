@@ -23,6 +23,13 @@ def log_commit(run: RunState, execution: Execution, turn: RunTurn) -> None:
     context.effect(context.hold, context.cell.kernel.log, "debug", context.cell, TURN_COMMITTED, fields)
 
 
+def log_warnings(run: RunState, execution: Execution) -> None:
+    """Log what the loop has noticed in a turn that is stored, such as a task that has failed."""
+    for event, fields in execution.loop.warnings:
+        run.log("warning", event, **fields)
+    execution.loop.warnings = ()
+
+
 def log_refusal(run: RunState, error: BaseException) -> None:
     """Log why the run was refused, when that is durable: often nobody waits for its result.
 

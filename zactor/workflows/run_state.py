@@ -62,7 +62,8 @@ class RunState:
     def load(self) -> Execution | None:
         """Return the execution in memory, or replay it. None: the run differs, and is parked."""
         execution: Execution | None = self.context.memory
-        if execution is None:
+        if execution is None or execution.is_for_queries:
+            self.unload()
             self.context.note_waiting(is_waiting=True)  # also for a run that was restored from an export
             execution = self.context.memory = new_execution(self.entity, self.context.name, self.header.nonce)
             if not self.attributes[HISTORY]:

@@ -31,6 +31,7 @@ from zactor.workflows.history import (
     RAISED,
     REFUSED,
     RETURNED,
+    RUNNING,
     SIGNALS,
     STARTED,
     RunTurn,
@@ -38,6 +39,9 @@ from zactor.workflows.history import (
     stored,
 )
 from zactor.workflows.waiting_answers import give_stored_form, set_stored_answer, stored_answer
+
+_OUTDATED = "$outdated "
+"""Begins the `waits_for` in the last row of an ended run whose other values no class reads any more."""
 
 _OBJECT_MARK = TAG
 """A byte that each encoded value with an object has."""
@@ -63,13 +67,14 @@ class UnreadableRun(RunDiffers):
 def migrated(tables: RunTables, shapes: bytes | None, status: str) -> tuple[RunTables, bytes]:
     """Return the rows of a run with the present classes, and their shapes. Raises `UnreadableRun`.
 
-    Without `shapes`, the values are read as the version before read them. Of a run that has ended, only the outcome is
-    ever read again.
+    Without `shapes`, the values are read as the version before read them. Of a run that has ended, only the outcome
+    has to fit: the other values serve queries alone.
     """
     rewriter = _Rewriter(shapes)
     try:
         if status in ENDED:
-            history = [*tables.history[:-1], rewriter.last_row(tables.history[-1], status)]
+            history = _ended_history(tables.history, shapes, rewriter.classes)
+            history[-1] = rewriter.last_row(history[-1], status)
             tables = tables._replace(history=history)
         else:
             history = [rewriter.row(each) for each in tables.history]
@@ -78,6 +83,43 @@ def migrated(tables: RunTables, shapes: bytes | None, status: str) -> tuple[RunT
     except (ValueError, Unkeepable) as problem:
         raise UnreadableRun(str(problem)) from None
     return tables, with_shapes(None, frozenset(rewriter.classes))
+
+
+def readable_history(rows: list[bytes], shapes: bytes | None, *, is_current: bool) -> list[bytes]:
+    """Return the rows of a history with the present classes, for a query. Raises `UnreadableRun`."""
+    if because := _why_outdated(rows):
+        raise UnreadableRun(because)
+    return rows if is_current else migrated(RunTables(rows, [], []), shapes, RUNNING)[0].history
+
+
+def has_current_shapes(context: Any, shapes: bytes | None) -> bool:
+    """Return whether the classes of the code have these shapes."""
+    if shapes is None:
+        return False
+    known = _current_by_runtime.setdefault(context.cell.durable, {})
+    if shapes not in known:
+        known[shapes] = are_current(_decoded(shapes))
+    return known[shapes]
+
+
+def _ended_history(rows: list[bytes], shapes: bytes | None, classes: set[type]) -> list[bytes]:
+    """Fit the rows of an ended run, and add their classes. Rows that do not fit lose their shapes, and get a mark."""
+    if _why_outdated(rows):
+        return list(rows)
+    rewriter = _Rewriter(shapes)
+    try:
+        fitted = [rewriter.row(each) for each in rows]
+    except (ValueError, Unkeepable) as problem:
+        last = read_turn(rows[-1])
+        last.waits_for = f"{_OUTDATED}{problem!s:.300}"
+        return [*rows[:-1], stored(last)]
+    classes |= rewriter.classes
+    return fitted
+
+
+def _why_outdated(rows: list[bytes]) -> str:
+    mark = read_turn(rows[-1]).waits_for
+    return mark.removeprefix(_OUTDATED) if mark.startswith(_OUTDATED) else ""
 
 
 class _Rewriter:
@@ -161,7 +203,11 @@ class RunValues:
         self._shapes: bytes | None = context.entries.values.get(RUN_SHAPES)
         self._unreadable: UnreadableRun | None = None
         self.has_changed = False
-        if context.memory is None and (HISTORY in state or SIGNALS in state) and not self._is_current():
+        if (
+            context.memory is None
+            and (HISTORY in state or SIGNALS in state)
+            and not has_current_shapes(context, self._shapes)
+        ):
             self._migrate(status)
 
     def check(self) -> None:
@@ -213,14 +259,6 @@ class RunValues:
         self._shapes = shapes
         self.has_changed = True
         self._context.effect(self._context.entries.put, RUN_SHAPES, shapes)
-
-    def _is_current(self) -> bool:
-        if self._shapes is None:
-            return False
-        known = _current_by_runtime.setdefault(self._context.cell.durable, {})
-        if self._shapes not in known:
-            known[self._shapes] = are_current(_decoded(self._shapes))
-        return known[self._shapes]
 
     def _migrate(self, status: str) -> None:
         state = self._state

@@ -26,6 +26,7 @@ from zactor.workflows.history import (
     HISTORY,
     NO_TIME,
     PATCH,
+    PYTHON_MARK,
     RAISED,
     RETRYING,
     RETURNED,
@@ -132,6 +133,8 @@ def _history(turns: list[RunTurn]) -> list[dict[str, Any]]:
             numbered[turn.number] |= {"ended": at, "error": error_text(turn.body)}
         spell_out_functions(turn.commands)
         for command in turn.commands:
+            if command.name.startswith(PYTHON_MARK):
+                continue
             entries.append(_entry(command, at))
             if command.sort != PATCH:
                 numbered.append(entries[-1])

@@ -11,7 +11,8 @@ from zactor.durability.stored_errors import stored_error
 from zactor.errors import AskTimeout, Cancelled, Failure, Refused, TooLarge, Unhandled
 from zactor.table import ROW_SIZE_MAX
 from zactor.workflows.awaiting import CommandPromise
-from zactor.workflows.execution import ContinueAsNew, Execution
+from zactor.workflows.ending import ContinueAsNew
+from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, RAISED, RETURNED, SIZE_MAX, SLEEP, STEP, RunTurn, stored
 from zactor.workflows.limits import RESERVE_SIZE, RESULTS_SIZE_MAX, results_full, row_full
 from zactor.workflows.retrying import failed_attempt

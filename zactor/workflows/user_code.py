@@ -9,15 +9,16 @@ import inspect
 import itertools
 import sys
 import traceback
-from collections.abc import Iterator
-from types import CodeType, FrameType
+from collections.abc import Iterable, Iterator
+from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 from zactor.durability.step_functions import WRAPPERS_MAX
 
 _OWN_FOLDER = __file__.rsplit("/", 2)[0] + "/"
 
-_BRANCH_FILE = __file__.rsplit("/", 1)[0] + "/awaiting.py"
+_LOOP_FUNCTION = "DrivenLoop.run_ready"
+"""The caller of all code of a run. The frames beyond it belong to the process."""
 
 
 def is_of_user(module: str, workflow_module: str) -> bool:
@@ -34,18 +35,53 @@ def is_of_user(module: str, workflow_module: str) -> bool:
 def place_of(error: BaseException, workflow_module: str) -> str:
     """Return the last line of users' code that led to an error, such as `shop.py:41`; or ""."""
     for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
-        file = frame.f_code.co_filename
-        is_generated = file.startswith("<")  # such as the `__init__` of a dataclass
-        if not is_generated and is_of_user(frame.f_globals.get("__name__", ""), workflow_module):
-            return f"{file.rpartition('/')[2]}:{line}"
+        if file := file_of_user(frame.f_code.co_filename, frame.f_globals.get("__name__", ""), workflow_module):
+            return f"{file}:{line}"
+    return ""
+
+
+def place_of_caller(frame: FrameType | None, workflow_module: str) -> str:
+    """Return the innermost line of users' code from this frame outwards, within the task that runs; or ""."""
+    while frame is not None and frame.f_code.co_qualname != _LOOP_FUNCTION:
+        if file := file_of_user(frame.f_code.co_filename, frame.f_globals.get("__name__", ""), workflow_module):
+            return f"{file}:{frame.f_lineno}"
+        frame = frame.f_back
+    return ""
+
+
+def first_place(frames: Iterable[FrameType], workflow_module: str) -> str:
+    """Return the line of the first of these frames that has users' code; or ""."""
+    for frame in frames:
+        if file := file_of_user(frame.f_code.co_filename, frame.f_globals.get("__name__", ""), workflow_module):
+            return f"{file}:{frame.f_lineno}"
+    return ""
+
+
+@functools.lru_cache(maxsize=4096)
+def file_of_user(path: str, module: str, workflow_module: str) -> str:
+    """Return the name of a file without its folder, if the file has users' code; or ""."""
+    is_generated = path.startswith("<")  # such as the `__init__` of a dataclass
+    return path.rpartition("/")[2] if not is_generated and is_of_user(module, workflow_module) else ""
+
+
+def global_name_of(value: object, kind: type) -> str:
+    """Return the global, or the attribute of a module or a class, by which the calling code names an object; or ""."""
+    for frame in frames_of_run():
+        names = frame.f_code.co_names
+        named = [frame.f_globals[name] for name in names if name in frame.f_globals]
+        holders = [vars(each) for each in (*kind.__mro__, *named) if isinstance(each, ModuleType | type)]
+        for holder in (frame.f_globals, *holders):
+            for name in names:
+                if holder.get(name) is value:
+                    return name
     return ""
 
 
 def frames_of_run() -> Iterator[FrameType]:
     """Yield the frames of the run's coroutine that calls zactor now, the innermost first."""
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and (file := frame.f_code.co_filename) != _BRANCH_FILE:
-        if _OWN_FOLDER not in file:
+    while frame is not None and frame.f_code.co_qualname != _LOOP_FUNCTION:
+        if _OWN_FOLDER not in frame.f_code.co_filename:
             yield frame
         frame = frame.f_back
 

@@ -13,7 +13,7 @@ import typing
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, NoReturn, TypeVar, overload
 
-from zactor.actor import SYNC, Actor, Handler
+from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
 from zactor.context import BoundLog
 from zactor.declarations import place_of
 from zactor.durability.outcomes import stored_value
@@ -24,11 +24,14 @@ from zactor.units import Duration, TimeSpan
 from zactor.workflows import awaiting, handlers
 from zactor.workflows.arguments import StepCall
 from zactor.workflows.calls import Call, call_of
-from zactor.workflows.execution import ContinueAsNew, Execution
+from zactor.workflows.ending import ContinueAsNew
+from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
 from zactor.workflows.limits import RUN_SIZE_MAX
 from zactor.workflows.outputs import ToldMessage
+from zactor.workflows.queries import query_handler
 from zactor.workflows.signals import message_classes, signals_in
+from zactor.workflows.user_code import file_of_user
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -105,8 +108,9 @@ class Workflow(Actor):
                 return await self.step(charge, order.cents, retries=5)
 
     After a crash `run` is called again, and gets the same results from its history. So it takes time, randomness and
-    all else of the outside only through `self`. `Refused` ends a run, and any other exception parks it. Other
-    methods of `Actor` than those here raise TypeError. See `zactor help workflows`.
+    all else of the outside only through `self`. `Refused` ends a run, and any other exception parks it. The
+    tasks, locks, queues and timeouts of asyncio work in it. A plain `@on def` is a query, which reads the attributes
+    that `run` has set. Other methods of `Actor` than those here raise TypeError. See `zactor help workflows`.
     """
 
     retention: Duration = 7 * 86_400 * 10**9
@@ -145,7 +149,19 @@ class Workflow(Actor):
         functions = dict.fromkeys((*cls._first, *signals), handlers.take_message) | handlers.HANDLERS
         for kind in (*cls._first, *signals):
             check_sendable(kind)
-        return {kind: Handler(function, SYNC, kind, decoder(kind), False) for kind, function in functions.items()}
+        declared_handlers = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in functions.items()}
+        for kind, handler in cls._handlers.items():
+            if hasattr(handler.function, "__zactor_interleave__"):
+                _check_query(cls, handler, is_taken=kind in functions)
+                declared_handlers[kind] = query_handler(handler)
+        return declared_handlers
+
+    @classmethod
+    def _break_in_run(cls, debugger: Any) -> None:
+        """Have `replay --pdb` stop where a run goes on. The replay of entities is below this package."""
+        from zactor.workflows.debugging import break_where_run_goes_on  # only now: it loads pdb
+
+        break_where_run_goes_on(debugger, cls.__module__)
 
     # --- what a run awaits
     @overload
@@ -181,7 +197,7 @@ class Workflow(Actor):
         """
         call = call_of(function, values, named)
         function = call.subject
-        command = RunCommand(STEP, step_name(function), "", _caller())
+        command = RunCommand(STEP, step_name(function), "", _caller(self))
         details = StepCall(self, function, values, named, step_options(retries, pause_s, timeout_s))
         return self._execution.command(command, details, call)
 
@@ -198,7 +214,7 @@ class Workflow(Actor):
         time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
         call = call_of(message)
         message = call.subject
-        command = RunCommand(ASK, type(message).__name__, _name_of("ask", target, message), _caller(), time_ns)
+        command = RunCommand(ASK, type(message).__name__, _name_of("ask", target, message), _caller(self), time_ns)
         return self._execution.command(command, detached(message), call)
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
@@ -207,7 +223,7 @@ class Workflow(Actor):
         Args:
             seconds: Seconds, a `timedelta` or a `Duration` setting.
         """
-        return self._execution.command(RunCommand(SLEEP, "", "", _caller(), span_ns("seconds", seconds)), None)
+        return self._execution.command(RunCommand(SLEEP, "", "", _caller(self), span_ns("seconds", seconds)), None)
 
     @overload
     def receive(self, kind: type[M], timeout_s: TimeSpan | None = None) -> Awaitable[M]: ...
@@ -229,7 +245,7 @@ class Workflow(Actor):
                 raise TypeError(f"{name} is not known as a signal of {type(self).__name__}: {hint}")
         time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
         name = " | ".join(sorted(each.__name__ for each in kinds))
-        command = RunCommand(RECEIVE, name, "", _caller(), time_ns)
+        command = RunCommand(RECEIVE, name, "", _caller(self), time_ns)
         return self._execution.command(command, {each.wire for each in kinds}, Call(kinds))
 
     async def gather(self, *awaitables: Awaitable[Any], return_exceptions: bool = False) -> list[Any]:
@@ -257,14 +273,14 @@ class Workflow(Actor):
         """Send a message when this turn is committed: exactly once to a durable actor, at most once to a plain one."""
         call = call_of(message)
         message = call.subject
-        command = RunCommand(TELL, type(message).__name__, _name_of("tell", target, message), _caller())
+        command = RunCommand(TELL, type(message).__name__, _name_of("tell", target, message), _caller(self))
         self._execution.command(command, ToldMessage(target, detached(message)), call)
 
     def publish(self, topic: Topic[M], message: M) -> None:
         """Send a message to the subscribers of a topic when this turn is committed, at most once."""
         call = call_of(message)
         message = call.subject
-        command = RunCommand(PUBLISH, type(message).__name__, getattr(topic, "name", ""), _caller())
+        command = RunCommand(PUBLISH, type(message).__name__, getattr(topic, "name", ""), _caller(self))
         self._execution.command(command, ToldMessage(topic, detached(message)), call)
 
     def patched(self, name: str) -> bool:
@@ -275,7 +291,7 @@ class Workflow(Actor):
 
         A run gets the same answer for a name in all its calls. Remove the call when no old run is left.
         """
-        return self._execution.patched(str(name), _caller())
+        return self._execution.patched(str(name), _caller(self))
 
     def continue_as_new(self, message: Message[Any]) -> NoReturn:
         """End this history, and call `run` again with this message. Signals that wait stay, and so do callers.
@@ -348,10 +364,13 @@ for _name in _REFUSED:
     setattr(Workflow, _name, _Refusal(_name))
 
 
-def _caller() -> str:
-    """Return the file and the line that has called a method of `Workflow`."""
+def _caller(workflow: Workflow) -> str:
+    """Return the user's line that has called a method of `Workflow`, maybe through a library."""
     frame = sys._getframe(2)
-    return f"{frame.f_code.co_filename.rpartition('/')[2]}:{frame.f_lineno}"
+    path = frame.f_code.co_filename
+    if file := file_of_user(path, frame.f_globals.get("__name__", ""), workflow.__module__):
+        return f"{file}:{frame.f_lineno}"
+    return workflow._execution.loop.place_of(frame) or f"{path.rpartition('/')[2]}:{frame.f_lineno}"
 
 
 def _name_of(method: str, target: Any, message: Any) -> str:
@@ -368,13 +387,24 @@ def _check_members(kind: type, own: list[type]) -> None:
                 f"{kind.__name__} has {name}, but a workflow needs this name for itself; choose another one"
             )
         for name, value in vars(base).items():
-            if hasattr(value, "__zactor_interleave__"):
-                hint = "take the message in `run`, with await self.receive(...)"
-                raise TypeError(
-                    f"{place_of(value)}: {kind.__name__}.{name} is a handler, but a workflow has none: {hint}"
-                )
             if name in _HOOKS and getattr(value, "__module__", "") != "zactor.durability.kinds":
                 raise TypeError(f"{kind.__name__} has {name}, but a workflow does all its work in `run`; remove it")
+
+
+def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
+    """Raise TypeError unless a handler is a query: a plain `def` that answers a message of its own."""
+    message = handler.message.__name__
+    signal = "take a message that changes the run in `run`, with await self.receive(...)"
+    if handler.message.answer in (None, type(None)):
+        problem = f"{message} has no answer: give it one, as in Message[int]; or {signal}"
+    elif is_taken:
+        problem = f"the workflow itself takes {message}: give the query a message of its own"
+    elif handler.mode & ~WITH_ENVELOPE != SYNC or handler.is_pooled or is_stream(handler.message):
+        problem = f"this one could wait: write a plain `@on def`; or {signal}"
+    else:
+        return
+    where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
+    raise TypeError(f"{where}: a handler of a workflow is a query, which only reads and answers, but {problem}")
 
 
 def _first_messages(kind: Any) -> tuple[Any, ...]:

@@ -1,0 +1,252 @@
+"""A plain handler of a workflow reads its run, in each state of that run, and leaves no trace."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from typing import Any
+
+import pytest
+
+from tests.workflows import kinds
+from tests.workflows.kinds import Approve, Declined, Go, Release, calls, charge, failures, fee
+from zactor import (
+    ActorFailed,
+    CancelRun,
+    GetStatus,
+    Message,
+    NoSuchEntity,
+    Ref,
+    RunNotReplayable,
+    RunParked,
+    Workflow,
+    on,
+)
+from zactor.entities.shard import Shard
+
+queries = []
+replays = []
+
+
+class Peek(Message[Any]):
+    pass
+
+
+class Asked(kinds.Scripted):
+    @on
+    def peek(self, message: Peek) -> Any:
+        return queries[-1](self)
+
+
+@pytest.fixture
+def runs(virtual, shards):
+    virtual.add("stock", kinds.Stock, shards=1)
+    virtual.add("runs", Asked, stock="stock", other="other", shards=1, active=2)
+    replays.clear()
+    return shards
+
+
+@pytest.fixture
+def ask(virtual):
+    def ask(query=lambda self: self.receipts):
+        queries[:] = [query]
+        return virtual.ask("runs:1", Peek())
+
+    return ask
+
+
+class Tally:
+    def __init__(self):
+        self.items = [1]
+
+
+async def paying(self, go, cents=1):
+    replays.append(self.key)
+    self.receipts = []
+    self.tally = Tally()
+    self.queue = asyncio.Queue()
+    self.queue.put_nowait("item")
+    self.numbers = (each for each in range(3))
+    self.task = asyncio.create_task(self.receive(Approve))
+    self.receipts.append(await self.step(charge, cents))
+    await self.task
+    self.receipts.append(await self.step(charge, 2))
+    return [self.receipts, self.tally.items, self.queue.qsize(), list(self.numbers)]
+
+
+@pytest.mark.parametrize(
+    ("message", "failure", "status", "count"),
+    [
+        (GetStatus(), None, "running", 1),
+        (Approve(), None, "done", 2),
+        (Approve(), OSError(), "parked", 1),
+        (Approve(), Declined(), "refused", 1),
+        (CancelRun(), None, "cancelled", 1),
+    ],
+)
+def test_a_run_answers_in_each_status_by_one_replay_and_writes_nothing(
+    runs, ask, monkeypatch, message, failure, status, count
+):
+    runs.begin(paying)
+    failures.extend([failure] if failure else [])
+    runs.tell(message)
+    runs.crash()
+    assert runs.status().status == status
+    replays.clear()
+    calls.clear()
+    written = []
+    monkeypatch.setattr(Shard, "put", lambda self, *row: written.append(row))
+
+    assert ask() == ask() == ["receipt-1", "receipt-2"][:count]
+    assert ask(lambda self: [self.key, self.queue.qsize(), self.task.done()]) == ["1", 1, status != "running"]
+    assert (replays, calls, written) == (["1"], [], [])
+
+
+def test_a_parked_run_shows_nothing_of_the_turn_that_has_failed(runs, ask):
+    async def run(self, go):
+        self.receipts = ["committed"]
+        await self.sleep(0)
+        self.receipts.append("dropped")
+        raise OSError
+
+    runs.begin(run)
+    assert ask() == ["committed"]
+
+
+@pytest.mark.parametrize(
+    ("query", "error"),
+    [
+        (lambda self: self.receipts.clear(), ""),
+        (lambda self: vars(self)["receipts"].clear(), ""),
+        (lambda self: setattr(self, "receipts", None), ""),
+        (lambda self: self.tally.items.pop(), ""),
+        (lambda self: self.queue.get_nowait(), ""),
+        (lambda self: next(self.numbers), ""),
+        (lambda self: self.receipts.pop() / 0, "TypeError"),
+        (lambda self: self.task.cancel(), "only reads"),
+        (lambda self: self.step(fee, 1), "only reads"),
+        (lambda self: self.tell(self.stock["tea"], Release()), "only reads"),
+        (lambda self: self.rng.random(), "only reads"),
+        (lambda self: self.continue_as_new(Go()), "only reads"),
+    ],
+)
+def test_a_query_that_fails_or_changes_something_leaves_no_trace(virtual, runs, ask, query, error):
+    async def run(self, go):
+        for _ in range(40):  # so the run stays in memory
+            await self.sleep(0)
+        return await paying(self, go)
+
+    runs.begin(run)
+    if error:
+        with pytest.raises(ActorFailed, match=error):
+            ask(query)
+    else:
+        ask(query)
+    runs.tell(Approve())
+    assert runs.result() == [["receipt-1", "receipt-2"], [1], 1, [0, 1, 2]]
+    assert (len(calls), runs.left(), runs.parked()) == (2, 10, ())
+
+
+async def with_a_step_more(self, go):
+    await paying(self, go)
+    await self.step(fee, 1)
+
+
+async def with_another_end(self, go):
+    await paying(self, go)
+    raise OSError
+
+
+@pytest.mark.parametrize(
+    ("new_code", "text"),
+    [
+        (lambda self, go: self.step(fee, 1), "the new code does `fee`"),
+        (lambda self, go: paying(self, go, cents=5), "another value as argument 1"),
+        (with_a_step_more, "ended here; the new code does `fee`"),
+        (with_another_end, "was done here; the new code raises OSError"),
+    ],
+)
+def test_no_query_answers_from_a_replay_that_differs(runs, ask, new_code, text):
+    runs.begin(paying)
+    runs.tell(Approve())
+    runs.script(new_code)
+
+    with pytest.raises(RunNotReplayable, match=text):
+        ask()
+    assert runs.status().status == "done"
+
+
+def test_a_query_that_cannot_be_replayed_parks_no_run(runs, ask):
+    runs.begin(paying)
+    runs.script(lambda self, go: self.step(fee, 1))
+    with pytest.raises(RunNotReplayable):
+        ask()
+    assert runs.status().status == "running"
+
+
+@dataclasses.dataclass
+class Plan:
+    dry_run: bool = False
+
+
+def plan():
+    return Plan(True)
+
+
+@pytest.mark.parametrize("fields", [["dry_run", "added"], ["renamed"]])
+def test_the_values_of_an_ended_run_follow_their_classes_or_fail_its_query(simulated, monkeypatch, fields):
+    async def run(self, go):
+        self.plan = await self.step(plan)
+        return await self.step(fee, 100)
+
+    def ask(query):
+        queries[:] = [query]
+        return simulated.ask("runs:1", Peek(), 30)
+
+    kinds.script[:] = [run]
+    simulated.add("runs", Asked, shards=1)
+    simulated.start("runs:1", Go())
+    simulated.result("runs:1")
+    changed = dataclasses.make_dataclass("Plan", [(name, bool, False) for name in fields])
+    changed.__module__ = __name__
+    monkeypatch.setitem(globals(), "Plan", changed)
+    simulated.kill("runs")
+
+    for _ in ("before the run is written again", "afterwards"):
+        if "renamed" in fields:
+            with pytest.raises(RunNotReplayable, match="dry_run"):
+                ask(lambda self: self.plan.renamed)
+        else:
+            assert ask(lambda self: [self.plan.dry_run, self.plan.added]) == [True, False]
+        assert simulated.result("runs:1") == 1
+
+
+def test_a_run_without_a_turn_has_no_answer(runs, ask):
+    with pytest.raises(NoSuchEntity):
+        ask()
+    runs.begin(lambda self, go: 1 / 0)
+    with pytest.raises(RunParked, match="before its first await"):
+        ask()
+
+
+def test_a_run_answers_between_two_histories_and_to_another_run(virtual, runs, ask):
+    async def run(self, go):
+        if self.key == "2":
+            return await self.ask(Ref("runs:1"), Peek())
+        self.receipts = go.number
+        await self.receive(Approve)
+        return self.continue_as_new(Go(number=go.number + 1))
+
+    runs.begin(run)
+    virtual.tell("runs:1", Approve())
+    assert ask() == 1
+    runs.begin(run, "2")
+    assert runs.result("2") == 1
+
+
+def test_a_handler_that_could_wait_is_refused():
+    with pytest.raises(TypeError, match="write a plain `@on def`"):
+
+        class Waiting(Workflow):
+            @on
+            async def peek(self, message: Peek) -> Any: ...

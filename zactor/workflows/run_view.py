@@ -1,0 +1,152 @@
+"""The `self` of a query: a view of a run through which nothing can change that run. Pure.
+
+A query is not in the history. If it took an item from a list of the run, the next replay would go another way. Copying
+all attributes would make each query as dear as the run is large. So the view copies an attribute when the query first
+reads it. Some objects have no copy, such as a generator or a closure. The query gets such an object itself, and the
+execution is dropped afterwards: the run's next turn replays it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import types
+from typing import Any, NoReturn
+
+import msgspec
+
+from zactor.actor import describe
+from zactor.table import Table
+from zactor.values.classes import attributes_in, with_attributes
+from zactor.values.codec import PLAIN
+from zactor.values.comparing import is_handle
+from zactor.values.copying import copied_with
+from zactor.workflows.arguments import is_plain_class
+from zactor.workflows.execution import Execution
+
+_OF_PRIMITIVES = ("asyncio.locks", "asyncio.queues")
+
+_own_attribute = object.__getattribute__
+
+
+class ViewMaker(msgspec.Struct):
+    """Makes the view for one query. `has_shared` says that the query has got an object of the run that can change."""
+
+    execution: Execution
+    has_shared: bool = False
+    view: Any = None
+    _copies: dict[int, Any] = {}  # by the ids of the originals
+
+    def new_view(self) -> Any:
+        """Return an object of the workflow's class, still without the attributes of the run."""
+        self.view = object.__new__(_view_class(self.execution.workflow.__class__))
+        _own_attribute(self.view, "__dict__")["_view_maker"] = self
+        return self.view
+
+    def forget(self) -> None:
+        """Drop the copies at once, and not by the garbage collector."""
+        self.view = None
+        self._copies.clear()
+
+    def copy_attribute(self, name: str, value: Any) -> Any:
+        """Return what the view has for an attribute of the run."""
+        if name == "_execution":
+            return _ReadOnlyExecution(self.execution)
+        about = describe(self.execution.workflow.__class__)
+        if name == "_cell" or name in about.links or name in about.topics:
+            return value
+        return self._copy(value)
+
+    def _copy(self, value: Any) -> Any:
+        return copied_with(value, self._copy_other)
+
+    def _copy_other(self, value: Any) -> Any:
+        """Copy an object that is no container and has no fields."""
+        if id(value) not in self._copies:
+            self._copies[id(value)] = self._new_copy(value)
+        return self._copies[id(value)]
+
+    def _new_copy(self, value: Any) -> Any:
+        kind = type(value)
+        if value is self.execution.workflow:
+            return self.view
+        if isinstance(value, type | types.ModuleType) or (kind is types.FunctionType and value.__closure__ is None):
+            return value
+        if value is self.execution.loop:
+            return None
+        if kind is types.MethodType:
+            return types.MethodType(value.__func__, self._copy(value.__self__))
+        if kind is Table:
+            return Table(self._copy(dict(value)))
+        if isinstance(value, asyncio.Future):
+            return _FutureView(value, self)
+        if kind.__module__ in _OF_PRIMITIVES or is_plain_class(kind, self.execution.loop.module):
+            made = object.__new__(kind)
+            self._copies[id(value)] = made  # before its attributes, which may lead back to it
+            return with_attributes(made, self._copy(attributes_in(value)))
+        made = value if is_handle(value) else copied_with(value, None)
+        if made is value:
+            self.has_shared = True
+        return made
+
+
+class _View:
+    """The first base of the class of a view."""
+
+    def __init_subclass__(cls) -> None:
+        """Keep `Actor` from taking the class of a view for a new kind."""
+
+    def __getattribute__(self, name: str) -> Any:
+        own = _own_attribute(self, "__dict__")
+        if name not in own:
+            maker = own["_view_maker"]
+            of_run = maker.execution.workflow.__dict__
+            if name in of_run:
+                value = of_run[name]
+                own[name] = value if value.__class__ in PLAIN else maker.copy_attribute(name, value)
+            elif name == "__dict__":
+                return {each: getattr(self, each) for each in of_run}
+        return _own_attribute(self, name)
+
+
+@functools.lru_cache(maxsize=1024)
+def _view_class(kind: type) -> type:
+    return types.new_class(kind.__name__, (_View, kind), {}, lambda body: body.update(__module__=kind.__module__))
+
+
+class _ReadOnlyExecution:
+    """Stands for the execution in a view. It has what `self.key`, `self.wall_ns` and `self.log` need."""
+
+    is_silent = False
+
+    def __init__(self, execution: Execution) -> None:
+        self.address = execution.address
+        self.now_ns = execution.now_ns
+        self.length = execution.length
+
+    def __getattr__(self, name: str) -> NoReturn:
+        hint = "do that in `run`, after a signal"
+        raise TypeError(f"a query only reads the attributes of its run, and cannot send, wait, draw or patch: {hint}")
+
+
+class _FutureView:
+    """Stands for a task or a future in a view. Reading its error does not count as the run's handling of that."""
+
+    def __init__(self, future: Any, maker: ViewMaker) -> None:
+        self._future = future
+        self._maker = maker
+
+    def exception(self) -> Any:
+        if not self._future.done() or self._future.cancelled():
+            raise asyncio.InvalidStateError("the task has no result: it has not ended, or was cancelled")
+        return self._maker._copy(self._future._exception)
+
+    def result(self) -> Any:
+        if (error := self.exception()) is not None:
+            raise error
+        return self._maker._copy(self._future._result)
+
+    def __getattr__(self, name: str) -> Any:
+        if name in ("done", "cancelled", "cancelling", "get_name"):
+            return getattr(self._future, name)
+        raise AttributeError(f"a query only reads its run, so a task or a future has no `{name}` there")
