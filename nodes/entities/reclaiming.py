@@ -139,8 +139,9 @@ class Reclaimer:
         self.review_at(0)
 
     def _plan_resize(self, now_ns: int) -> None:
-        is_virtual = not self._kernel.peers.has_heartbeats  # the disks of that world are never full
-        if is_virtual or self._is_resizing or self.borrower is not None or not self.reserve.missing:
+        # Only entities can be erased. The virtual world has no heartbeats, and its disks are never full.
+        is_wanted = self._placement.host.is_keyed and self._kernel.peers.has_heartbeats
+        if not is_wanted or self._is_resizing or self.borrower is not None or not self.reserve.missing:
             return
         if now_ns < self._resize_ns:
             self.review_at(self._resize_ns)

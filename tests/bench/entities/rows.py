@@ -344,6 +344,22 @@ async def _growth(_stack: AsyncExitStack, size: int) -> list[Row]:
     ]
 
 
+async def _purge(stack: AsyncExitStack, size: int) -> list[Row]:
+    running, count = Running(stack, "purge"), 60_000 if size > 1 else 4000
+    await running.up("  counters: {kind: ./actors.py:Device, copies: 3}\n")
+    await Side(running.call).fill(count)
+    unused = iter(range(count))
+
+    async def purge(keys: int) -> float:
+        addresses = tuple(f"counters:{key}" for key in itertools.islice(unused, keys))
+        began_s = time.perf_counter()
+        erasure = await running.client.erase(*addresses, purge=True, timeout_s=PATIENCE_S)
+        assert len(erasure.erased) == keys
+        return time.perf_counter() - began_s
+
+    return [Row(f"purge: {keys} of {count} entities, three copies", "s", partial(purge, keys)) for keys in (1, 1000)]
+
+
 GROUPS = {
     "one copy": _one_copy,
     "three copies": _three_copies,
@@ -351,6 +367,7 @@ GROUPS = {
     "million": _million,
     "waiting": _waiting,
     "growth": _growth,
+    "purge": _purge,
 }
 
 
