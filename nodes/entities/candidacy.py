@@ -1,14 +1,16 @@
-"""When a copy runs for leader, and whom it helps.
+"""When a copy runs for leader, and which candidates get its vote.
 
-After a start a copy is *wary*, since its folder may be an older one without its knowing. Until it has come as far as
-the others were at that time, it does not stand, and votes only for a candidate that has. A copy whose lineage was
-replaced takes no part at all.
+Raft assumes that a disk keeps every acknowledged entry. A copy with an older folder breaks that assumption: together
+with a lagging copy, such a copy could elect a leader that lacks answered writes. Nothing in the folder shows the age.
+So after each start a copy is *wary*. A wary copy does not stand, and votes only for a candidate that has come as far as
+the other copies had at that start. A copy whose lineage was replaced takes no part at all.
 
-A copy whose journal has lost its end knows that it is behind. It stays wary until it has caught up with a leader, or
-with all voters. One with a torn end waits for those, too, for at most `TORN_PATIENCE_NS`.
+A copy whose journal has lost its end stays wary until the log has caught up with a leader, or with all voters. A copy
+with a torn end waits in the same way, but for at most `TORN_PATIENCE_NS`.
 
-When a leader's process ends, or all have just started, waiting for an election timeout helps nobody. Then the copies
-stand in the order of the layout, again and again for a short time. A pre-vote disturbs no leader (Raft thesis 9.6).
+When a leader's process ends, or all processes have just started, waiting for an election timeout helps nobody. Then the
+copies stand in the order of the layout, again and again for a short time. A pre-vote disturbs no leader (Raft thesis
+9.6).
 """
 
 from __future__ import annotations
@@ -47,10 +49,16 @@ class Candidacy:
     def __init__(self, copy: ShardCopy, census: Census) -> None:
         self._copy = copy
         self._census = census
-        self.is_wary = self.is_superseded = False
+        self.is_wary = False
+        self.is_superseded = False
         self._ahead: dict[int, tuple[int, int]] | None = None  # how far the others were, once they were heard
-        self._wary_ns = self._patient_ns = self._hurry_ns = self._held_ns = 0
-        self._timer = self._term = self._term_ns = 0
+        self._wary_ns = 0  # until when a more advanced copy is awaited
+        self._patient_ns = 0  # until when a torn end waits for silent voters
+        self._hurry_ns = 0  # until when this copy stands without an election timeout
+        self._held_ns = 0  # until when damage keeps this copy from standing
+        self._timer = 0
+        self._term = 0
+        self._term_ns = 0  # until when the election of `_term` is left alone
 
     def begin_wary(self) -> None:
         """Note that the log was read from the disk."""
@@ -148,7 +156,8 @@ class Candidacy:
             self._ahead = {number: each.progress for number, each in others if each.lineage == copy.lineage}
             self._wary_ns = copy.now_ns() + WARY_NS
         # Nobody gets a later term than the only voter, so that one waits for good.
-        is_outdated = raft.members.voters == (raft.me,) and self._furthest[0] > raft.term
+        furthest_term, _ = self._furthest
+        is_outdated = raft.members.voters == (raft.me,) and furthest_term > raft.term
         if copy.progress >= self._furthest or (copy.now_ns() >= self._wary_ns and not is_outdated):
             self._end_wariness()
 

@@ -1,8 +1,13 @@
-"""The census: what one process knows about all processes of its node, and the layout that follows from it. Pure."""
+"""The census: the knowledge of one process about all processes of the node, and the resulting layout. Pure.
+
+Reports arrive late, so two processes can have different censuses. No commit depends on a census: Raft decides which
+entries count. The census only says where copies should be, and why a shard does not answer.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from .layout import Layout, layout, led_by, without
 from .reports import CopyReport, LeaderReport, ProcessReport, number_of
@@ -11,11 +16,18 @@ EMPTYING_NS = 3 * 10**9
 """The time after which a silent process is given up while another one is being emptied."""
 
 
-class Census:
-    """The processes of a node by their numbers. `reports` has the last one of each, also of this one and of those that
-    are down.
+class ShardLeader(NamedTuple):
+    """The copy that leads a shard, and that copy's report on the group."""
 
-    `silent_ns`: since when a process is down or was never heard. `leaving`: those that are being emptied.
+    copy: CopyReport
+    report: LeaderReport
+
+
+class Census:
+    """The processes of a node, by their numbers.
+
+    `reports` has the last report of each process, also of a process that is down. `silent_ns` says since when a process
+    is down or was never heard. `leaving` has the processes that are being emptied.
     """
 
     def __init__(self, node: str, me: int, shards: int, repair_after_ns: int) -> None:
@@ -28,7 +40,7 @@ class Census:
         self.reports: dict[int, ProcessReport] = {}
         self._gists: dict[int, object] = {}
         self._copies: dict[int, dict[int, CopyReport]] = {}  # these two are caches, by shard
-        self._leaders: dict[int, tuple[CopyReport, LeaderReport] | None] = {}
+        self._leaders: dict[int, ShardLeader | None] = {}
         self.strangers: dict[int, str] = {}  # processes whose folders do not fit, with the reason
         self.down: set[int] = set()
         self.silent_ns: dict[int, int] = {}
@@ -78,7 +90,7 @@ class Census:
         self.silent_ns.setdefault(number, now_ns)
 
     def on_stranger(self, number: int, because: str, now_ns: int) -> None:
-        """Note a process whose folder does not belong to this node. It counts as absent."""
+        """Count a process as absent, since its folder belongs to another node."""
         self._forget()
         self.reports.pop(number, None)
         self.strangers[number] = because
@@ -91,13 +103,17 @@ class Census:
 
     @property
     def gist(self) -> object:
-        """The part whose change may change what a copy does, or what is said about the node."""
+        """The facts whose change calls for a review."""
         return dict(self._gists), set(self.silent_ns), set(self.down), self.going, self.wanted, dict(self.strangers)
 
     # --- processes
     def name(self, number: int) -> str:
         """Return the name of a process, which may have left the topology."""
         return self.names.get(number, f"{self.node}/{number}")
+
+    def numbers_of(self, names: Iterable[str]) -> set[int]:
+        """Return the numbers of this node's processes among some instances."""
+        return {number_in(name) for name in names if name.partition("/")[0] == self.node}
 
     def listing(self, numbers: Iterable[int]) -> str:
         """Return the names of processes, for a sentence."""
@@ -110,12 +126,12 @@ class Census:
 
     @property
     def copies(self) -> int:
-        """The number of copies. While the processes are restarted with another one, the higher one holds."""
+        """The number of copies. While the processes restart with a new number, the higher number holds."""
         return max(report.copies for report in self.present.values())
 
     @property
     def going(self) -> set[int]:
-        """The processes that are being emptied, by their own word or that of an operator."""
+        """The processes that are being emptied, for `up` or for `state drain`."""
         drained = {number for report in self.present.values() for number in report.drained if number in self.names}
         return self.leaving | drained | {number for number, report in self.reports.items() if report.is_leaving}
 
@@ -128,11 +144,13 @@ class Census:
     def give_up(self, now_ns: int) -> tuple[int, ...]:
         """Return the processes that have been missing for `repair_after`.
 
-        Another process may have missed one for longer than this one runs. Its word counts, or their layouts differ.
+        A process that has just started believes the others here. Else the processes would compute different layouts.
         """
         limit_ns = now_ns - self._repair_after_ns
         for number, report in self.present.items():
-            for other in self.silent_ns.keys() & report.given_up if number != self.me else ():
+            if number == self.me:
+                continue
+            for other in self.silent_ns.keys() & report.given_up:
                 self.silent_ns[other] = min(self.silent_ns[other], limit_ns)
         return tuple(sorted(number for number, since_ns in self.silent_ns.items() if since_ns <= limit_ns))
 
@@ -167,23 +185,23 @@ class Census:
         return self._copies[shard]
 
     def copy_in(self, number: int, shard: int) -> CopyReport | None:
-        """Return the copy that a process has reported last. One of a founding that was given up does not count."""
+        """Return the copy that a process has reported last. A copy of an abandoned founding does not count."""
         report = self.reports[number]
         return report.held.get(shard) if report.genesis == self.reports[self.me].genesis else None
 
-    def leader_of(self, shard: int) -> tuple[CopyReport, LeaderReport] | None:
-        """Return the copy that leads a shard, and what it says as its leader."""
+    def leader_of(self, shard: int) -> ShardLeader | None:
+        """Return the leader of a shard: the copy with the highest term in the latest lineage."""
         if shard not in self._leaders:
             copies = self.copies_of(shard).values()
             lineage = max([copy.lineage for copy in copies], default=())
-            leaders = [(copy, copy.leader) for copy in copies if copy.leader and copy.lineage == lineage]
-            self._leaders[shard] = max(leaders, key=lambda each: each[1].term, default=None)
+            leaders = [ShardLeader(copy, copy.leader) for copy in copies if copy.leader and copy.lineage == lineage]
+            self._leaders[shard] = max(leaders, key=lambda each: each.report.term, default=None)
         return self._leaders[shard]
 
     def voters_of(self, shard: int) -> tuple[str, ...]:
-        """Return the voters of a shard by its most advanced copy, also if that is down by now."""
+        """Return the voters of a shard, as the most advanced copy has last reported."""
         if (found := self.leader_of(shard)) is not None:
-            return found[0].voters
+            return found.copy.voters
         known = [copy for number in self.reports if (copy := self.copy_in(number, shard)) and copy.voters]
         best = max(known, key=lambda copy: (copy.lineage, copy.progress), default=None)
         return best.voters if best else ()
@@ -210,4 +228,5 @@ class Census:
 
 def number_in(name: str) -> int:
     """Return the number of an instance. A node without replicas is number 0."""
-    return int(name.partition("/")[2] or 0)
+    _, _, number = name.partition("/")
+    return int(number or 0)

@@ -346,7 +346,7 @@ class ShardCopy(RaftPeer):
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot, when no other shard receives one. Raises `Refused`, `DiskFull`."""
         until_ns = self.now_ns() + int(TURN_S * 1e9)
-        while not self.placement.may_receive(self.shard, self.now_ns()):
+        while not self.placement.intake.may_receive(self.shard, self.now_ns()):
             if self.now_ns() > until_ns:
                 raise Refused("this process receives the snapshot of another shard")
             await self.sleep(TURN_POLL_S)
@@ -361,7 +361,7 @@ class ShardCopy(RaftPeer):
             self.after(0.0, DropReplaced())
             raise
         finally:
-            self.placement.has_received(self.shard, len(message.data), is_done=wanted == message.size)
+            self.placement.intake.has_received(self.shard, len(message.data), is_done=wanted == message.size)
         return wanted
 
     # --- the files

@@ -1,6 +1,7 @@
-"""The folder of a copy: the file that says whose it is, and how it is created, removed and taken up after a start.
+"""The folder of a copy: the file `copy` that names the owner, and the creation and removal of the other files.
 
-A folder is marked before its other files are written or removed. So a start finishes what a crash has interrupted.
+A crash can leave half of a copy's files. By the files alone, a start could not tell an unfinished creation or removal
+from damage. So the file `copy` states the intent first, and a start finishes the interrupted work.
 """
 
 from __future__ import annotations
@@ -40,11 +41,11 @@ T = TypeVar("T")
 
 
 class CopyMemory(msgspec.Struct, frozen=True):
-    """The file of a copy. `restored_ns`: the last `restore` that is a part of its lineage.
+    """The file of a copy. `restored_ns`: the last `restore` that is a part of the lineage.
 
-    `new`: its files are being created. `member`: it takes part. `older`: it has forgotten what it promised, and waits
-    to be replaced. `alone`: it is about to go on without the others. `removed`, `given up`: its files are being
-    removed, or moved into a folder `given-up.TOKEN`. `is_replaced`: a removal only renames the files.
+    `new`: the files are being created. `member`: the copy takes part. `older`: the copy has forgotten promises, and
+    waits to be replaced. `alone`: the copy is about to go on without the others. `removed`, `given up`: the files are
+    being removed, or moved into a folder `given-up.TOKEN`. `is_replaced`: a removal only renames the files.
     """
 
     token: int
@@ -78,7 +79,7 @@ async def write_note(disk: Disk, file: str, value: object) -> None:
 
 
 class CopyFolder:
-    """The folder of one copy. `memory` is None while it has none. `damage`: why its files cannot be used, or ""."""
+    """The folder of one copy. `memory` is None without a copy. `damage` says why the files cannot be used."""
 
     def __init__(self, copy: ShardCopy, number: int) -> None:
         self._copy = copy
@@ -93,12 +94,12 @@ class CopyFolder:
 
     @property
     def identity(self) -> str:
-        """Its name as a member."""
+        """The copy's name as a member."""
         return identity_of(self._number, self.memory.token if self.memory else 0)
 
     @property
     def lineage(self) -> Lineage:
-        """The lineage of its log."""
+        """The lineage of the copy's log."""
         return self.memory.lineage if self.memory else ()
 
     async def prepare(self, setback: Setback | None) -> None:
@@ -189,7 +190,7 @@ class CopyFolder:
 
 
 class InvitedJoining(Joining):
-    """The membership of a copy. It looks for no group: its placement says when it is created."""
+    """The membership of a copy. A copy looks for no group: the placement says when a copy is created."""
 
     def __init__(self, copy: ShardCopy, on_read: Callable[[RaftDiskState | None], None]) -> None:
         super().__init__(copy, copy.storage)

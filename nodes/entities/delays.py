@@ -1,7 +1,8 @@
 """Long work deposes nobody: a copy waits for a leader whose process is busy, and a leader for busy followers.
 
-A process whose loop is busy sends signs instead of heartbeats (`zactor.kernel.delivery.busy`). They only delay
-elections. So a sign that is missing or wrong costs time, and never data.
+A leader that loads a large table sends no heartbeats. The next leader would load the same table, and fall too. A longer
+election timeout would help, but would slow down every real failover. So a thread of the busy process sends signs
+instead (`zactor.kernel.delivery.busy`). Signs only delay elections: a missing or wrong sign costs time, and never data.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ class LeaderDelays:
     def __init__(self, copy: ShardCopy, census: Census) -> None:
         self._copy = copy
         self._census = census
-        self._led = 0, ""  # the last term with a leader, and that leader: the core forgets it in a pre-vote
+        self._leader = ""  # the last leader, whom the core forgets in a pre-vote
+        self._leader_term = 0
         self._read_at_ns: int | None = None  # when the leader was last heard, as of the last long turn here
         self._reading_ns = 0
 
@@ -39,7 +41,7 @@ class LeaderDelays:
         if raft.leadership is not None:
             if was_late or any(map(self._cause_of, raft.leadership.progress)):
                 raft.leadership.postpone_check(now_ns)
-            self._copy.placement.note_delay(shard, "")
+            self._copy.placement.troubles.note_delay(shard, "")
             return False
         if was_late and self._read_at_ns != raft.leader_heard_ns:  # once, or a process that is always late never stands
             self._read_at_ns = raft.leader_heard_ns
@@ -47,21 +49,23 @@ class LeaderDelays:
         cause = self._awaited(now_ns)
         because = ""
         if cause and now_ns >= raft.deadline_ns:
-            because = f"shard {shard} of {census.node} waits for {census.name(number_of(self._led[1]))}: {cause}"
-        self._copy.placement.note_delay(shard, because)
+            because = f"shard {shard} of {census.node} waits for {census.name(number_of(self._leader))}: {cause}"
+        self._copy.placement.troubles.note_delay(shard, because)
         return bool(cause) or now_ns < self._reading_ns
 
     def shields_leader(self, candidate: str, message: RequestVote) -> bool:
         """Return whether to ignore a candidate, as if the busy leader had been heard (Raft thesis 4.2.3)."""
-        return not message.is_transfer and bool(self._awaited(self._copy.now_ns())) and candidate != self._led[1]
+        return not message.is_transfer and bool(self._awaited(self._copy.now_ns())) and candidate != self._leader
 
     def _awaited(self, now_ns: int) -> str:
-        """Return what keeps the leader of this term busy, unless it counts as hung by now; else ""."""
+        """Return the work that keeps the leader of this term busy; "" if the leader is idle, down or hung."""
         raft = self._copy.core
         if raft.leader:
-            self._led = raft.term, raft.leader
-        term, leader = self._led
-        if not leader or term != raft.term or now_ns - raft.leader_heard_ns >= self._copy.host.sharding.hung_after_ns:
+            self._leader = raft.leader
+            self._leader_term = raft.term
+        leader = self._leader
+        is_hung = now_ns - raft.leader_heard_ns >= self._copy.host.sharding.hung_after_ns
+        if not leader or self._leader_term != raft.term or is_hung:
             return ""
         return "" if number_of(leader) in self._census.down else self._cause_of(leader)
 

@@ -1,7 +1,8 @@
-"""The exchange of reports between the placements of a node. While nothing changes, nothing is sent.
+"""The exchange of reports between the placements of a node.
 
-A report is an ask, and at most one is in flight to each process. One that fails is repeated, unless the process is
-down: then its `Up` brings the next.
+Periodic reports would keep idle processes busy, so a report is sent only after a change. Then no report may get lost: a
+report is an ask, with at most one in flight to each process, and a failed ask is repeated. A process that is down gets
+the report after its `Up`.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class ReportExchange:
         self.retry_ns.pop(number, None)
 
     def send(self, now_ns: int) -> None:
-        """Send the report to the processes that lack it."""
+        """Send the newest report to each process that has an older one."""
         self.retry_ns = {number: due_ns for number, due_ns in self.retry_ns.items() if due_ns > now_ns}
         for number in self.others:
             if self._told.get(number) != self.news and number not in self._asked and number not in self.retry_ns:
@@ -66,7 +67,7 @@ class ReportExchange:
                 )
 
     async def refresh(self) -> None:
-        """Ask all others for their reports, and wait for those that answer."""
+        """Ask all other processes for fresh reports. A process that does not answer is passed over."""
         for ask in [self._ask(number, is_fresh=True) for number in self.others]:
             try:
                 self._placement.hear(await ask)

@@ -1,11 +1,16 @@
 """The founding of a node's groups, which happens once. Pure.
 
-1. The founder hears from every process that the node is not open. It creates all groups, and draws a `genesis`.
-2. The others write that down, and the groups move to their places. Nothing is served yet, so the founder may begin
-   again, with another genesis, if a folder is lost meanwhile.
-3. The founder asks the others to open the node. Each writes that down, the founder after one of them. Shards serve.
+An empty folder does not show whether the node is new or the folder was lost. If an empty process simply began new
+groups, a lost disk would look like a node without entities. So a founding has three phases:
 
-So two folders know of an open node before it has data, and new or empty processes cannot found it again.
+1. The founder hears from every process that the node is not open. The founder creates all groups, and draws a
+   `genesis`.
+2. The other processes write the genesis down, and the groups move to their places. Nothing is served yet, so the
+   founder may begin again, with another genesis, if a folder is lost meanwhile.
+3. The founder asks the others to open the node. Each process writes that down, the founder after at least one other.
+   Shards serve.
+
+So two folders know of an open node before the node has data, and empty processes cannot found the node again.
 """
 
 from __future__ import annotations
@@ -35,8 +40,8 @@ class PlacementMemory(msgspec.Struct, frozen=True):
     drained: tuple[int, ...] = ()
 
 
-def founding_step(memory: PlacementMemory, census: Census) -> PlacementMemory | Literal["found", "undo"] | None:
-    """Return what a process does next: write this down, found the groups, remove its copies, or wait."""
+def next_in_founding(memory: PlacementMemory, census: Census) -> PlacementMemory | Literal["found", "undo"] | None:
+    """Return the next action of a process: write this memory, found the groups, remove the copies, or wait."""
     if memory.is_open:
         return None
     present = census.present
@@ -81,7 +86,7 @@ def may_open(memory: PlacementMemory, census: Census) -> bool:
     if census.me != FOUNDER or not memory.genesis or memory.is_open:
         return False
     leaders = map(census.leader_of, range(census.shards))
-    return memory.has_rows or all(found is not None and found[1].is_settled for found in leaders)
+    return memory.has_rows or all(found is not None and found.report.is_settled for found in leaders)
 
 
 def has_failed(memory: PlacementMemory, census: Census) -> bool:

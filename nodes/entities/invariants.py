@@ -1,7 +1,7 @@
-"""Invariants of the copies of shards: those that hold at every moment, and those when a node is at rest.
+"""Invariants of the copies of shards. Some hold at every moment, and some when a node is at rest.
 
-See `zactor.judges.invariants`. The rows that a copy should have are computed here from the committed log, without the
-code that merges them.
+See `zactor.judges.invariants`. Comparing copies with each other would miss a mistake that all copies make. So the right
+rows are computed here from the committed log, without the code that merges.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
 
 from nodes.raft.core import Raft
 from nodes.raft.messages import EntryType, LogEntry
@@ -44,7 +45,7 @@ class _ReadsRows:
         return dict(copy.table.rows(lambda offset, size: content[offset : offset + size]))
 
     def readable_rows(self, copies: list[ShardCopy]) -> Iterator[Rows]:
-        """Yield the rows of each copy, except those with damage: a copy notices that only when it reads the block."""
+        """Yield the rows of each undamaged copy. A copy may not have noticed damage yet."""
         for copy in copies:
             if copy.raft is not None:
                 with contextlib.suppress(Corrupt):
@@ -52,7 +53,7 @@ class _ReadsRows:
 
 
 class _CommittedLog:
-    """The log of one shard as far as it is known: its leaders, its committed entries, and the rows after each."""
+    """The known log of one shard: the leaders, the committed entries, and the rows after each entry."""
 
     def __init__(self, index: int, first_rows: Rows) -> None:
         self.index = index
@@ -76,6 +77,13 @@ class _CommittedLog:
         self.rows_at[self.index] = found
 
 
+class _SeenCopy(NamedTuple):
+    core: Raft
+    term_as_leader: int
+    applied_index: int
+    file: str | None
+
+
 class CopiesAreSafe(_ReadsRows):
     """Each node was founded once, and each shard has one leader in a term and one committed log. After each start,
     merge and received snapshot, a copy has the rows that follow from that log.
@@ -86,18 +94,20 @@ class CopiesAreSafe(_ReadsRows):
     def __init__(self) -> None:
         self._foundings: dict[str, int] = {}
         self._logs: dict[tuple[str, int, Lineage], _CommittedLog] = {}
-        self._seen: dict[str, tuple[Raft, int, int, str]] = {}  # by copy: core, term as leader, applied index, file
+        self._seen: dict[str, _SeenCopy] = {}
 
     def __call__(self, actors: Actors) -> str | None:
         """Describe a violation."""
         for name, copy in actors.items():
             if isinstance(copy, ShardCopy) and (raft := copy.raft) is not None:
-                now = raft, raft.term if raft.leadership else 0, copy.applied_index, copy.table.file
+                now = _SeenCopy(raft, raft.term if raft.leadership else 0, copy.applied_index, copy.table.file)
                 before = self._seen.get(name)
                 if now != before and copy.placement.memory.is_open:
                     self._seen[name] = now
-                    index, file = before[2:] if before is not None and before[0] is raft else (0, None)
-                    if problem := self._founding(copy) or self._check(copy, index, is_new_file=file != now[3]):
+                    if before is None or before.core is not raft:
+                        before = _SeenCopy(raft, 0, 0, None)
+                    is_new = before.file != now.file
+                    if problem := self._founding(copy) or self._check(copy, before.applied_index, is_new_file=is_new):
                         return f"{name} {problem}"
         return None
 
@@ -194,7 +204,8 @@ def _leftover(found: Rows) -> str:
     for row, value in found.items():
         if row[:1] != rows.OWN or (row[1:2] == rows.STORED.encode() and decode_any(value)):
             return f"still has the row {row!r}"
-    letters = Counter(chr(row[1]) for row in found if chr(row[1]) not in IDEMPOTENT + PARKED)
+    sorts = (chr(row[len(rows.OWN)]) for row in found)
+    letters = Counter(letter for letter in sorts if letter not in IDEMPOTENT + PARKED)
     return f"has these numbers of own rows: {dict(letters)}" if letters.total() > OWN_ROWS_MAX else ""
 
 

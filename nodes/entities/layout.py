@@ -1,7 +1,8 @@
-"""The layout: which processes hold the copies of each shard, and which of them should lead. Pure.
+"""The layout: which processes hold the copies of each shard, and which process should lead. Pure.
 
-The layout for n processes is made from that for n - 1, and only the new process gets copies. So growing and shrinking
-move the fewest. Copies of a shard are spread over the zones first, and over the processes second.
+Dealing shards by `shard % n` would move nearly all copies whenever n changes. So the layout for n processes is made
+from the layout for n - 1, and only the new process gets copies. The copies of a shard are spread over the zones first,
+and over the processes second.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ def without(start: Layout, zones: tuple[str, ...], gone: frozenset[int]) -> Layo
             kept = [zones[number] for number in row if number not in gone]
             free = [(kept.count(zones[number]), load[number], number) for number in left if number not in row]
             if free:
-                row[row.index(old)] = new = min(free)[2]
+                _, _, new = min(free)
+                row[row.index(old)] = new
                 load[new] += 1
     return led_by(tuple(map(tuple, rows)), frozenset(left))
 
@@ -59,7 +61,7 @@ def led_by(start: Layout, able: frozenset[int]) -> Layout:
 
 
 def _take_copies(rows: list[list[int]], zones: Sequence[str], new: int) -> None:
-    """Give a new process each copy that is safer in its zone, and then its share of those of the fullest processes."""
+    """Give a new process the copies that are safer in the new zone, and then a share from the fullest processes."""
     load = Counter(number for row in rows for number in row)
     leads = Counter(row[0] for row in rows)
     while True:
@@ -94,7 +96,7 @@ def _spread_leaders(rows: list[list[int]], able: Collection[int]) -> None:
 
 
 def _pass_on(led: dict[int, list[list[int]]], start: int) -> bool:
-    """Find the shortest chain of handovers from `start` to a process that leads two fewer, and carry it out."""
+    """Carry out the shortest chain of handovers from `start` to a process that leads two shards fewer."""
     chains: dict[int, list[tuple[list[int], int]]] = {start: []}
     queue = [start]
     for giver in queue:

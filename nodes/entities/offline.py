@@ -1,7 +1,10 @@
-"""The files of shards on this computer, for commands: their rows are read, and dealt to the shards of a new node.
+"""The files of shards on this computer, for commands: rows are read, and dealt to the shards of a new node.
 
-Nothing here changes a folder that it reads. The rows are written as `FIRST_ROWS` into the folder of the node's first
-process, which founds all groups with them. Launchers find this module by its name.
+No leader runs to say which entries are committed, and any single copy may lag. So the rows come from the most advanced
+copy among a majority, as after an election. Reading changes no folder.
+
+Dealt rows are written as `FIRST_ROWS` into the folder of the node's first process, which founds all groups. Launchers
+find this module by name.
 """
 
 from __future__ import annotations
@@ -43,15 +46,17 @@ Row = tuple[bytes, bytes]
 def write_first_rows(folder: Path, rows: Iterable[Row], shards: int, deal: Callable[[Row], Iterable[int]]) -> None:
     """Write rows, which come in their order, into the folder of a first process, without a sync. Raises OSError.
 
-    `deal` returns the shards that get a row. Of several rows with one key the first counts.
+    `deal` returns the shards that get a row. Of several rows with one row key the first counts.
     """
     with ExitStack() as opened:
         files = [opened.enter_context(_FirstRows(_folder_of(folder, shard))) for shard in range(shards)]
         last = None
         for row in rows:
-            for shard in () if row[0] == last else deal(row):
-                files[shard].add(*row)
-            last = row[0]
+            row_key, value = row
+            if row_key != last:
+                for shard in deal(row):
+                    files[shard].add(row_key, value)
+            last = row_key
         for file in files:
             file.finish()
 
@@ -219,7 +224,8 @@ def _whole_entities(rows: Iterable[Row], gaps: list[DamagedRows]) -> Iterator[Ro
     """Yield the rows without those of entities that touch a gap. `gaps` grows while the rows are read."""
     for _, group in itertools.groupby(rows, lambda row: row[0].partition(b"\0\0")[0]):
         found = list(group)
-        if not any(begin <= found[0][0] < end for begin, end in map(entities_around, gaps)):
+        first_row_key, _ = found[0]
+        if not any(begin <= first_row_key < end for begin, end in map(entities_around, gaps)):
             yield from found
 
 

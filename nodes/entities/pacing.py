@@ -12,16 +12,19 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from zactor.entities.store import ShardHost
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
 
 REST_NS_MAX = 20_000_000
 """The longest rest of a shard. A commit that takes longer has waited for a distant copy, or for a stalled disk."""
 
 
-def rest(kernel: Any, began_ns: int, commit: Callable[[], None]) -> None:
+def rest(kernel: Kernel, began_ns: int, commit: Callable[[], None]) -> None:
     """Call `commit` after the rest that follows on a commit, outside of all turns."""
     kernel.waits.at(kernel.now_ns + 1 + min(kernel.now_ns - began_ns, REST_NS_MAX), commit)
 
@@ -33,7 +36,7 @@ class CommitPacer:
         self._waiting: deque[Callable[[], None]] = deque()
         self._last_ns = -1  # the time of the turn or pass in which the last one began
 
-    def ask(self, kernel: Any, commit: Callable[[], None]) -> bool:
+    def ask(self, kernel: Kernel, commit: Callable[[], None]) -> bool:
         """Return whether a shard may commit now. If not, `commit` is called in a later pass, outside of all turns."""
         if not self._waiting and kernel.now_ns != self._last_ns:
             self._last_ns = kernel.now_ns
@@ -43,10 +46,10 @@ class CommitPacer:
         self._waiting.append(commit)
         return False
 
-    def _plan(self, kernel: Any) -> None:
+    def _plan(self, kernel: Kernel) -> None:
         kernel.waits.at(kernel.now_ns + 1, lambda: self._release(kernel))
 
-    def _release(self, kernel: Any) -> None:
+    def _release(self, kernel: Kernel) -> None:
         self._last_ns = kernel.now_ns
         self._waiting.popleft()()
         if self._waiting:

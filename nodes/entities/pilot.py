@@ -1,15 +1,19 @@
-"""The leader's part of placement: it looks at its group, carries out the steps of `steering`, and starts the shard."""
+"""The leader's part of placement: looks at the group, carries out the changes of `steering`, and starts the shard.
+
+The census may be outdated, so a leader that trusted the reports alone could remove a healthy member or promote a silent
+one. The pilot therefore checks each report against Raft's own progress, and makes one change at a time.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from nodes.raft.membership import BEHIND_MAX
 from nodes.raft.progress import ProgressState
 
 from .census import Census
 from .reports import LeaderReport, number_of
-from .steering import ChangeMembers, GroupView, HandOver, agreed_version, next_step, rank_leaders
+from .steering import ChangeMembers, GroupView, HandOver, agreed_version, next_change, rank_leaders
 
 if TYPE_CHECKING:
     from .copy import ShardCopy
@@ -24,6 +28,11 @@ TRUST_NS = 500_000_000
 """The time that a new leader gives a silent member before it believes a report that the member is gone."""
 
 
+class _CommitMark(NamedTuple):
+    at_ns: int
+    commit_index: int
+
+
 class GroupPilot:
     """Steers one group for one term. `is_steering`: `steer` has to be called after each turn."""
 
@@ -36,13 +45,14 @@ class GroupPilot:
         self._trust_ns = copy.now_ns() + TRUST_NS
         self._transfer_ns = 0  # until when a handover is in progress
         self._has_given_up = False
-        self._marks = ((copy.now_ns(), copy.core.commit_index),) * 2  # the commit index at two times
+        self._newer_mark = _CommitMark(copy.now_ns(), copy.core.commit_index)
+        self._older_mark = self._newer_mark
         self._full = tuple(copy.disk_space.full_nodes)
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
 
     def summary(self) -> LeaderReport | None:
-        """Return what the others should know; None before the first look at the group."""
+        """Return the leader's report; None before the first look at the group."""
         raft = self._raft
         said = self._said
         if not said.members or raft.leadership is not self.leadership:
@@ -70,18 +80,19 @@ class GroupPilot:
             self._copy.step_down(because)
 
     def steer(self) -> bool:
-        """Take the next step. Return whether the core has something to do."""
+        """Make the next change. Return whether the core has something to do."""
         copy = self._copy
         raft = self._raft
-        raft.now_ns = now_ns = copy.now_ns()
+        now_ns = copy.now_ns()
+        raft.now_ns = now_ns
         group = self._view(now_ns)
         is_changing = raft.members.is_joint or raft.log.members_index > raft.commit_index or now_ns < self._transfer_ns
-        step = None if is_changing else next_step(group)
+        change = None if is_changing else next_change(group)
         has_acted = False
-        if isinstance(step, ChangeMembers):
-            has_acted = self._change(step)
-        elif isinstance(step, HandOver):
-            has_acted = self._hand_over(step.to, group, now_ns)
+        if isinstance(change, ChangeMembers):
+            has_acted = self._change(change)
+        elif isinstance(change, HandOver):
+            has_acted = self._hand_over(change.to, group, now_ns)
         elif self._has_given_up and not is_changing:
             copy.step_down("its shard cannot run here")
             return True
@@ -90,7 +101,7 @@ class GroupPilot:
             has_acted = True
         behind = tuple([name for name in raft.members.all if name not in group.current])
         is_placed = sorted(map(number_of, raft.members.all)) == sorted(group.wanted) and not raft.members.learners
-        is_settled = is_placed and step is None and not (is_changing or behind) and self._census.wanted is not None
+        is_settled = is_placed and change is None and not (is_changing or behind) and self._census.wanted is not None
         members = raft.log.members_at(raft.commit_index).all
         said = LeaderReport(raft.term, (0, 0), members, group.wanted, behind, is_settled)
         if said != self._said:
@@ -98,18 +109,19 @@ class GroupPilot:
             copy.placement.note_change()
         # A member that is down is no reason to look again: the census says when it is back.
         is_awaited = any(number_of(name) not in self._census.silent_ns for name in behind)
-        self.is_steering = step is not None or is_changing or is_awaited
+        self.is_steering = change is not None or is_changing or is_awaited
         return has_acted
 
-    def _change(self, step: ChangeMembers) -> bool:
+    def _change(self, change: ChangeMembers) -> bool:
         if self._census.reports[self._census.me].opens and self._copy.placement.memory.has_rows:
             return False  # imported rows leave their folder only when the founding is final
-        if not isinstance(self._raft.change_members(step.voters, step.learners), int):
+        if not isinstance(self._raft.change_members(change.voters, change.learners), int):
             return False
-        self._copy.log.info("copies_change", shard=self._copy.shard, because=step.because, rule="Raft thesis 4")
+        self._copy.log.info("copies_change", shard=self._copy.shard, because=change.because, rule="Raft thesis 4")
         return True
 
     def _hand_over(self, to: str, group: GroupView, now_ns: int) -> bool:
+        """Begin a handover, if the time is right. Return whether the handover has begun."""
         copy = self._copy
         has_to = group.me not in group.leaders or self._census.me not in group.wanted or not self._runs_agreed_code()
         may = now_ns >= copy.handover_ns and self._census.agrees(number_of(to), copy.shard)  # else it would hand back
@@ -160,12 +172,14 @@ class GroupPilot:
         )
 
     def _current(self, now_ns: int) -> frozenset[str]:
+        """Return the members that answer and have caught up."""
         raft = self._raft
         census = self._census
         since_ns = now_ns - self._copy.election_timeout
-        if now_ns - self._marks[1][0] >= ROUND_NS:
-            self._marks = self._marks[1], (now_ns, raft.commit_index)
-        marked_ns, marked = self._marks[0]
+        if now_ns - self._newer_mark.at_ns >= ROUND_NS:
+            self._older_mark = self._newer_mark
+            self._newer_mark = _CommitMark(now_ns, raft.commit_index)
+        marked_ns, marked = self._older_mark
         # Under load, the way to a member takes many entries. Thesis 4.2.1: it has caught up if a round was short.
         least = min(raft.commit_index - BEHIND_MAX, marked if now_ns - marked_ns < 3 * ROUND_NS else raft.commit_index)
         found = [
@@ -180,6 +194,7 @@ class GroupPilot:
         return frozenset([*found, raft.me])
 
     def _is_void(self, name: str, now_ns: int) -> bool:
+        """Return whether the folder or the process of a member is gone for good."""
         if number_of(name) not in self._census.names:
             return True
         if self._census.state_of(self._copy.shard, name) in ("", "down"):

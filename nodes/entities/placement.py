@@ -1,11 +1,16 @@
-"""The placement of one process: it starts the copies, and creates and removes them as their leaders want.
+"""The placement of one process: starts the copies, and creates and removes copies as the shards' leaders want.
 
-There is no coordinator. The processes exchange `reports`, each computes the same `layout`, and each leader steers its
-own group. All work follows a change: a node whose layout is reached has no timer here.
+Copies must move when processes come and go. A coordinator that plans the moves would need copies and elections of its
+own, and could act on an outdated view. So there is none. The processes exchange `reports`, each computes the same
+`layout`, and each leader steers its own group. A placement removes a copy only when the leader has committed members
+without that copy. An outdated report therefore delays a move, and never loses data.
+
+All work follows a change: a node whose layout is reached has no timer here. Read `_review` first.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 from msgspec.structs import replace
@@ -25,11 +30,14 @@ from .census import Census, number_in
 from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, ShardCopy
 from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
-from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open, obstacle
+from .founding import PlacementMemory, has_failed, is_all_lost, may_open, next_in_founding, obstacle
+from .intake import SnapshotIntake
+from .patience import RefusalPatience
 from .purges import CatchUpOnPurge, ProcessPurges
 from .reclaiming import Reclaimer, ResizeReserve
 from .recovery import plan_recovery
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
+from .troubles import ShardTroubles
 
 MEMORY = "placement"
 
@@ -41,8 +49,6 @@ PATIENCE_NS = {
     "starting": SECOND_NS // 2,  # for copies that catch up after a start, before the process is `degraded`
     "informed": SECOND_NS,  # for the first reports of the others, after a start
     "failed": 3 * SECOND_NS,  # for a group without a majority, before the node is open
-    "refusal": 5 * SECOND_NS,  # for an election or a start, before `up` is refused
-    "receiving": 6 * SECOND_NS,  # for the next chunk of a snapshot
     "aside": 10 * SECOND_NS,  # for the restart that was announced
     "leaving": 600 * SECOND_NS,  # for the removal that was announced; `up` may have been killed
 }
@@ -65,7 +71,8 @@ class ShardPlacement(Actor):
 
     async def on_start(self) -> None:
         """Read the file, and start the copies. Raises `UserError` if the node was stored with other shards."""
-        self.host = host = self.find_host()
+        self.host = self.find_host()
+        host = self.host
         sharding = host.sharding
         self.census = Census(host.node, number_in(host.name), sharding.shards, sharding.repair_after_ns)
         self.memory = await self._recall()
@@ -80,18 +87,23 @@ class ShardPlacement(Actor):
         self._copies: dict[int, ShardCopy] = {}
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
-        self._delays: dict[int, str] = {}  # by shard: what keeps its leader busy
         self._due_ns = {"informed": self.now_ns() + PATIENCE_NS["informed"]}
         self._start = new_token(self)
         self._serial = 0
-        self._said: object = None
-        self._known: object = None
-        self._timer = self._timer_ns = self._rested_ns = self._received = 0
-        self._receiving = -1
-        self._receiving_ns = 0
-        self._refused_ns: dict[Ref[Any] | None, tuple[int, int]] = {}  # by asker: the first and the last time
-        self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
-        self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
+        self._said: object = None  # the gist of the last report
+        self._known: object = None  # the gist of the census at the last review
+        self._timer = 0
+        self._timer_ns = 0
+        self._rested_ns = 0
+        self.intake: SnapshotIntake = SnapshotIntake()
+        self.troubles: ShardTroubles = ShardTroubles(self.census, host.troubles)
+        self._patience = RefusalPatience()
+        self._is_changed = False
+        self._is_woken = False
+        self._is_writing = False
+        self._is_running = False  # all copies have read their folders
+        self._opens = False  # as the founder, this process asks the others to open the node
+        self._undoes = False  # the copies of a failed founding are being removed
         self._follow_instances()
         self._report()
         if len(self.census.names) > 1:
@@ -102,7 +114,7 @@ class ShardPlacement(Actor):
             self._spawn(shard)
 
     def find_host(self) -> ShardHost:
-        """Return the shell of its process."""
+        """Return the runtime of the entities in this process."""
         return host_of(self)
 
     async def _recall(self) -> PlacementMemory:
@@ -137,18 +149,12 @@ class ShardPlacement(Actor):
             self._is_woken = True
             wake(self, self._on_woken)
 
-    def note_delay(self, shard: int, because: str) -> None:
-        """Tell the callers of a shard what keeps its leader busy; "" if nothing does."""
-        if self._delays.get(shard, "") != because:
-            self._delays[shard] = because
-            self._explain()
-
     def _on_woken(self) -> None:
         self._is_woken = False
         self._is_changed = True
 
     def copy_ref(self, number: int, shard: int) -> Ref[Any]:
-        """Return the actor for a shard in a process. A message to it is dropped if it is full."""
+        """Return the actor for a shard in a process. A message to a full mailbox is dropped."""
         ref = self._refs.get((number, shard))
         if ref is None:
             ref = self._refs[number, shard] = Ref(f"{self.census.name(number)}/{PLACEMENT_NAME}/{shard}", drop=True)
@@ -160,20 +166,6 @@ class ShardPlacement(Actor):
         census = self.census
         is_heard = census.names.keys() <= {*census.reports, *census.down, *census.strangers}
         return self._is_running and (is_heard or "informed" not in self._due_ns)
-
-    def may_receive(self, shard: int, now_ns: int) -> bool:
-        """Return whether a shard may store a chunk now: a process receives one snapshot at a time."""
-        if self._receiving not in (-1, shard) and now_ns < self._receiving_ns:
-            return False
-        self._receiving = shard
-        self._receiving_ns = now_ns + PATIENCE_NS["receiving"]
-        return True
-
-    def has_received(self, shard: int, size: int, *, is_done: bool) -> None:
-        """Note that a chunk was stored or refused."""
-        self._received += size
-        if is_done and self._receiving == shard:
-            self._receiving = -1
 
     # --- the other processes
     def _follow_instances(self) -> None:
@@ -197,7 +189,7 @@ class ShardPlacement(Actor):
             self.census.on_down(number_in(name), self.now_ns())
             self._rested_ns = 0
         elif name.startswith(f"{self.ref.name}/"):
-            shard = int(name.rpartition("/")[2])
+            shard = int(name.removeprefix(f"{self.ref.name}/"))
             if message.final:
                 self.unwatch(message.ref)
                 self._spawn(shard)
@@ -205,7 +197,7 @@ class ShardPlacement(Actor):
 
     @on
     def up(self, message: Up) -> None:
-        """Greet a process that is back. It counts again when it has answered."""
+        """Greet a process that is back. The process counts again after its first report."""
         if message.ref.name in self._watched:
             self.census.down.discard(number_in(message.ref.name))
             self._exchange.forget(number_in(message.ref.name))
@@ -213,7 +205,7 @@ class ShardPlacement(Actor):
 
     @on
     def exchange_reports(self, message: ExchangeReports) -> ProcessReport:
-        """Take the report of another process, and answer with that of this one. Raises `Refused` while it starts."""
+        """Take the report of another process, and answer with ours. Raises `Refused` during the start."""
         self.hear(message.report)
         self._check_running()
         return self._report() if message.is_fresh else self.census.reports[self.census.me]
@@ -235,6 +227,7 @@ class ShardPlacement(Actor):
         self._is_changed |= census.gist != before
 
     def _report(self) -> ProcessReport:
+        """Make a new report of this process, and note whether the others must hear of a change."""
         host = self.host
         census = self.census
         memory = self.memory
@@ -261,7 +254,7 @@ class ShardPlacement(Actor):
             is_leaving=census.me in census.leaving,
             is_aside="aside" in self._due_ns,
             held=held,
-            received=self._received,
+            received=self.intake.received_size,
             drained=memory.drained,
             given_up=census.give_up(self.now_ns()),
             wanted=census.wanted,
@@ -291,7 +284,7 @@ class ShardPlacement(Actor):
             self._due_ns.pop("starting", None)
 
     def on_turn_end(self) -> None:
-        """Do what follows from the changes of this turn."""
+        """Review the node once for all changes of this turn."""
         if not self._is_changed:
             return
         now_ns = self.now_ns()
@@ -305,6 +298,7 @@ class ShardPlacement(Actor):
             self._set_timer(self._rested_ns, now_ns)
 
     def _review(self) -> None:
+        """Report, compute the layout, and let each copy follow the census."""
         census = self.census
         now_ns = self.now_ns()
         self._expire(now_ns)
@@ -324,7 +318,7 @@ class ShardPlacement(Actor):
         self._exchange.send(now_ns)
         self.reclaimer.review()
         if is_news:
-            self._explain()
+            self.troubles.renew()
         self._is_changed = False
         self._rested_ns = now_ns + REST_NS
         due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), census.next_repair_ns(now_ns)]
@@ -373,20 +367,21 @@ class ShardPlacement(Actor):
             self._order(copy, RemoveCopy(progress=leader.committed, is_replaced=is_wanted))
 
     def _follow_founding(self, now_ns: int) -> None:
+        """Take this process's next action in the founding of the node, and keep the file up to date."""
         census = self.census
         memory = self.memory
         copies = self._living()
         if self._is_writing or len(copies) < census.shards or any(copy.is_busy for copy in copies.values()):
             return
         held = census.reports[census.me].held
-        step = "undo" if self._undoes else founding_step(memory, census)
-        if step == "undo":
+        action = "undo" if self._undoes else next_in_founding(memory, census)
+        if action == "undo":
             self._undoes = bool(held)
             for shard in held:
                 self._order(copies[shard], RemoveCopy(progress=None, keeps_files=memory.has_rows))
             if not held:
                 self._remember(replace(memory, genesis=0, has_rows=False))
-        elif step == "found":
+        elif action == "found":
             for shard in copies.keys() - held.keys():
                 self._order(copies[shard], CreateCopy(is_first=True))
             if len(held) == census.shards:
@@ -401,7 +396,7 @@ class ShardPlacement(Actor):
                 self._due_ns.setdefault("failed", now_ns + PATIENCE_NS["failed"])
             else:
                 self._due_ns.pop("failed", None)
-            wanted = step or memory
+            wanted = action or memory
             is_lost = wanted.is_lost and not (wanted.is_open and census.wanted and not verdicts.awaited_here(census))
             wanted = replace(wanted, is_lost=is_lost, zones=dict(census.zones) if wanted.genesis else wanted.zones)
             wanted = replace(wanted, drained=tuple(sorted(self._drained)))
@@ -415,7 +410,7 @@ class ShardPlacement(Actor):
 
     @on(interleave=True)
     async def write_memory(self, message: WriteMemory) -> None:
-        """Write the file. The first time, all copies have noted the setback, so that it can go."""
+        """Write the file. By the first call each copy has noted the setback, so the setback is removed."""
         memory = message.memory
         try:
             if self._is_running or memory.is_lost != self.memory.is_lost:
@@ -436,18 +431,6 @@ class ShardPlacement(Actor):
         self._is_changed = True
 
     # --- what others may see
-    def _explain(self) -> None:
-        census = self.census
-        troubles = self.host.troubles
-        troubles.clear()
-        for shard in range(census.shards):
-            # The only process of a node is ready when each shard serves, or has a trouble that lasts.
-            is_told = len(census.names) > 1 or verdicts.is_stopped(census, shard)
-            text = verdicts.trouble_of(census, shard) if is_told else ""
-            if text := self._delays.get(shard) or text or verdicts.disk_trouble(census, shard):
-                troubles[shard] = text
-        self._warnings = None
-
     @property
     def beginning(self) -> Beginning:
         """How far the node has come since this process started."""
@@ -458,7 +441,7 @@ class ShardPlacement(Actor):
         return "held up" if obstacle(self.census) else "in progress"
 
     def status(self) -> str:
-        """Show how many copies it has, and a line for each shard that it leads and that lags or moves."""
+        """Show the number of copies here, and a line for each shard led here that lags or moves."""
         if not self._is_running:
             return "reads its copies"
         leaders = {shard: each.leader for shard, copy in self._living().items() if (each := copy.condition.summary())}
@@ -466,12 +449,7 @@ class ShardPlacement(Actor):
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
-        if self._warnings is None:
-            self._warnings = verdicts.warnings_of(self.census, self._wary)
-        damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.condition.damage)]
-        found = self._warnings | ({"state_damaged": damage[0]} if damage else {})
-        if oversize := next(filter(None, [copy.condition.oversize for copy in self._living().values()]), ""):
-            found["shard_too_large"] = oversize
+        found = self.troubles.warnings(self._living())
         if "starting" in self._due_ns and "state_outdated" in found:
             found["starting"] = found.pop("state_outdated")
         return found
@@ -488,41 +466,27 @@ class ShardPlacement(Actor):
 
     @on(interleave=True)
     async def describe_shards(self, message: DescribeShards) -> tuple[ShardStatus, ...]:  # noqa: ARG002
-        """Return the status of all shards. Raises `Refused` while it starts."""
+        """Return the status of all shards. Raises `Refused` during the start."""
         await self._refresh()
         return tuple([verdicts.describe(self.census, shard) for shard in range(self.census.shards)])
 
     # --- `up` and `restart`
-    def _numbers(self, names: tuple[str, ...]) -> set[int]:
-        return {number_in(name) for name in names if name.partition("/")[0] == self.census.node}
-
-    def _patiently(self, verdict: ResizeVerdict, refusal: str, asker: Ref[Any] | None) -> ResizeVerdict:
-        """Answer `wait` for the verdict `refusal`, and `no` when the same asker has waited for a while."""
-        now_ns = self.now_ns()
-        patience_ns = PATIENCE_NS["refusal"]
-        self._refused_ns = {each: span for each, span in self._refused_ns.items() if now_ns - span[1] < patience_ns}
-        first_ns, _ = self._refused_ns.pop(asker, (now_ns, now_ns))
-        if verdict.word != refusal:
-            return verdict
-        if now_ns - first_ns >= patience_ns:
-            return ResizeVerdict("no", verdict.text)
-        self._refused_ns[asker] = first_ns, now_ns
-        return ResizeVerdict("wait", verdict.text)
-
     @on
     def may_go(self, message: MayGo, envelope: Envelope) -> ResizeVerdict:
         """Say whether processes can be emptied."""
-        going = self._numbers(message.going)
+        going = self.census.numbers_of(message.going)
         if not going or not self._is_running:
             return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
-        coming = self._numbers(message.coming)
+        coming = self.census.numbers_of(message.coming)
         verdict = verdicts.may_go(self.census, going, coming)
-        return verdict if verdict.word == "no" else self._patiently(verdict, "wait", envelope.sender)
+        if verdict.word == "no":
+            return verdict
+        return self._patience.answer(verdict, "wait", envelope.sender, self.now_ns())
 
     @on(interleave=True)
     async def let_go(self, message: LetGo) -> ResizeVerdict:
         """Move all copies away from these processes."""
-        going = self._numbers(message.going) & self.census.names.keys()
+        going = self.census.numbers_of(message.going) & self.census.names.keys()
         if not going or not self._is_running:
             return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
         self._due_ns["leaving"] = self.now_ns() + PATIENCE_NS["leaving"]
@@ -533,8 +497,8 @@ class ShardPlacement(Actor):
 
     @on(interleave=True)
     async def drain_processes(self, message: DrainProcesses) -> ResizeVerdict:
-        """Keep all copies away from these processes. Those that stay remember it, since they see the others go."""
-        going = self._numbers(message.going) & self.census.names.keys()
+        """Keep all copies away from these processes. The remaining processes remember the drain."""
+        going = self.census.numbers_of(message.going) & self.census.names.keys()
         if not self._is_running or self.census.me in going:
             return ResizeVerdict("pass", "it goes" if self._is_running else "it starts")
         if message.only_asks and not going.issubset(self.memory.drained):
@@ -549,7 +513,7 @@ class ShardPlacement(Actor):
     @on(interleave=True)
     async def welcome(self, message: Welcome) -> ResizeVerdict:
         """Give these processes their share of the copies."""
-        coming = self._numbers(message.coming)
+        coming = self.census.numbers_of(message.coming)
         if not coming or not self._is_running:
             return ResizeVerdict("pass", "it starts") if coming else ResizeVerdict("yes")
         was_aside = self._due_ns.pop("aside", 0) if self.census.me in coming else 0
@@ -559,9 +523,11 @@ class ShardPlacement(Actor):
             self._review()
         return await self._with_progress(verdicts.welcome, coming)
 
-    async def _with_progress(self, judge: Any, numbers: set[int]) -> ResizeVerdict:
+    async def _with_progress(
+        self, judge: Callable[[Census, set[int]], ResizeVerdict], numbers: set[int]
+    ) -> ResizeVerdict:
         """Return a verdict. One process describes the progress, with fresh numbers."""
-        verdict: ResizeVerdict = judge(self.census, numbers)
+        verdict = judge(self.census, numbers)
         if verdict.word == "wait" and self.census.me != min(self.census.present.keys() - self.census.going, default=0):
             return ResizeVerdict("wait")
         if verdict.word == "wait":
@@ -571,12 +537,12 @@ class ShardPlacement(Actor):
 
     @on(interleave=True)
     async def step_aside(self, message: StepAside, envelope: Envelope) -> ResizeVerdict:
-        """Hand over the shards that this process leads, since it is about to be restarted."""
+        """Hand over the shards that this process leads, before a restart."""
         if not self._is_running or not self.memory.is_open:
             return ResizeVerdict("yes")
         await self._refresh()
         found = verdicts.step_aside(self.census)
-        verdict = self._patiently(found, "no", envelope.sender)
+        verdict = self._patience.answer(found, "no", envelope.sender, self.now_ns())
         if message.only_asks:
             return verdict if found.word == "no" else ResizeVerdict("yes")
         was_aside = self._due_ns.pop("aside", None)
@@ -611,14 +577,16 @@ class ShardPlacement(Actor):
         orders: list[tuple[int, Message[None]]]
         if self.memory.is_open:
             plan = plan_recovery(census, self.wall_ns(), may_be_empty=message.may_be_empty)
-            lines = [line for _, _, line in plan] or [f"each shard of {census.node} has a majority; nothing to do"]
-            orders = [(number, order) for number, order, _ in plan]
+            lines = [each.line for each in plan] or [f"each shard of {census.node} has a majority; nothing to do"]
+            orders = [(each.process, each.order) for each in plan]
         elif is_all_lost(census) and message.may_be_empty and not census.silent_ns:
             lines = [f"{census.node} begins empty"]
             orders = [(number, ForgetLoss()) for number in census.present]
         else:
             raise Refused(verdicts.why_closed(census))
-        for number, order in () if message.is_dry else orders:
+        if message.is_dry:
+            return tuple(lines)
+        for number, order in orders:
             await self.ask(self._exchange.ref(number), order)
         return tuple(lines)
 

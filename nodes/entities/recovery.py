@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from zactor.errors import Refused
 from zactor.replication.lineage import next_lineage
 
@@ -10,8 +12,16 @@ from .reports import GoOnAlone
 from .verdicts import shards_text
 
 
-def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[tuple[int, GoOnAlone, str]]:
-    """Return for each such shard a process, its order, and a line for the operator. Raises `Refused`."""
+class ShardRecovery(NamedTuple):
+    """The order for the process from whose copy a shard goes on, and a line for the operator."""
+
+    process: int
+    order: GoOnAlone
+    line: str
+
+
+def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[ShardRecovery]:
+    """Choose the most advanced copy of each shard without a majority. Raises `Refused`."""
     plan = []
     empty = []
     for shard in range(census.shards):
@@ -28,7 +38,7 @@ def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[t
             wanted = census.wanted[shard] if census.wanted else ()
             number = next((each for each in wanted if each in census.present), census.me)
             line = f"begins empty in {census.name(number)}"
-        plan.append((number, GoOnAlone(shard=shard, lineage=lineage), f"shard {shard} {line}"))
+        plan.append(ShardRecovery(number, GoOnAlone(shard=shard, lineage=lineage), f"shard {shard} {line}"))
     if empty and not may_be_empty:
         start = f"start {census.listing(census.silent_ns)}, " if census.silent_ns else ""
         raise Refused(

@@ -1,12 +1,14 @@
-"""The repair of damaged blocks: a copy asks the others for just those rows, and its next merge writes them.
+"""The repair of damaged blocks: a copy asks the others for the missing rows, and the next merge writes those rows.
 
-The copy stays a member meanwhile, and a leader goes on leading. Scans of a damaged block wait for the first answers. No
-merge ends while a copy that may have a missing row has not answered. `patches.py` says why the rows fit.
+Replacing a damaged copy as a whole is simpler, but fails when each copy has a bad block somewhere: no copy is a whole
+source, although every row exists. So the copy stays a member, and a leader goes on leading. Scans of a damaged block
+wait for the first answers. No merge ends while a copy that may have a missing row has not answered. `patches.py` says
+why the rows of another copy fit.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -29,8 +31,10 @@ SLICE_SIZE = 1 << 20
 ANSWER_S = 3.0
 """Seconds for one answer. They include the other copy's `CATCH_UP_NS`."""
 
-CATCH_UP_NS, LOOK_S = 10**9, 0.02
-"""The time that a copy waits to apply an entry that the other one has, and the seconds between two looks."""
+CATCH_UP_NS = 10**9
+"""The time for which a copy waits to apply an entry that the other copy has."""
+
+LOOK_S = 0.02
 
 RETRY_S = 1.0
 """Seconds between two rounds, while a block is not repaired."""
@@ -45,7 +49,7 @@ BEHIND = "is behind"
 
 
 class SpanRows(msgspec.Struct, frozen=True, array_like=True):
-    """The rows of a span as a copy has them, and the parts of the span that it cannot read."""
+    """The rows of a span in one copy, and the unreadable parts of the span."""
 
     rows: dict[bytes, bytes]
     gaps: list[RowSpan]
@@ -76,11 +80,17 @@ class RepairBlocks(Message[None]):
     """A timer message: ask the other copies for the rows of damaged blocks."""
 
 
+class _EncodedRows(NamedTuple):
+    span: RowSpan
+    log_index: int
+    content: bytes
+
+
 _decode_rows = msgspec.msgpack.Decoder(SpanRows).decode
 
 
 class BlockRepair:
-    """Repairs the blocks of one copy, and gives the other copies the rows for theirs."""
+    """Repairs the blocks of one copy, and helps the other copies with their repairs."""
 
     def __init__(self, copy: ShardCopy, census: Census) -> None:
         self._copy = copy
@@ -88,11 +98,11 @@ class BlockRepair:
         self._timer = 0
         self._is_running = False
         self._behind_ns: dict[str, int] = {}  # since when a member refuses, as it is behind
-        self._answers: dict[str, tuple[RowSpan, int, bytes]] = {}  # by asker: one that has further slices
+        self._answers: dict[str, _EncodedRows] = {}  # by asker: one that has further slices
 
     # --- asking
     def begin(self) -> bool:
-        """Repair the damaged blocks soon. Return False if they are too many, or no other copy knows how to help."""
+        """Repair the damaged blocks soon. Return False if the damage is too large, or no other copy can help."""
         copy = self._copy
         others = [each for number, each in self._census.copies_of(copy.shard).items() if number != self._census.me]
         if sum(block.size for block in copy.table.patches) > DAMAGE_SIZE_MAX:
@@ -116,7 +126,8 @@ class BlockRepair:
             return
         self._is_running = True
         try:
-            file, tried = copy.table.file, set[RowBlock]()
+            file = copy.table.file
+            tried: set[RowBlock] = set()
             while copy.table.file == file and (block := self._next_block(tried)) is not None:
                 tried.add(block)
                 await self._repair(block, file)
@@ -204,7 +215,7 @@ class BlockRepair:
         kept = self._answers.pop(asker, None)
         if not message.offset:
             kept = await self._read(span, message.index)
-        elif kept is None or kept[:2] != (span, message.index):
+        elif kept is None or kept.span != span or kept.log_index != message.index:
             raise Refused("the rows that these bytes are of were dropped")
         _, index, content = kept
         end = message.offset + SLICE_SIZE
@@ -212,7 +223,7 @@ class BlockRepair:
             self._answers[asker] = kept
         return RowSlice(index, len(content), content[message.offset : end])
 
-    async def _read(self, span: RowSpan, least_index: int) -> tuple[RowSpan, int, bytes]:
+    async def _read(self, span: RowSpan, least_index: int) -> _EncodedRows:
         copy = self._copy
         table = self._copy.table
         if not await self._has_applied(least_index):
@@ -226,4 +237,4 @@ class BlockRepair:
             if not block.is_lost and not block.is_in(content):
                 copy.block_damage.on_found(block)
         found = SpanRows(*table.known_rows(span, contents))
-        return span, copy.records.whole_index, msgspec.msgpack.encode(found)
+        return _EncodedRows(span, copy.records.whole_index, msgspec.msgpack.encode(found))

@@ -1,10 +1,11 @@
-"""Reports between the processes of a node. Each sends its whole `ProcessReport` whenever that has changed.
+"""Reports between the processes of a node. A process sends a whole `ProcessReport` after each change.
 
-Nobody gives orders. A process reads in the report of a shard's leader whether it should create or remove its copy, and
-the leader reads in the report of the process that it has.
+An order such as "remove your copy" could get lost, or arrive when the group has changed again. So nobody gives orders.
+A process reads in the report of a shard's leader whether a copy is wanted there. The leader reads in the report of the
+process whether the copy exists.
 
-A member of a group is named `NUMBER~TOKEN`: the number of its process, and a token that was drawn when the copy was
-created. A token is never used again, so a copy that was lost cannot be mistaken for the one that replaces it.
+A member of a group is named `NUMBER~TOKEN`: the number of the process, and a token that was drawn when the copy was
+created. A token is never used again, so a lost copy cannot be mistaken for its replacement.
 """
 
 from __future__ import annotations
@@ -40,11 +41,12 @@ class LeaderReport(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CopyReport(msgspec.Struct, frozen=True, array_like=True):
-    """One copy. `progress`: term and index of its last entry. `is_unfit`: its shard could not run in this process.
+    """The report of one copy.
 
-    `takes_part` is False if its flaw keeps it out of its group. `loss` describes the entries that its journal has lost,
-    until it has them again: such a copy follows a leader, and does not count for an election. `disk` is a
-    `DiskTrouble`. `gives_rows`: it answers `FetchRows`, which earlier versions do not.
+    `progress`: term and index of the last entry. `is_unfit`: the shard could not run in this process. `takes_part` is
+    False if the flaw keeps the copy out of the group. `loss` describes entries that the journal has lost: such a copy
+    follows a leader, and does not count for an election. `disk` is a `DiskTrouble`. `gives_rows`: the copy answers
+    `FetchRows`, which earlier versions do not.
     """
 
     identity: str
@@ -61,12 +63,12 @@ class CopyReport(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ProcessReport(msgspec.Struct, frozen=True):
-    """One process. `start` differs for each of its starts, and `serial` counts the reports since.
+    """The report of one process. `start` differs for each start, and `serial` counts the reports since.
 
-    `genesis`: the founding that it belongs to, or 0. `is_open`: that founding is final, and shards may have served.
-    `opens`: the founder asks the others to make it final. `zones`: all that it knows, by number.
-    `is_aside`: it is about to be restarted. `received`: bytes of snapshots since its start. `drained` is as in
-    `PlacementMemory`. `given_up`: the processes that have been missing for `repair_after`. `wanted`: its layout.
+    `genesis`: the process's founding, or 0. `is_open`: the founding is final, and shards may have served. `opens`: the
+    founder asks the others to open the node. `zones`: all known zones, by number. `is_aside`: the process is about to
+    be restarted. `received`: bytes of snapshots since the start. `drained` is as in `PlacementMemory`. `given_up`: the
+    processes that have been missing for `repair_after`. `wanted`: the layout as computed there.
     """
 
     number: int
@@ -101,14 +103,14 @@ class ProcessReport(msgspec.Struct, frozen=True):
 
 
 class ExchangeReports(Message[ProcessReport], wire="entities.ExchangeReports"):
-    """Gives a process the report of another one. The answer is its own, with `is_fresh` as of this moment."""
+    """Gives a process the sender's report, and asks for the receiver's. With `is_fresh` the answer is made anew."""
 
     report: ProcessReport
     is_fresh: bool = False
 
 
 class GoOnAlone(Message[None], wire="entities.GoOnAlone"):
-    """Makes the copy of a process the only member of a new lineage. If it has none, the shard begins empty."""
+    """Makes the copy of a process the only member of a new lineage. Without a copy, the shard begins empty."""
 
     shard: int
     lineage: Lineage
@@ -131,4 +133,5 @@ def number_of(identity: str) -> int:
 
 def token_of(identity: str) -> int:
     """Return the token of a member."""
-    return int(identity.partition("~")[2], 16)
+    _, _, token = identity.partition("~")
+    return int(token, 16)

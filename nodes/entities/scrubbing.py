@@ -1,7 +1,10 @@
-"""Scrubbing: a copy reads all its files in the background, so that damage is found while other copies are still whole.
+"""Scrubbing: each copy reads all its files in the background.
 
-A damaged block goes to `repair.py`. For all else the copy itself has what is needed, in memory or in a twin: a merge
-writes a new file and begins a new journal. The copies of a process share one bounded rate.
+Checksums find damage only when a block is read. Rows that nobody reads for months could rot in one copy after the
+other, until no copy is whole. Scrubbing finds the first damage while the other copies still have the rows.
+
+A damaged block goes to `repair.py`. Everything else is also in memory or in a twin, so a merge repairs the damage by a
+new file and a new journal. The copies of a process share one bounded rate.
 """
 
 from __future__ import annotations
@@ -23,11 +26,17 @@ if TYPE_CHECKING:
 RATE = 4 << 20
 """Bytes a second that the copies of one process read together, at most."""
 
-READ_COST, RECORD_COST = 64 << 10, 1 << 10
-"""Bytes that each read and each record of a journal count more: they cost as much time of the processor."""
+READ_COST = 64 << 10
+"""Bytes that each read counts in addition: a read costs as much time of the processor."""
 
-FIRST_S, PAUSE_S = 5.0, 30.0
-"""Seconds from a start to the first pass, and between two passes."""
+RECORD_COST = 1 << 10
+"""Bytes that each record of a journal counts in addition, for the same reason."""
+
+FIRST_S = 5.0
+"""Seconds from a start to the first pass."""
+
+PAUSE_S = 30.0
+"""Seconds between two passes."""
 
 
 class Scrub(Message[None]):
@@ -44,7 +53,7 @@ class Scrubber:
         self._rate = RATE / copy.placement.host.sharding.shards
 
     def begin(self) -> None:
-        """Plan the first pass. The virtual world gets none: its disks have no faults, and years may pass in it."""
+        """Plan the first pass. The virtual world gets no pass: there disks have no faults, and years may go by."""
         copy = self._copy
         if copy._cell.kernel.peers.has_heartbeats:
             copy.after(FIRST_S * (1 + copy.shard / copy.host.sharding.shards), Scrub())

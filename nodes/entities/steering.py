@@ -1,7 +1,8 @@
-"""The next step of a leader that steers its group towards the layout. Pure.
+"""The next change by which a leader steers a group towards the layout. Pure.
 
-A copy moves in four steps: add a learner, promote it, hand over if the leader goes, remove the old voter. A voter that
-works is removed only when all wanted voters are up to date, so a move never leaves fewer copies than before.
+Swapping a voter for an empty one would leave the group one loss away from a stop until the new copy has caught up. So a
+copy moves by four changes: add a learner, promote the learner, hand over if the leader goes, remove the old voter. A
+working voter is removed only when all wanted voters are up to date, so a move never leaves fewer copies than before.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from .reports import number_of
 
 
 class GroupView(msgspec.Struct, frozen=True):
-    """A group as its leader sees it, while no change of its members is in progress.
+    """The leader's view of a group, while no change of members is in progress.
 
     `wanted`: numbers of processes. `leaders`: the voters that should lead, the best first. `current`: the members that
-    answer and have caught up. `void`: those whose folder or process is gone for good. `damaged`: those with a damaged
-    block. `offered`: the copies of processes that are no members.
+    answer and have caught up. `void`: members whose folder or process is gone for good. `damaged`: members with a
+    damaged block. `offered`: copies that are no members yet.
     """
 
     me: str
@@ -34,7 +35,7 @@ class GroupView(msgspec.Struct, frozen=True):
 
 
 class ChangeMembers(msgspec.Struct, frozen=True):
-    """The step to these members."""
+    """The change to these members."""
 
     voters: tuple[str, ...]
     learners: tuple[str, ...]
@@ -42,13 +43,13 @@ class ChangeMembers(msgspec.Struct, frozen=True):
 
 
 class HandOver(msgspec.Struct, frozen=True):
-    """The step to another leader."""
+    """The change to another leader."""
 
     to: str
 
 
-def next_step(group: GroupView) -> ChangeMembers | HandOver | None:
-    """Return what the leader does now, or None if it is done or has to wait."""
+def next_change(group: GroupView) -> ChangeMembers | HandOver | None:
+    """Return the leader's next change; None if the layout is reached, or the leader has to wait."""
     voters = group.voters
     learners = group.learners
     useless = group.void | group.damaged
@@ -80,9 +81,10 @@ def _surplus(group: GroupView) -> list[tuple[str, str]]:
         if number_of(name) not in group.wanted and (is_complete or is_replaced):
             found.append((name, "is not in the layout"))
         elif name in group.damaged and group.me not in group.damaged and not group.learners:
-            # Its log still counts. So it stays while another copy that could be made first is missing.
+            # The log of a damaged copy still counts. So a missing copy is made first.
             is_next = len(group.voters) >= len(group.wanted)
-            found += [(name, "is damaged")] if is_next else []
+            if is_next:
+                found.append((name, "is damaged"))
     return found
 
 
@@ -96,10 +98,10 @@ def agreed_version(versions: Collection[int]) -> int:
 
 
 def rank_leaders(versions: Mapping[str, int], wanted: tuple[int, ...], unable: Collection[str]) -> tuple[str, ...]:
-    """Return the voters that should lead, the best first. `versions` has all voters, with the version of their code.
+    """Return the voters that should lead, the best first. `versions` has the version of each voter's code.
 
-    Code that no majority runs comes last: the rows that it writes could not be read by the copies that would follow it.
-    Code that is older than that of a majority comes just before it: it may not be able to read the rows.
+    Code that no majority runs comes last, since the next leader could not read the rows that such code writes. Code
+    older than the majority's comes second to last, since the present rows may be too new for such code.
     """
     agreed = agreed_version(versions.values())
     places = Counter({number: len(wanted) - place for place, number in enumerate(wanted)})

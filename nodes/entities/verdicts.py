@@ -15,7 +15,8 @@ from .reports import number_of
 def shards_text(shards: Iterable[int]) -> str:
     """Return `shard 3` or `shards 3, 7`."""
     numbers = [str(shard) for shard in sorted(shards)]
-    return f"shard{'s' * (len(numbers) > 1)} {', '.join(numbers)}"
+    noun = "shards" if len(numbers) > 1 else "shard"
+    return f"{noun} {', '.join(numbers)}"
 
 
 def why_closed(census: Census) -> str:
@@ -24,7 +25,7 @@ def why_closed(census: Census) -> str:
 
 
 def is_stopped(census: Census, shard: int) -> bool:
-    """Return whether a shard will not serve before something else has happened."""
+    """Return whether a shard waits for a process or an operator, and not only for an election."""
     return not census.has_majority(shard) if census.reports[census.me].is_open else bool(obstacle(census))
 
 
@@ -68,33 +69,33 @@ def disk_trouble(census: Census, shard: int) -> str:
 def weak_voters(census: Census, shard: int) -> set[int]:
     """Return the processes whose copies vote, and could not keep a majority up now."""
     found = census.leader_of(shard)
-    behind = found[1].behind if found else ()
+    behind = found.report.behind if found else ()
     return {number_of(name) for name in census.voters_of(shard) if name in behind or census.state_of(shard, name)}
 
 
 def is_settled(census: Census, shard: int) -> bool:
-    """Return whether a shard has the copies and the leader that this process wants for it."""
+    """Return whether a shard has the copies and the leader of this process's layout."""
     found = census.leader_of(shard)
     if found is None or census.wanted is None or weak_voters(census, shard):
         return False
-    return found[1].is_settled and sorted(found[1].wanted) == sorted(census.wanted[shard])
+    return found.report.is_settled and sorted(found.report.wanted) == sorted(census.wanted[shard])
 
 
 def awaited_here(census: Census) -> list[int]:
-    """Return the shards of which this process should have a copy, and has none that votes and has caught up."""
+    """Return the shards that still lack their voting, up-to-date copy in this process."""
     late = []
     for shard, wanted in enumerate(census.wanted or ()):
         if census.me in wanted:
             own = census.copy_in(census.me, shard)
             found = census.leader_of(shard)
-            strong = set(found[0].voters).difference(found[1].behind) if found else None
+            strong = set(found.copy.voters).difference(found.report.behind) if found else None
             if own is None or own.flaw or (strong is not None and own.identity not in strong):
                 late.append(shard)
     return late
 
 
 def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
-    """Return the early warnings of a process. Its copies of the shards `wary` have not caught up since their start."""
+    """Return the early warnings of a process. `wary`: the shards whose copies here have not caught up yet."""
     me = census.reports[census.me]
     if not me.is_open:
         is_lost = me.is_lost and is_all_lost(census)
@@ -129,7 +130,7 @@ def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
 
 
 def _is_at_risk(census: Census, shard: int, weak: set[int]) -> bool:
-    """Return whether one more loss would stop a shard that should survive it."""
+    """Return whether one more loss would stop a shard that is meant to survive a loss."""
     voters = len(census.voters_of(shard))
     return 2 * (voters - len(weak) - 1) <= voters and (census.copies > 2 or (census.copies > 1 and bool(weak)))
 
@@ -164,20 +165,21 @@ def describe(census: Census, shard: int) -> ShardStatus:
 
 
 def status_of(census: Census, lags: Mapping[int, Mapping[str, int]]) -> str:
-    """Return the lines of a process for `top`. `lags` has the shards that it leads, as they are now."""
+    """Return the lines of a process for `top`. `lags` has the present lags in the shards led there."""
     own = census.reports[census.me]
     if not own.is_open:
         return why_closed(census)
-    lines = [f"has {len(own.held)} of the copies"] * (own.copies > 1)
+    lines = [f"has {len(own.held)} of the copies"] if own.copies > 1 else []
     for shard in sorted(lags):
         status = describe(census, shard)
         lag = {census.name(number_of(name)): n for name, n in lags[shard].items()}
-        facts = [f"moves {status.move}"] * bool(status.move)
+        facts = [f"moves {status.move}"] if status.move else []
         for copy in status.copies:
             if copy.state not in ("leader", "follower", "leaving"):
                 entries = f", {lag[copy.process]} entries behind" if lag.get(copy.process) else ""
                 facts.append(f"{copy.process} is {copy.state}{entries}")
-        lines += [f"shard {shard}: {'; '.join(facts)}"] * bool(facts)
+        if facts:
+            lines.append(f"shard {shard}: {'; '.join(facts)}")
     return "\n".join(lines)
 
 
@@ -208,9 +210,9 @@ def may_go(census: Census, going: set[int], coming: set[int]) -> ResizeVerdict:
         names = census.listing(away)
         return ResizeVerdict("wait", f"the copies of {census.listing(going)} need {names}; start {names} first")
     left = len({*census.names, *coming} - going - census.going)
-    return ResizeVerdict(
-        "yes", f"each shard is left with {left} of its {census.copies} copies" * (left < census.copies)
-    )
+    if left < census.copies:
+        return ResizeVerdict("yes", f"each shard is left with {left} of its {census.copies} copies")
+    return ResizeVerdict("yes")
 
 
 def let_go(census: Census, going: set[int]) -> ResizeVerdict:
@@ -218,7 +220,7 @@ def let_go(census: Census, going: set[int]) -> ResizeVerdict:
     left = []
     for shard in range(census.shards):
         found = census.leader_of(shard)
-        if found is None or not going.isdisjoint((*map(number_of, found[1].members), *found[1].wanted)):
+        if found is None or not going.isdisjoint((*map(number_of, found.report.members), *found.report.wanted)):
             left.append(shard)
         elif any(number in going for number in census.copies_of(shard)):
             left.append(shard)  # its folder is about to be removed
@@ -239,7 +241,7 @@ def welcome(census: Census, coming: set[int]) -> ResizeVerdict:
         found = census.leader_of(shard)
         if coming.isdisjoint(wanted) or is_settled(census, shard):
             continue
-        strong = set(map(number_of, found[0].voters)) - weak_voters(census, shard) if found else set()
+        strong = set(map(number_of, found.copy.voters)) - weak_voters(census, shard) if found else set()
         if not census.silent_ns or not strong.issuperset(coming.intersection(wanted)):
             late.append(shard)
     return ResizeVerdict("wait", _progress(census, late)) if late else ResizeVerdict("yes")
@@ -261,6 +263,6 @@ def step_aside(census: Census) -> ResizeVerdict:
                 names = census.listing(absent)
                 return ResizeVerdict("no", f"shard {shard} would have no majority: {names} is missing; start it first")
             waits.append(shard)
-        elif found is None or (number_of(found[0].identity) == me and voters - weak - {me}):
+        elif found is None or (number_of(found.copy.identity) == me and voters - weak - {me}):
             waits.append(shard)
     return ResizeVerdict("wait", _progress(census, waits)) if waits else ResizeVerdict("yes")

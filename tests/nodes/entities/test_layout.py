@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from nodes.entities.layout import layout, led_by, without
-from nodes.entities.steering import ChangeMembers, GroupView, HandOver, next_step, rank_leaders
+from nodes.entities.steering import ChangeMembers, GroupView, HandOver, next_change, rank_leaders
 
 
 def cases(count):
@@ -96,7 +96,7 @@ def view(voters, wanted, current, learners=(), **rest):
     ],
 )
 def test_the_next_step(group, expected):
-    step = next_step(group)
+    step = next_change(group)
 
     assert (step.to if isinstance(step, HandOver) else step and (step.voters, step.learners)) == expected
     assert not isinstance(step, ChangeMembers) or step.because
