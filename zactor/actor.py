@@ -1,8 +1,11 @@
 """`Actor` is the base class of all actors: settings, links, handlers, hooks, and the context that `self` offers.
 
-A class is read once, when it is made (`declarations.py`). Only the actor's own handlers touch its state. Time,
-randomness, disk, network and log come only through `self`, so a simulation and a replay run the same code.
-`zactor.kernel` drives actors.
+An actor that read the real clock or opened a socket could not be simulated or replayed. So time, randomness, disk,
+network and log come only through `self`. Each such method passes the call to the kernel, by way of `self._cell`, the
+kernel's record of this actor (`kernel/cell.py`). `declarations.py` reads the class once, when the class is made.
+
+A user's class may already have an attribute with the name of a newer method, such as `count`. These `COMMON_NAMES` are
+defined apart from their types, under `TYPE_CHECKING`: see `kernel/signatures.py`.
 """
 
 from __future__ import annotations
@@ -29,11 +32,11 @@ from zactor.declarations import NodeConfig as NodeConfig
 from zactor.declarations import Setting as Setting
 from zactor.declarations import Zone as Zone
 from zactor.declarations import assemble as assemble
+from zactor.declarations import check_durable_handlers, has_following_link, join_hook_names, read_own_handlers
 from zactor.declarations import describe as describe
-from zactor.declarations import has_following_link, join_hook_names, place_of, read_handler
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.message import Message, Opaque, Ref, Stream, decoder, is_stream
+from zactor.message import Message, Opaque, Ref, Stream, decoder
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.topics import Topic
@@ -83,7 +86,7 @@ def _ignore(_actor: Actor, _message: LinkChanged) -> None:
 
 
 class _Sent:
-    """The awaitable that `send` returns when the target has capacity: it ends at once."""
+    """The awaitable that `send` returns when the target has capacity. Nothing is left to wait for."""
 
     def __await__(self) -> Generator[Any, None, None]:
         return _NOTHING
@@ -101,8 +104,8 @@ class _OwnLog:
         return cast("Log", self) if actor is None else Log(actor._cell)
 
 
-def _tell_far(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
-    """Add a message to the open frame for another process. Return False if it needs the checks of `Kernel.tell`."""
+def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
+    """Add a message to the open frame for another process. Return False if the checks of `Kernel.tell` are needed."""
     kernel = sender.kernel
     peer = target.peer
     if peer is None:
@@ -121,8 +124,32 @@ def _tell_far(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
 _DURABLE_OPTIONS = {"version", "snapshot_bytes", "keyed"}
 
 
-def _behind_actor(kind: type) -> tuple[type, ...]:
+def _bases_after_actor(kind: type) -> tuple[type, ...]:
     return kind.__mro__[kind.__mro__.index(Actor) + 1 :]
+
+
+def _keep_names_of_mixins(kind: type[Actor]) -> None:
+    """Let a mixin that stands after `Actor` among the bases keep its own `count`, `map` and so on."""
+    for name in COMMON_NAMES:
+        for base in _bases_after_actor(kind):
+            if name in vars(base) and inspect.getattr_static(kind, name) is vars(Actor)[name]:
+                setattr(kind, name, vars(base)[name])
+
+
+def _collect_handlers(kind: type[Actor]) -> None:
+    """Give a new class the tables in which the kernel finds handlers. The class's own handlers override inherited."""
+    handlers: dict[type, Handler] = {}
+    for base in reversed(kind.__mro__[1:]):
+        handlers |= vars(base).get("_own_handlers", {})
+    kind._own_handlers = read_own_handlers(kind)
+    handlers |= kind._own_handlers
+    if LinkChanged not in handlers and has_following_link(kind):
+        handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
+    kind._handlers = handlers
+    kind._wires = {handler.message.wire: handler for handler in handlers.values()}
+    if len(kind._wires) < len(handlers):
+        raise TypeError(f"{kind.__name__} handles two messages of one wire name: {sorted(kind._wires)}")
+    kind._is_pooled = any(handler.is_pooled for handler in handlers.values())
 
 
 class Actor:
@@ -174,49 +201,18 @@ class Actor:
             raise TypeError(f"{cls.__name__} has durable=False and a durable base; give both a plain base instead")
         durable = durable or cls._durability is not None
         chosen = {name: options.pop(name) for name in options.keys() & _DURABLE_OPTIONS if durable}
-        if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _behind_actor(cls)[:-1]):
+        if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
             raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
         super().__init_subclass__(**options)
-        for name in COMMON_NAMES:  # a mixin behind Actor keeps its own
-            for base in _behind_actor(cls):
-                if name in vars(base) and inspect.getattr_static(cls, name) is vars(Actor)[name]:
-                    setattr(cls, name, vars(base)[name])
+        _keep_names_of_mixins(cls)
         join_hook_names(cls)
-        handlers: dict[type, Handler] = {}
-        for base in reversed(cls.__mro__[1:]):
-            handlers |= vars(base).get("_own_handlers", {})
-        own: dict[type, Handler] = {}
-        for function in vars(cls).values():
-            if not hasattr(function, "__zactor_interleave__"):
-                continue
-            for handler in read_handler(cls, function):
-                if handler.message in own:
-                    other = own[handler.message].function.__name__
-                    raise TypeError(
-                        f"{place_of(function)}: {cls.__name__} handles {handler.message.__name__} twice: "
-                        f"in {other} and in {function.__name__}"
-                    )
-                own[handler.message] = handler
-        handlers.update(own)
-        if LinkChanged not in handlers and has_following_link(cls):
-            handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
-        cls._own_handlers = own
-        cls._handlers = handlers
-        cls._wires = {handler.message.wire: handler for handler in handlers.values()}
-        if len(cls._wires) < len(handlers):
-            raise TypeError(f"{cls.__name__} handles two messages of one wire name: {sorted(cls._wires)}")
+        _collect_handlers(cls)
         cls._has_turn_end = cls.on_turn_end is not Actor.on_turn_end
-        cls._description = cls._blank = None
-        pooled = [handler.function for handler in handlers.values() if handler.is_pooled]
-        cls._is_pooled = bool(pooled)
-        if durable and pooled:
-            where = f"{place_of(pooled[0])}: {cls.__name__}.{pooled[0].__name__}"
-            raise TypeError(f"{where} has concurrency or batch, but a durable actor handles one message at a time")
-        for handler in (each for each in handlers.values() if durable and is_stream(each.message)):
-            where = f"{place_of(handler.function)}: {cls.__name__}.{handler.function.__name__}"
-            raise TypeError(f"{where} yields, but a durable actor gives one answer; stream from a plain actor")
+        cls._description = None  # two caches of `declarations.py`, which a subclass must not inherit
+        cls._blank = None
         if durable:
-            # Only now: durable actors stand on this class, and other processes never load them.
+            check_durable_handlers(cls)
+            # Imported here: durability imports this module, and a process without durable actors never loads it.
             from zactor.durability.kinds import make_durable
 
             make_durable(cls, chosen)
@@ -228,11 +224,11 @@ class Actor:
 
         @classmethod
         def misplaced(cls, placed: NodeConfig, /) -> Iterable[tuple[str, str]]:
-            """Do a `check_config`, by its name in 0.1.0."""
+            """The name of `check_config` in 0.1.0."""
 
         @classmethod
         def room_on_disk(cls, placed: NodeConfig, /) -> int:
-            """Do a `disk_bytes`, by its name in 0.1.0."""
+            """The name of `disk_bytes` in 0.1.0."""
     else:
 
         @classmethod
@@ -251,7 +247,9 @@ class Actor:
             """Return the bytes that an actor with these settings may fill. They size its volume in Kubernetes."""
             return 0
 
-        misplaced, room_on_disk = check_config, disk_bytes  # zactor calls these, which no setting hides
+        # zactor calls the hooks by these names, which no setting hides.
+        misplaced = check_config
+        room_on_disk = disk_bytes
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
@@ -336,11 +334,11 @@ class Actor:
         kernel = sender.kernel
         cell = target.cell
         if cell is None:  # the target is in another process, or this ref was not used before
-            if not _tell_far(sender, target, message):
+            if not _tell_other_process(sender, target, message):
                 kernel.tell(sender, target, message)
             return
-        # The rest is `Kernel.tell`, `Mailroom.deliver` and `push`, written out: their calls would cost more than the
-        # work. `limit` is 0 whenever a check is needed: before the first message, while senders wait, after a stop.
+        # The rest is `Kernel.tell`, `Mailroom.deliver` and `push`, written out: 1 Python call instead of 5. `limit` is
+        # 0 whenever a check is needed: before the first message, while senders wait, and after a stop.
         mailbox = cell.mailbox
         if len(mailbox) >= cell.limit or message._may_change:
             kernel.tell(sender, target, message)
@@ -566,7 +564,7 @@ class Actor:
         sender = self._cell
         cell = target.cell
         if cell is None:
-            if _tell_far(sender, target, message):
+            if _tell_other_process(sender, target, message):
                 return _SENT
         elif len(cell.mailbox) < cell.limit:
             self.tell(target, message)
@@ -705,7 +703,7 @@ class Actor:
     def spawn(self, kind: type[Actor], name: str | None = None, /, **given: Any) -> Ref[Any]: ...
     @overload
     def spawn(self, /, *, kind: type[Actor], name: str | None = None, **given: Any) -> Ref[Any]: ...
-    def spawn(self, /, *place: Any, **given: Any) -> Ref[Any]:
+    def spawn(self, /, *positional: Any, **given: Any) -> Ref[Any]:
         """Start a child in this process, and return its ref. This actor supervises the child, which stops with it.
 
             guest = self.spawn(Guest, "ada", title="Dr. Ada")
@@ -716,9 +714,10 @@ class Actor:
             TypeError: A setting is unknown or missing, or the kind is durable.
             ValueError: The name is taken, or has other characters than a-z, 0-9, - and _.
         """
-        # `kind` and `name` that are not given by their places mean the parameters, as they always did; else settings.
-        named = {word: given.pop(word) for word in ("kind", "name")[len(place) :] if word in given}
-        return self._cell.kernel.life.spawn_child(self._cell, *_kind_and_name(*place, **named), given)
+        # The keywords `kind` and `name` are the parameters, unless those were given by position. Then they are
+        # settings.
+        named = {word: given.pop(word) for word in ("kind", "name")[len(positional) :] if word in given}
+        return self._cell.kernel.life.spawn_child(self._cell, *_kind_and_name(*positional, **named), given)
 
     def watch(self, target: Ref[Any]) -> None:
         """Get a `Down` message when another actor fails or ends, and an `Up` when it is ready again.

@@ -307,6 +307,35 @@ def place_of(function: Any) -> str:
     return f"{code.co_filename}:{code.co_firstlineno}"
 
 
+def read_own_handlers(cls: type) -> dict[type, Handler]:
+    """Return the handlers in the body of a class, by the class of their message. Raises TypeError."""
+    own: dict[type, Handler] = {}
+    for function in vars(cls).values():
+        if not hasattr(function, "__zactor_interleave__"):
+            continue
+        for handler in read_handler(cls, function):
+            if handler.message in own:
+                other = own[handler.message].function.__name__
+                raise TypeError(
+                    f"{place_of(function)}: {cls.__name__} handles {handler.message.__name__} twice: "
+                    f"in {other} and in {function.__name__}"
+                )
+            own[handler.message] = handler
+    return own
+
+
+def check_durable_handlers(cls: type[Actor]) -> None:
+    """Raise TypeError for a handler that a durable class cannot have."""
+    for handler in cls._handlers.values():
+        if handler.is_pooled:
+            problem = "has concurrency or batch, but a durable actor handles one message at a time"
+        elif is_stream(handler.message):
+            problem = "yields, but a durable actor gives one answer; stream from a plain actor"
+        else:
+            continue
+        raise TypeError(f"{place_of(handler.function)}: {cls.__name__}.{handler.function.__name__} {problem}")
+
+
 def read_handler(cls: type, function: Any) -> list[Handler]:
     """Return an entry for each message that a function handles. Raises TypeError."""
     where = f"{place_of(function)}: {cls.__name__}.{function.__name__}"

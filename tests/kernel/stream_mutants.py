@@ -68,9 +68,9 @@ MUTANTS = (
     Mutant(
         "a stream that was never sent counts as empty",
         READER,
-        "        self.has_ended, self._error = True, wait.error\n",
+        "        self._error = wait.error\n",
         '        if not getattr(wait.error, "sent", True):\n            wait.error, wait.value = None, 0\n'
-        "        self.has_ended, self._error = True, wait.error\n",
+        "        self._error = wait.error\n",
         1,
     ),
     Mutant(

@@ -1,7 +1,12 @@
-"""Re-executes one actor alone from a recording: all that it does is what was recorded, or the first that differs.
+"""Runs one actor again, alone, from a recording, and reports the first output that differs.
 
-There is no other actor, no disk and no network: whatever the actor sends is compared and forgotten, and all that it
-hears comes from the recording, at the times of the recording. It runs in a real kernel whose effects are off.
+Running the whole topology again would not repeat the timing between processes. But an actor depends only on its inputs,
+and the recording has these, turn by turn (`zactor/kernel/tap.py`). So `_play` sets the time and the ids of a turn,
+fills the actor's queues, and lets a real kernel run the turn. A separate scheduler for replays could drift apart from
+the real scheduler.
+
+Nothing leaves that kernel: `_cut_off_effects` leads all outputs to `comparison.py`. `decoding.py` turns recorded inputs
+into objects, and `alone.py` has the world. Begin with `run`.
 """
 
 from __future__ import annotations
@@ -17,13 +22,13 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec import Raw
 
 from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
-from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below, read_again
+from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below
 from zactor.debug.comparison import OutputComparison
+from zactor.debug.decoding import InputDecoder
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Failures
@@ -34,11 +39,8 @@ from zactor.errors import UserError
 from zactor.kernel import events
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
-from zactor.kernel.formats.layouts import MARK, Layout, layout_of
-from zactor.kernel.formats.wire import unsplit
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.versions import read_answer
-from zactor.message import Load, Opaque, Ref, format_id
+from zactor.message import Opaque, Ref, format_id
 from zactor.recording.boundlogs import with_cell
 from zactor.recording.extract import (
     ANSWERS,
@@ -52,17 +54,15 @@ from zactor.recording.extract import (
 )
 from zactor.recording.file import NothingRecorded, Recording
 from zactor.recording.objects import Needed
-from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, find_class, thaw
+from zactor.recording.values import LostValue, NotRecordable, find_class, thaw
 from zactor.supervision import Supervision
-from zactor.values.codec import encoded, exactly, read
+from zactor.values.codec import encoded, exactly
 from zactor.values.secret import Secret
-from zactor.world import List, Operation
-
-_name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode
+from zactor.world import Operation
 
 
 class _Cut(BaseException):
-    """The recording ends within a handler, where its process was killed."""
+    """The recording ends within a handler, where the process was killed."""
 
 
 class Stopped(BaseException):
@@ -70,11 +70,11 @@ class Stopped(BaseException):
 
 
 class Replay:
-    """One actor in a kernel of its own, which takes everything and answers what was recorded.
+    """One actor in a separate kernel. The replay is also the tap of that kernel.
 
-    `kind` is its class, or None for the one that the recording names; `policy` what the topology says of restarts.
-    `state` is the folder of what the nodes keep: there is what was read, if it is still the same.
-    Raises `NothingRecorded`, or a plain `UserError` for a recording that it cannot be replayed from.
+    `kind` is the actor's class, or None for the class that the recording names. `policy` is the topology's supervision.
+    `state` is the folder of the nodes' files, from which large reads are repeated if the bytes are still the same.
+    Raises `NothingRecorded`, or a plain `UserError` for a recording that cannot be replayed.
     """
 
     def __init__(
@@ -89,8 +89,10 @@ class Replay:
         state: Path | None = None,
     ) -> None:
         self._story = story = ActorExtract(recording, name)
-        about, version, *_ = *recording.head[4:], ""
-        self._layouts: dict[str, Any] = about.get("layouts", {}) if isinstance(about, dict) else {}
+        about, *rest = recording.head[4:]
+        version = rest[0] if rest else ""
+        if not isinstance(about, dict):
+            about = {}
         if not story.seen:
             raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
         self._unread = "" if story.given or story.start else "its start"
@@ -99,13 +101,13 @@ class Replay:
             raise UserError(f"{recording.name}: the start of {name} was overwritten, and it has no checkpoint; {hint}")
         self._stop_at = stop_at
         self._debugger = debugger
-        self._state_folder = state
+        self._decoder = InputDecoder(story, about.get("layouts", {}), state)
+        self._result_of = self._decoder.result
         self._comparison = self._new_comparison(version)
         self._inputs = 0
-        self._unkept = ""
         self._turn: Turn | None = None
-        self._answers: dict[str, deque[Any]] = {}
-        self._caught: Differs | None = None
+        self._answers: dict[str, deque[Any]] = {}  # by kind: the recorded immediate results of this turn's calls
+        self._caught: Differs | None = None  # a difference that could not be raised where it was found
         self._differing_mail: Mail | None = None
         self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
         self._timers: dict[int, RecordedOutput] = {}
@@ -113,11 +115,11 @@ class Replay:
         self._world = ReplayWorld(on_log, version)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
-        kernel.boot = about.get("boot", 0) if isinstance(about, dict) else 0  # a copy of a state has it in its timers
+        kernel.boot = about.get("boot", 0)  # the timers in an export depend on this
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)
         self._cell = cell = kernel.cells[name]
-        self._nodes = [each["name"] for each in about.get("instances", ())] if isinstance(about, dict) else []
+        self._nodes = [each["name"] for each in about.get("instances", ())]
         place_below(cell, self._nodes)
         self._cut_off_effects(kernel)
         self._watch_handlers(cell)
@@ -153,8 +155,8 @@ class Replay:
             raise UserError(f"{self._story.name}: {problem}") from None
         return values
 
-    def _cut_off_effects(self, any_kernel: Any) -> None:
-        kernel = any_kernel
+    def _cut_off_effects(self, kernel: Any) -> None:
+        """Replace each function by which the kernel would reach another actor: by nothing, or by a comparison."""
         for part, names in (
             (kernel.mailroom, "cancel_ask control queue_up resume"),
             (kernel.watching, "watch unwatch notice"),
@@ -175,12 +177,12 @@ class Replay:
         kernel.output = self._comparison.output
         kernel.log = self._log_event
         kernel.life._spawn = lambda cell: Ref(cell.name)
-        kernel.waits.cancel_timer = lambda _cell, _token: self._told("timer_cancelled")[0]
+        kernel.waits.cancel_timer = lambda _cell, _token: self._next_answer("timer_cancelled")[0]
         self._create = create = kernel.life._create
         dropped = kernel.dropped
 
         def create_child(name: str, *values: Any) -> Cell:
-            problem = thaw(self._told("spawned")[0])
+            problem = thaw(self._next_answer("spawned")[0])
             if problem is not None:
                 raise problem
             kernel.cells.pop(name, None)
@@ -190,7 +192,7 @@ class Replay:
         def drop_later(*values: Any) -> None:
             try:
                 dropped(*values)
-            except Differs as problem:  # nobody would hear of it: Python is freeing the Later
+            except Differs as problem:  # Python is freeing the Later, and would ignore an exception
                 self._caught = self._caught or problem
 
         kernel.life._create = create_child
@@ -199,14 +201,16 @@ class Replay:
     # --- the tap: what the kernel tells
     def input(self, _cell: Cell, kind: str, *values: Any) -> None:
         if kind == "chance":
-            version, words, gauss = self._told("chance")
+            version, words, gauss = self._next_answer("chance")
             values[0].setstate((version, tuple(array("I", words)), gauss))
         elif kind == "timer" and (known := self._timers.pop(values[0].id, None)) is not None:
             self._comparison.timer(self._cell, known, values[0])
 
     def reading(self, _cell: Cell, value: Any) -> Any:
-        told: Any = self._told("clock")
-        return told if told.__class__ is int else Interval(*told) if value.__class__ is Interval else tuple(told)
+        told: Any = self._next_answer("clock")
+        if told.__class__ is int:
+            return told
+        return Interval(*told) if value.__class__ is Interval else tuple(told)
 
     def mail(self, *_values: Any) -> None:
         pass
@@ -217,18 +221,22 @@ class Replay:
         return count
 
     def fed(self, last: int = 0) -> list[str]:
-        """The messages that it was fed, by name and id: all, or so many of the last ones."""
+        """Return name and id of the messages that the actor was fed: all, or only the `last` few."""
         mail = deque((each for turn in self._story.turns for each in turn.mail), last or None)
         return [f"{each.wire} {format_id(each.id)}" for each in mail]
 
     def fed_count(self) -> int:
-        """The number of messages that it was fed."""
+        """Return the number of messages that the actor was fed."""
         return sum(len(turn.mail) for turn in self._story.turns)
 
     def find(self, message: str) -> int:
-        """Return the id of a message or timer that it was fed, by that id or as the last of a type; else 0."""
+        """Return the id of a fed message or timer, given as an id or as a type (then the last of that type); or 0."""
         for turn in reversed(self._story.turns):
-            timers = [(values[5], values[3]) for kind, values in turn.inputs if kind == "timer" and values[5:]]
+            timers = []
+            for kind, values in turn.inputs:
+                if kind == "timer" and len(values) >= TIMER_FIELDS:
+                    _cause, _root, _sender, wire, _body, number = values[:TIMER_FIELDS]
+                    timers.append((number, wire))
             for number, wire in reversed([*timers, *((each.id, each.wire) for each in turn.mail)]):
                 if message in (format_id(number), wire, wire.rpartition(".")[2]):
                     return int(number)
@@ -236,28 +244,15 @@ class Replay:
 
     # --- running
     def run(self) -> ReplayOutcome:
-        """Feed it all that was recorded, until something differs."""
+        """Feed the actor all recorded turns, until an output differs."""
         difference = None
         stopped_at = ""
-        turns = self._story.turns
         try:
-            if self._unread:
-                raise self._missed(f"{self._unread} cannot be read")
-            self._restore_rng(self._story.rng_state)
-            if self._story.start is not None:
-                self._begin_at_checkpoint()
-            for index, turn in enumerate(turns):
-                self._turn = turn
-                self._play(turn)
-                following = turns[index + 1].when[0] if index + 1 < len(turns) else None
-                self._comparison.look_for_missing(following if turn.ends is None else turn.ends)
-            self._comparison.look_for_unanswered()
-            if self._story.doubts:
-                raise self._doubted(self._story.doubts[0])
+            self._play_all()
         except Differs as problem:
             difference = self._difference(problem)
         except Needed as problem:
-            self._unkept = f"a handler uses a value that could not be written down: {problem}"
+            self._decoder.unkept = f"a handler uses a value that could not be written down: {problem}"
             difference = self._difference(
                 Differs("an input", str(problem), "nothing").with_traceback(problem.__traceback__)
             )
@@ -274,30 +269,59 @@ class Replay:
                 raise
             difference = self._difference(self._missed(f"it cannot be fed: {problem!r}"))
         if difference is not None and Secret.blanks_used > self._comparison.blanks_used:
-            self._unkept = self._unkept or "it has revealed or compared a Secret, which no recording has"
+            self._decoder.unkept = (
+                self._decoder.unkept or "it has revealed or compared a Secret, which no recording has"
+            )
         if difference is not None and self._is_in_doubt():
-            self._unkept = ""  # what is missing is damaged, and was kept
+            self._decoder.unkept = ""  # what is missing is damaged, and was kept
         if self._debugger is not None and self._debugger.quitting:
             difference = None
             stopped_at = "the debugger was left"
-        counts = self._inputs, self._comparison.compared, self._comparison.unknown
-        failures = tuple(self._failures.first), self._failures.count, self._failures.has_new
-        return ReplayOutcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
+        return ReplayOutcome(
+            self._story.name,
+            self._inputs,
+            self._comparison.compared,
+            self._comparison.unknown,
+            difference,
+            self._decoder.unkept,
+            stopped_at,
+            tuple(self._failures.first),
+            self._failures.count,
+            self._failures.has_new,
+        )
+
+    def _play_all(self) -> None:
+        story = self._story
+        if self._unread:
+            raise self._missed(f"{self._unread} cannot be read")
+        self._restore_rng(story.rng_state)
+        if story.start is not None:
+            self._begin_at_checkpoint()
+        for index, turn in enumerate(story.turns):
+            self._turn = turn
+            self._play(turn)
+            last_id = turn.ends
+            if last_id is None and index + 1 < len(story.turns):
+                last_id, *_ = story.turns[index + 1].when
+            self._comparison.look_for_missing(last_id)
+        self._comparison.look_for_unanswered()
+        if story.doubts:
+            raise self._doubted(story.doubts[0])
 
     # --- where the recording is damaged
     def _is_in_doubt(self) -> bool:
-        """Whether something that led to the turn which is replayed now may have been damaged."""
+        """Return whether the recording is damaged at or before the current turn."""
         doubts = self._story.doubts
         turn = self._turn
         return bool(doubts) and (turn is None or not any(turn is each for each in self._story.turns[: doubts[0].turn]))
 
     def _missed(self, replayed: str) -> Differs:
-        """An input is damaged: so the next output that was recorded cannot be as it was."""
+        """Return the difference for a damaged input. The next recorded output cannot be repeated."""
         recorded = f"the record at offset {self._story.doubts[0].offset} is damaged"
         return Differs(output_after(self._story, self._turn, self._comparison.outputs), recorded, replayed)
 
     def _doubted(self, doubt: Damage) -> Differs:
-        """Nothing differs, as far as can be seen: then it is the first output after the damage that is in doubt."""
+        """Return the difference for damage that changed nothing visible. The first output after the damage is named."""
         turns = self._story.turns
         self._turn = turns[min(doubt.next, len(turns) - 1)] if turns else None
         text = "the same, as far as the recording can be read"
@@ -307,6 +331,7 @@ class Replay:
             text,
         )
 
+    # --- turns
     def _begin_at_checkpoint(self) -> None:
         start = self._story.start
         cell = self._cell
@@ -328,13 +353,14 @@ class Replay:
             self._cell.stream.setstate((version, tuple(array("I", words)), gauss))
 
     def _play(self, turn: Turn) -> None:
+        """Repeat one turn, with the recorded ids, tokens and time."""
         kernel = self._kernel
         cell = self._cell
         kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns = turn.when
         self._world.time_ns = kernel.now_ns
         self._answers = {each: deque(values for kind, values in turn.inputs if kind == each) for each in ANSWERS}
         self._answers["clock"] = deque(value for values in self._answers["clock"] for value in values)
-        inputs = [entry for entry in turn.inputs if entry[0] not in ANSWERS]
+        inputs = [(kind, values) for kind, values in turn.inputs if kind not in ANSWERS]
         what, values = inputs[0] if inputs else ("", [])
         self._inputs += len(inputs) + len(turn.mail)
         if cell.state == "stopped" and what != "boot":
@@ -379,18 +405,22 @@ class Replay:
             )
 
     def _queue(self, what: str, values: list[Any]) -> None:
+        """Put a recorded input other than mail into the queue of the cell from which the turn will take that input."""
         cell = self._cell
         if what == "timer" and len(values) > TIMER_FIELDS:  # of a durable actor, which has its message in its state
-            self._timers[values[5]] = RecordedOutput(cell.name, values[3], body_of(values[4]))
-            values = [*values[:3], *values[TIMER_FIELDS], values[5]]
+            cause, root, sender, wire, body, number, delivered = values[: TIMER_FIELDS + 1]
+            self._timers[number] = RecordedOutput(cell.name, wire, body_of(body))
+            values = [cause, root, sender, *delivered, number]
         for value in values:
             if isinstance(value, LostValue):
                 if self._is_in_doubt():
                     raise self._missed(f"a {what} is not there: {value.because}")
                 if cell.durable is not None and cell.state == "starting":
                     limits = "a ring keeps 1 MiB, and `record: full` 8 MiB"
-                    self._unkept = f"its state was not kept, since it is {value.because}; {limits}"
-                self._unkept = self._unkept or f"what a {what} brought could not be written down: {value.because}"
+                    self._decoder.unkept = f"its state was not kept, since it is {value.because}; {limits}"
+                self._decoder.unkept = (
+                    self._decoder.unkept or f"what a {what} brought could not be written down: {value.because}"
+                )
                 if what != "settle" or values[1:2] != ["value"]:  # the result of a call gets a stand-in
                     raise Differs("an input", what, "nothing")
         if what == "timer":
@@ -401,7 +431,7 @@ class Replay:
             cell.due.append(Mail(message, 0, cause, root, 0, sender))
         elif what in ("settle", "synced"):
             if cell.inputs is None:
-                cell.inputs = RecordedInputs(self._kernel, self._value)
+                cell.inputs = RecordedInputs(self._kernel, self._result_of)
             if what == "synced":
                 write_id, error, number, cause, root = values
                 self._kernel.waits._disk(cell).synced_cause = Mail(None, number, cause, root, 0, None)
@@ -426,87 +456,17 @@ class Replay:
         return Mail(message, fed.id, fed.cause, fed.root, 0, fed.sender, ask)
 
     def _message(self, fed: RecordedInput) -> Any:
-        """Decode a message that the actor was fed. Raises `Differs` when its class does not take it any more."""
+        """Return a message that the actor was fed. Raises `Differs` if the message is missing or unreadable."""
         if isinstance(fed.body, LostValue):
             if self._is_in_doubt():
                 raise self._missed("a message is not there")
-            self._unkept = self._unkept or f"a message is not there: {fed.body.because}"
+            self._decoder.unkept = self._decoder.unkept or f"a message is not there: {fed.body.because}"
             raise Differs("an input", "a message", "nothing")
-        handlers = self._cell.kind._wires
-        for blob in fed.blobs:
-            if isinstance(blob, ElidedBytes):
-                self._note_unkept(f"{fed.wire} {format_id(fed.id)} brought {len(blob)} bytes of bulk")
-        handler = handlers.get(fed.wire)
-        try:
-            if fed.wire == Opaque.wire or (handler is None and Opaque in self._cell.handlers):
-                is_wrapped = fed.wire == Opaque.wire
-                name, body = _name_and_body(fed.body) if is_wrapped else (fed.wire, Raw(fed.body))
-                return Opaque(
-                    name=name, body=body, blobs=fed.blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
-                )
-            if handler is None:
-                raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
-            own, (mark, text) = layout_of(handler.message), self._layouts.get(fed.wire, ("", b""))
-            mark = MARK + fed.mark if fed.mark else mark
-            if mark and mark != own.mark:
-                recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
-                raise Differs("an input", recorded, f"{own} in this source: replay it with that of the run")
-            message = read(handler.decode, handler.message, fed.body)
-            return unsplit(message, fed.blobs) if fed.blobs or handler.is_bulk else message
-        except Exception as problem:
-            raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
-
-    def _value(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
-        """The value or error of an ask or an operation. Raises `Differs` for an answer that cannot be read."""
-        if how == "error":
-            return None, self._thawed(value)
-        if how == "value":
-            found = self._thawed(value)
-            if isinstance(found, ElidedBytes):
-                content = read_again(self._state_folder, wait.operation, found)
-                if content is None:
-                    self._note_unkept(f"a read of {len(found)} bytes")
-                found = found if content is None else content
-            elif found.__class__ is list and (piece := _elided_in(found)) is not None:
-                self._note_unkept(f"an item brought {len(piece)} bytes")
-            return tuple(found) if isinstance(wait.operation, List) else found, None
-        kind: Any = wait.message.__class__
-        load = None
-        mark = ""
-        if how == "reply":
-            if wait.id not in self._story.replies:
-                raise Differs(f"the answer to {format_id(wait.id)}", "an answer", "none: its frame was not kept")
-            letter, mark, blobs = self._story.replies[wait.id]
-            body = bytes(letter.body)
-            load = letter.load
-        elif how == "answer":
-            body = encoded(exactly(value))
-        else:
-            body = encoded(exactly(value[1]))
-            load = None if value[2] is None else Load(*value[2])
-        if any(isinstance(blob, ElidedBytes) for blob in blobs):
-            self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
-        if kind is Opaque:
-            return Opaque(name="", body=Raw(body), blobs=tuple(blobs), load=load), None
-        try:
-            return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
-        except Exception as problem:
-            raise Differs(f"the answer to {format_id(wait.id)}", "an answer", f"it cannot be read: {problem}") from None
-
-    def _thawed(self, value: Any) -> Any:
-        try:
-            return thaw(value)
-        except NotRecordable as problem:
-            self._unkept = self._unkept or f"the result of a call cannot be made again: {problem}"
-            raise Differs("an input", "the result of a call", "nothing") from None
-
-    def _note_unkept(self, text: str) -> None:
-        hint = "keep all of it with `record: full`"
-        self._unkept = self._unkept or f"{text}, of which only length and checksum were kept; {hint}"
+        return self._decoder.message(self._cell, fed)
 
     # --- what the actor does
-    def _told(self, kind: str) -> Any:
-        """The recorded answer to something that the actor does now, and that is answered at once."""
+    def _next_answer(self, kind: str) -> Any:
+        """Return the recorded result of a call that is answered at once, such as a reading of the clock."""
         entries = self._answers.get(kind)
         if not entries:
             self._end_if_cut()
@@ -514,27 +474,35 @@ class Replay:
         return entries.popleft()
 
     def _end_if_cut(self) -> None:
-        """In the last turn, what the recording does not have may have been about to be written."""
+        """End the replay without a difference if the process was killed in this turn, before all was recorded."""
         if self._story.is_cut and self._turn is self._story.turns[-1]:
             raise _Cut
 
     def _deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
+        """Stand in for `Mailroom.deliver`: compare the message, and repeat a recorded refusal."""
         self._comparison.message(target, mail, self._turn, self._kernel.current.id)
         if mail.id in self._story.routed:
             self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
-        unsent = self._answers["unsent"]
-        full = self._answers["full"]
-        if unsent and unsent[0][0] == mail.id:
+        error = self._refusal("unsent", mail)
+        if error is not None:
             if wait is not None:
                 self._kernel.waits.forget(wait)
-            raise thaw(unsent.popleft()[1])
-        if full and full[0][0] == mail.id:
-            problem: str = full.popleft()[1]
-            return problem
+            raise thaw(error)
+        problem: str | None = self._refusal("full", mail)
+        return problem
+
+    def _refusal(self, kind: str, mail: Mail) -> Any:
+        """Take the recorded reason why a message was "unsent" or found the target "full". None if there is none."""
+        refusals = self._answers[kind]
+        if refusals:
+            number, reason = refusals[0]
+            if number == mail.id:
+                refusals.popleft()
+                return reason
         return None
 
     def _publish(self, _fan: Any, mail: Mail, *_encoded: Any) -> None:
-        """Compare a published message. Its receivers are not the actor's choice."""
+        """Compare a published message, but not the subscribers, which the actor does not choose."""
         known = self._story.sent.get(mail.id)
         target: Ref[Any] = Ref("its subscribers" if known is None else known.to)
         self._comparison.message(target, mail, self._turn, self._kernel.current.id)
@@ -550,20 +518,20 @@ class Replay:
             self._failures.add(self._kernel.current, event, fields, is_new=self._comparison.unknown > unknown)
 
     def output(self, cell: Cell, kind: str, _digest: int) -> None:
-        _, event, fields = self._logged
+        level, event, fields = self._logged
         try:
-            self._comparison.output(cell, kind, self._logged[:2])
+            self._comparison.output(cell, kind, (level, event))
         except Differs as problem:
             if "error" in fields:
                 problem.parts = (*problem.parts[:2], f"{event}: {fields['error']}")
             raise
 
-    # --- what is told of it
+    # --- the report
     def _run_for(self, mail: Mail, function: Callable[..., Any], *values: Any) -> Any:
-        """Do a `Kernel.run_for`, and note its mail if an output differs meanwhile.
+        """Stand in for `Kernel.run_for`, and remember the mail if an output differs meanwhile.
 
-        The outputs of a durable actor leave in this way, after their commit. When the exception arrives at the replay,
-        the kernel's current mail is no longer the one that caused the output.
+        The outputs of a durable actor leave in this way, after the commit. When the exception arrives at the replay,
+        the kernel's current mail is no longer the cause of the output.
         """
         try:
             return Kernel.run_for(self._kernel, mail, function, *values)
@@ -578,7 +546,9 @@ class Replay:
 
     def _difference(self, problem: Differs) -> Difference:
         mail = self._mail_of(problem.cause) or self._differing_mail or self._kernel.current
-        handling = self._turn.inputs[0][0] if self._turn is not None and self._turn.inputs else "no message"
+        handling = "no message"
+        if self._turn is not None and self._turn.inputs:
+            handling, _ = self._turn.inputs[0]
         where = place_of(problem)
         if mail.message is not None:
             message = own_message(self._cell, mail.message)
@@ -601,7 +571,10 @@ class Replay:
         return "\n".join(f"{name} = {text_of(value)}" for name, value in fields.items())
 
     def _watch_handlers(self, cell: Cell) -> None:
-        """Look at the id of each message before its handler runs. A debugger without one stops at the first."""
+        """Wrap all handlers, to stop at the message `stop_at`.
+
+        Without that id, a debugger stops at the first message.
+        """
         if not self._stop_at and self._debugger is None:
             return
 
@@ -618,9 +591,3 @@ class Replay:
             return msgspec.structs.replace(handler, function=before)
 
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
-
-
-def _elided_in(items: list[Any]) -> ElidedBytes | None:
-    """Return bytes that were not kept, among the items of `self.iterate` or the parts of a stream."""
-    pieces = (piece for item in items for piece in (item if item.__class__ is list else (item,)))
-    return next((piece for piece in pieces if isinstance(piece, ElidedBytes)), None)

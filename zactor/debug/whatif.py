@@ -112,8 +112,11 @@ class WhatIf(Replay):
 
     def __init__(self, message: str, change: Callable[[Any], Any], *values: Any) -> None:
         super().__init__(*values)
-        self.number, self._change = self.find(message), change
-        self._on_log, self._world.log = self._world.log, self._log
+        self.number = self.find(message)
+        self._change = change
+        self._on_log = self._world.log
+        self._world.log = self._log
+        self._result_of = self._result_unless_changed
         self.changed = ""
         """The message as the actor got it; empty if it was not reached."""
         self.deeds: list[WhatIfEffect] = []
@@ -186,10 +189,12 @@ class WhatIf(Replay):
             raise Differs("the next input", "it is handled", "the actor has failed")
         super()._feed(turn, inputs)
 
-    def _value(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
+    def _result_unless_changed(
+        self, wait: Wait, how: str, value: Any, blobs: Any = ()
+    ) -> tuple[Any, BaseException | None]:
         if wait.id in self._comparison.unanswerable:
             raise Differs(f"the answer to {format_id(wait.id)}", "one to another question", "nobody can answer")
-        return super()._value(wait, how, value, blobs)
+        return self._decoder.result(wait, how, value, blobs)
 
     def _note(self, does: str, recorded: str = "") -> None:
         mail = self._kernel.current

@@ -1,13 +1,12 @@
-"""Addresses of entities, and the shard to which each belongs. Pure.
+"""Addresses of entities, and the shard to which each entity belongs.
 
-| address | means |
-| --- | --- |
-| `carts:ada` | the entity `ada` of the keyed node `carts` |
-| `ledger` | the only entity of a node that has `copies` and no keys; its key is "" |
-| `carts#17` | the shard that has slot 17, for messages of tools |
+    carts:ada    the entity `ada` of the keyed node `carts`
+    ledger       the only entity of a node that has `copies` and no keys; the key is ""
+    carts#17     the shard that has slot 17, for messages of tools
 
-The CRC32C of a key gives one of 64 *slots*, and a shard owns a range of slots. All that is stored belongs to a slot, so
-another number of shards only deals the slots anew.
+If a key were hashed straight to a shard, another number of shards would scatter all stored data. So the CRC32C of a key
+gives one of 64 fixed *slots*, and a shard owns a range of slots. All stored data belongs to a slot, and another number
+of shards only moves whole slots.
 """
 
 from __future__ import annotations
@@ -26,22 +25,26 @@ SLOTS = 64
 NODE_LENGTH_MAX = NAME_LENGTH_MAX - KEY_SIZE_MAX - 1
 """Most characters in the name of a keyed node, so that each address fits into a frame."""
 
-ROUTED = ASKED, REPEATED, SENT, INSPECTED, WAITING = "$asked", "$repeated", "$sent", "$inspected", "$waiting"
-"""The sorts of messages to a shard besides `TOLD`: an ask in a session; the same while an earlier attempt may still
-arrive; a tell in a session; a question of a tool.
-An ask that was answered by `NotYet` comes again as `WAITING`, outside of its session, and its shard holds it.
+ASKED = "$asked"  # an ask in a session
+REPEATED = "$repeated"  # the same, while an earlier attempt may still arrive
+SENT = "$sent"  # a tell in a session
+INSPECTED = "$inspected"  # a question of a tool
+WAITING = "$waiting"  # an ask that got `NotYet`, and comes again outside of the session, for the shard to hold
 
-The chain of such an ask is `(session, number), (sort, lowest), (place, previous)`, and then that of an idempotency key
-if there is one. `place` is the address without its node. `lowest` is the oldest number that the session waits for, and
-`previous` the one before this that it waits for, or 0.
+ROUTED = (ASKED, REPEATED, SENT, INSPECTED, WAITING)
+"""The sorts of a router's messages to a shard, besides `TOLD`.
+
+A router writes its numbers into the chain of the ask: `(session, number), (sort, lowest), (place, previous)`, and then
+a link for the idempotency key, if any. `place` is the address without the node. Among the numbers that the session
+still waits for, `lowest` is the oldest, and `previous` is the last before `number`, or 0.
 """
 
 
 class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How a process hosts the entities of a node. It does not depend on the number of processes.
+    """The settings with which a process serves the entities of a node. None depends on the number of processes.
 
-    `active`: most entities in the memory of a process. `zone`: that of this process, or "" without hosts.
-    `hung_after_ns`: how long a process whose loop is busy keeps its shards.
+    `active`: the most entities in the memory of a process. `zone`: the zone of this process, or "" without hosts.
+    `hung_after_ns`: how long a process whose loop is busy stays the leader of shards.
     `erase_within_ns`: the time in which the bytes of an erased entity leave the disks.
     """
 
@@ -55,7 +58,7 @@ class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Leaders(msgspec.Struct, frozen=True, array_like=True):
-    """The shards that one process serves, each with its term. `troubles` say why others have no leader."""
+    """The term of each shard that one process leads. `troubles` say why other shards have no leader."""
 
     shards: int
     is_keyed: bool
@@ -64,7 +67,7 @@ class Leaders(msgspec.Struct, frozen=True, array_like=True):
 
 
 class WhoLeads(Message[Leaders], wire=f"{BUILT_IN}WhoLeads", idempotent=True):
-    """Asks a process of a node which shards it serves. It answers at once."""
+    """Asks a process of a node for the shards that the process leads."""
 
 
 class NotServed(Failure):
@@ -76,11 +79,11 @@ class NoLeader(ActorStopped):
 
 
 class OutOfOrder(Failure):
-    """The shard has not taken the message before this one, so it did not take this one. With a `detail`: it is busy."""
+    """The shard refuses a message, since the previous message is missing. A `detail` means that the shard is busy."""
 
 
 class SessionDropped(Failure):
-    """The shard may have forgotten this session. `detail` is an id above which it has forgotten none."""
+    """The shard may have forgotten this session. No session with an id above `detail` was forgotten."""
 
 
 class NotYet(Refused):
@@ -93,18 +96,21 @@ for _kind in (NotServed, NotYet, NoLeader, OutOfOrder, SessionDropped):
 
 
 def place_in(chain: Sequence[Sequence[Any]]) -> str | None:
-    """Return the address without its node if this is the chain of a router's attempt, and else None.
+    """Return the `place` in the chain of a router's attempt (see `ROUTED`), or None for any other chain.
 
-    In any other chain the third link is the name of an actor, which is never empty and begins with no such sign.
+    In any other chain the third link names an actor, and no such name is empty or begins with `:` or `#`.
     """
-    if len(chain) >= 3 and chain[1][0][:1] == "$" and chain[2][0][:1] in ("", ":", "#"):
-        return str(chain[2][0])
+    if len(chain) < 3:
+        return None
+    (sort, _), (place, _) = chain[1:3]
+    if sort[:1] == "$" and place[:1] in ("", ":", "#"):
+        return str(place)
     return None
 
 
 def slot_of(key: str) -> int:
     """Return the slot of a key. The key "" has slot 0."""
-    return crc32c(key.encode()) >> 26
+    return crc32c(key.encode()) >> 26  # the highest 6 of 32 bits
 
 
 def shard_of(slot: int, shards: int) -> int:
@@ -114,7 +120,9 @@ def shard_of(slot: int, shards: int) -> int:
 
 def slots_of(shard: int, shards: int) -> range:
     """Return the slots that a shard owns."""
-    return range(-(-shard * SLOTS // shards), -(-(shard + 1) * SLOTS // shards))
+    first = (shard * SLOTS + shards - 1) // shards  # rounded up
+    end = ((shard + 1) * SLOTS + shards - 1) // shards
+    return range(first, end)
 
 
 def parse_address(name: str) -> tuple[str, str, int]:

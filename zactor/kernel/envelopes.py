@@ -1,6 +1,6 @@
-"""The built-in messages that carry a user's message: the start of a run, and the ask of a workflow.
+"""Names for the built-in messages that wrap a user's message: the start of a run, and the ask of a workflow.
 
-People know only their own message, so logs name that. `zactor.debug.formatting.unwrap` gives tools its fields, too.
+Users know only their own message, so logs name the inner message. See also `zactor.debug.formatting.unwrap`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class _Envelope(msgspec.Struct, array_like=True):
 
 
 def shown_name(message: Any) -> str:
-    """Return the name of a message's class as people know it, also if it is undecoded or in an envelope."""
+    """Return the name of the user's class of a message, which may be undecoded or wrapped."""
     if isinstance(message, Opaque):
         return shown_name_of_encoded(message.name, message.body)
     if getattr(message, "wire", "") in ENVELOPES:
@@ -36,7 +36,7 @@ def shown_name(message: Any) -> str:
 
 
 def shown_text(cell: Cell, message: Any) -> str:
-    """Return `repr` of a message that an actor handles; for an envelope, that of the message in it."""
+    """Return the `repr` of the user's message, which may be wrapped."""
     if getattr(message, "wire", "") not in ENVELOPES:
         return repr(message)
     try:
@@ -46,12 +46,12 @@ def shown_text(cell: Cell, message: Any) -> str:
 
 
 def shown_name_of_encoded(kind: str, body: Any) -> str:
-    """Return `shown_name` of an encoded message. `kind` is its wire name, with or without the mark of its layout."""
+    """Return `shown_name` of an encoded message. `kind` is the wire name, with or without a mark."""
     if kind.partition(MARK)[0] not in ENVELOPES:
         return _class_name(kind)
     try:
         return _class_name(msgspec.msgpack.decode(body, type=_Envelope).message.wire)
-    except (*UNDECODABLE, TypeError):  # a stranger has sent it
+    except (*UNDECODABLE, TypeError):  # the body comes from another process, and may be anything
         return _class_name(kind)
 
 

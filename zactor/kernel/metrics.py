@@ -1,6 +1,6 @@
-"""The counters and histograms of one node: `Actor.count` and `Actor.observe`. Pure.
+"""The counters and histograms of one node: `Actor.count` and `Actor.observe`.
 
-No actor can read them, so they are no part of a recording.
+No actor can read the values, so a recording does not need them.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ NAMES_MAX = 100
 """Most counters of a node, and most histograms. Each is a series in Prometheus, and a line in `top`."""
 
 BEYOND = "measures_beyond_limit"
-"""The counter of calls with further names."""
+"""The counter of the calls whose names were beyond `NAMES_MAX`."""
 
-BOUNDS = (0.0, *(float(f"{step}e{power}") for power in range(-6, 10) for step in (1, 2, 5)), math.inf)
-"""Upper bounds of the buckets of a histogram: they fit microseconds in seconds as well as gigabytes in bytes."""
+BOUNDS = (0.0, *(float(f"{digit}e{power}") for power in range(-6, 10) for digit in (1, 2, 5)), math.inf)
+"""The upper bounds of a histogram's buckets. The range fits microseconds in seconds, and gigabytes in bytes."""
 
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_.]{0,63}")
 
@@ -62,7 +62,7 @@ class Measures:
         return count < NAMES_MAX
 
     def about(self) -> dict[str, Any]:
-        """Return all of them as plain values."""
+        """Return all counters and histograms as plain values."""
         observed = {name: {"sum": self._sums[name], "buckets": list(each)} for name, each in self._buckets.items()}
         return {"counts": dict(self._counts), "observed": observed}
 

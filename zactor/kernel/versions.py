@@ -1,7 +1,8 @@
-"""Messages and answers from another version of their class: finding their handlers, and decoding them.
+"""Finds handlers and decoders for messages and answers that another version of their class has written.
 
-A kind in a frame is a wire name with the mark of its layout (`zactor.kernel.formats.layouts`). An actor finds its
-handler by it. The first message of each layout is handled here; from then on the actor knows that kind, too.
+Comparing layouts (`formats/layouts.py`) for each message would be slow. So the *kind* of a letter is the wire name with
+the mark of the layout, and `Cell.wires` has a handler for each kind. Only the first message of a new kind comes to
+`find_handler`, which adds a handler with the fitting decoder.
 """
 
 from __future__ import annotations
@@ -30,24 +31,24 @@ from zactor.values.codec import encoded, read
 from zactor.values.reading import is_beyond_c
 
 KINDS_MAX = 10_000
-"""Most kinds that an actor's class remembers, since a peer may name as many as it likes."""
+"""The most kinds that an actor's class remembers, since another process could name any number of kinds."""
 
 
 def find_handler(cell: Cell, kind: str, layout: Layout | None) -> Handler | None:
-    """Return an actor's handler for a kind as received. For an unreadable version it raises when it decodes."""
+    """Return an actor's handler for a kind. For an unreadable version, the handler's decoder raises."""
     wire, _, mark = kind.partition(MARK)
     found = cell.wires.get(wire)
     if found is None:
         return None
     if mark and kind != signed(found.message, wire):
-        found = _other(found, layout)
+        found = _handler_for_layout(found, layout)
     if len(cell.wires) < KINDS_MAX and (layout is not None or not mark or found.places is None):
         cell.wires[kind] = found
     return found
 
 
 def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
-    """Return the layouts of all messages that a kind handles, or sends by its links, by their wire names."""
+    """Return the layouts of all messages that an actor's class handles, sends by links or publishes, by wire name."""
     about = describe(kind)
     messages = {*about.messages.values(), *(message for link in about.links.values() for message in link.messages)}
     messages.update(*about.topics.values())
@@ -55,7 +56,7 @@ def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
 
 
 def read_message(cell: Cell, message: Opaque) -> Message[Any]:
-    """Decode the message in an `Opaque` for its actor. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
+    """Decode an `Opaque` for an actor's handler. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     layout = message.layout
     kind = message.name if layout is None else message.name + layout.mark
     handler = cell.wires.get(kind) or find_handler(cell, kind, layout)
@@ -68,7 +69,7 @@ def read_message(cell: Cell, message: Opaque) -> Message[Any]:
 
 
 def other_sort(kind: type[Message[Any]]) -> str:
-    """Explain why a message that came as a stream, or as none, does not fit its class here."""
+    """Return the error text for a sender that expects a stream from a plain message, or the reverse."""
     if kind._is_stream:
         return f"{kind.wire} is a Stream here, and its sender wants one answer: read it with stream(...)"
     return f"{kind.wire} has one answer here, and its sender wants a stream: use ask(...)"
@@ -81,8 +82,8 @@ def read_body(kind: type[Message[Any]], message: Opaque) -> Any:
     return _decoder(kind, reading(kind, message.layout.text))(message.body)
 
 
-def _other(own: Handler, layout: Layout | None) -> Handler:
-    """Return a handler for messages that another version of its class wrote."""
+def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
+    """Return the handler `own` with a decoder for another layout."""
     try:
         if layout is None:
             raise LayoutMismatch(f"it is another version of {layout_of(own.message)}, whose fields nobody has told")
@@ -126,9 +127,12 @@ def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[
     return tuple(b"" if place is None else blobs[place] for place in places)
 
 
-def read_answer(kind: type[Message[Any]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Any) -> Any:
+def read_answer(
+    kind: type[Message[Any]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Layout | None
+) -> Any:
     """Decode the answer to a message of that kind. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
-    if mark and mark != ((own := answer_layout(kind)) and own.mark):
+    own = answer_layout(kind) if mark else None
+    if mark and (own is None or mark != own.mark):
         if layout is None:
             raise LayoutMismatch(f"it is another version of {own}, whose fields nobody has told")
         how = reading(kind.answer, layout.text)

@@ -1,7 +1,8 @@
-"""Explains the error of a handler that has awaited an asyncio library directly, and shows its line as it should be.
+"""Advice for a handler that awaits an asyncio library directly: the error shows the corrected line.
 
-The kernel runs handlers itself, so they are no tasks of asyncio. A library notices that in one of two ways: it waits
-for an object that the kernel does not know, or it fails at once, since it finds no task or no loop.
+A handler is no task of asyncio (`tasks.py`), and the library's own error would not tell the user to write `self.call`.
+The library fails in one of two ways: by yielding a future that the kernel does not know (`wrong_await`), or by raising
+at once, for lack of a task or a loop (`advice_for`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _LIBRARIES = frozenset({"asyncio", "anyio", "sniffio", "trio"})
 _NO_TASK = re.compile(r"inside (of )?a task|(running|current) event loop|async library|bad yield", re.IGNORECASE)
 
 Place = tuple[FrameType, int]
-"""A frame, and the offset of the instruction at which it stands."""
+"""A frame, and the offset of the frame's current instruction."""
 
 
 class DirectAwait(TypeError):
@@ -40,7 +41,7 @@ def wrong_await(cell: Cell, wait: Any, coroutine: Any) -> TypeError:
 
 
 def advice_for(error: BaseException) -> str:
-    """Return what to write instead if a direct await has caused an error whose text does not say so; else ""."""
+    """Return the advice to append to an error that a direct await has caused, or ""."""
     if isinstance(error, DirectAwait):
         return ""
     for each in _causes(error):
@@ -72,8 +73,9 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _advice(places: list[Place]) -> str:
+    """Return the rule, and the corrected statement of the innermost frame that is a method of a user's actor."""
     rule = "a handler cannot await asyncio directly; it goes through self.call"
-    own = [place for place in places if _is_of_an_actor(place[0])]
+    own = [(frame, offset) for frame, offset in places if _is_of_an_actor(frame)]
     if not own:
         return f"{rule}: await self.call(function(...))"
     frame, offset = own[-1]
@@ -81,7 +83,9 @@ def _advice(places: list[Place]) -> str:
     line, end_line, column, end_column = next(itertools.islice(code.co_positions(), max(0, offset) // 2, None))
     where = f"{code.co_filename.rpartition('/')[2]}:{line}"
     tree = _parsed("".join(linecache.getlines(code.co_filename, frame.f_globals)))
-    return f"{rule}. In {where} write: {_mended(tree, (line or 0, column or 0), (end_line or 0, end_column or 0))}"
+    start = (line or 0, column or 0)
+    end = (end_line or 0, end_column or 0)
+    return f"{rule}. In {where} write: {_corrected(tree, start, end)}"
 
 
 def _parsed(source: str) -> ast.AST:
@@ -101,8 +105,8 @@ def _is_of_an_actor(frame: FrameType) -> bool:
     return is_foreign and code.co_argcount > 0 and isinstance(frame.f_locals.get(code.co_varnames[0]), Actor)
 
 
-def _mended(tree: ast.AST, start: tuple[int, int], end: tuple[int, int]) -> str:
-    """Return the statement that has this span of the source, with `self.call`."""
+def _corrected(tree: ast.AST, start: tuple[int, int], end: tuple[int, int]) -> str:
+    """Return the statement at this span of the source, rewritten to use `self.call`."""
     around = [node for node in ast.walk(tree) if _covers(node, start, end)]  # the outermost first
     statement = next((node for node in reversed(around) if isinstance(node, ast.stmt)), None)
     awaited = next((node for node in reversed(around) if isinstance(node, ast.Await)), None)

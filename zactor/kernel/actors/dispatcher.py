@@ -1,12 +1,14 @@
 """The turns of an actor that has handlers with `concurrency` or `batch`. Other actors have no dispatcher.
 
-A message beyond the `concurrency` of its handler leaves the mailbox for a queue of that handler, so that other messages
-can pass it. It still counts against the size of the mailbox, and it outlives a restart. A batch is the messages of one
-class at the head of the mailbox; they stay there until the batch begins.
+A handler with `concurrency=4` has four *places*. If the fifth message waited at the head of the mailbox, the messages
+for all other handlers would wait, too. So that message moves to a queue of the handler. There the message still counts
+against the size of the mailbox, and still outlives a restart.
 
-Invariant: given the messages that a turn took, its batches and the handlers that it begins follow from the actor's own
-inputs. So a replay needs to know neither how long a batch has waited, nor which messages were left for later.
-Begin with `take`.
+A *batch* is the messages of one class at the head of the mailbox. These stay in the mailbox until the batch begins, so
+limits, order and cancellation need no special case for a batch that is still filling.
+
+A recording has only the messages that each turn took. So the batches and handlers of a turn must follow from these
+messages and the actor's earlier inputs, and never from how long a batch has waited. Begin with `take`.
 """
 
 from __future__ import annotations
@@ -16,6 +18,8 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from zactor.actor import ASYNC, SYNC, Handler
 from zactor.context import Later
@@ -29,26 +33,33 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 
+class _HandlerQueue(msgspec.Struct):
+    """The messages that wait for a place of one handler."""
+
+    places: int
+    waiting: OrderedDict[int, Mail]  # by the number of arrival
+
+
 class Dispatcher:
-    """Gives one actor its messages, in batches and within the limits of its handlers."""
+    """Feeds one actor, in batches and within the limits of the handlers."""
 
     def __init__(self, kernel: Kernel, cell: Cell) -> None:
         self._kernel = kernel
         self._cell = cell
         self.batch_max = max(handler.batch for handler in cell.handlers.values())
         self._running: Counter[str] = Counter()  # the places that are taken, by handler
-        self._queues: dict[str, tuple[int, OrderedDict[int, Mail]]] = {}  # by handler: its limit, and who waits
-        self._keys: dict[int, tuple[str, int]] = {}  # handler and key of each message in a queue, by its id
+        self._queues: dict[str, _HandlerQueue] = {}  # by handler
+        self._positions: dict[int, tuple[str, int]] = {}  # by the id of a queued message: handler, number of arrival
         self._arrivals = 0
-        self._fills_until_ns = 0  # of the batch at the head of the mailbox
+        self._fills_until_ns = 0  # until when the batch at the head of the mailbox waits for more messages
         self._blocked_at = 0  # the length of the mailbox when its head could not begin
         self.count = 0
         """The number of messages in the queues of handlers."""
         self.batches: dict[int, BatchAsk] = {}
-        """The batches whose handlers wait, by the ids of their asks."""
+        """The batches whose handlers are suspended, by the id of each ask in a batch."""
 
     def take(self, budget: int, end_ns: int) -> None:
-        """Begin the messages that have waited for a place, then take those of the mailbox until that time."""
+        """Begin the messages that have waited for a place. Then take messages from the mailbox, until `end_ns`."""
         kernel = self._kernel
         cell = self._cell
         self._blocked_at = 0
@@ -83,10 +94,12 @@ class Dispatcher:
         """Return whether another turn could begin a message."""
         if len(self._cell.mailbox) not in (0, self._blocked_at):
             return True
-        return self.count > 0 and any(queue and self._running[name] < n for name, (n, queue) in self._queues.items())
+        if not self.count:
+            return False
+        return any(queue.waiting and self._running[name] < queue.places for name, queue in self._queues.items())
 
     def handler_of(self, mail: Mail) -> Handler | None:
-        """Return the handler that a message will get, also one that must be converted to or from an `Opaque` first."""
+        """Return the handler for a message, also if the message must be converted to or from an `Opaque` first."""
         message = mail.message
         handlers = self._cell.handlers
         handler = handlers.get(message.__class__) or handlers.get(Opaque)
@@ -95,7 +108,7 @@ class Dispatcher:
         return handler
 
     def give(self, mail: Mail) -> None:
-        """Give one message to its handler, or put it into the queue of that handler."""
+        """Begin one message, or queue the message if the handler has no free place."""
         handler = self.handler_of(mail)
         if handler is not None and handler.batch:  # a timer
             self._begin_batch(handler, [mail])
@@ -103,42 +116,42 @@ class Dispatcher:
         if handler is not None and handler.concurrency:
             name = handler.function.__qualname__
             if name not in self._queues:
-                self._queues[name] = handler.concurrency, OrderedDict()
-            limit, queue = self._queues[name]
-            if queue or self._running[name] >= limit:
+                self._queues[name] = _HandlerQueue(handler.concurrency, OrderedDict())
+            queue = self._queues[name]
+            if queue.waiting or self._running[name] >= queue.places:
                 self._arrivals += 1
-                queue[self._arrivals] = mail
-                self._keys[mail.id] = (name, self._arrivals)
+                queue.waiting[self._arrivals] = mail
+                self._positions[mail.id] = (name, self._arrivals)
                 self._counted(1)
                 return
         self._begin(handler, mail)
 
     def reset(self) -> None:
-        """Free all places: the actor's object has ended, with all its handlers."""
+        """Free all places, since a restart or a stop has closed all handlers."""
         self._running.clear()
         self.batches.clear()
 
     # --- the queues of handlers
     def __iter__(self) -> Iterator[Mail]:
-        return (mail for _, queue in self._queues.values() for mail in queue.values())
+        return (mail for queue in self._queues.values() for mail in queue.waiting.values())
 
     def heads(self) -> list[Mail]:
         """Return the first message of each queue."""
-        return [next(iter(queue.values())) for _, queue in self._queues.values() if queue]
+        return [next(iter(queue.waiting.values())) for queue in self._queues.values() if queue.waiting]
 
-    def queued(self, number: int) -> Mail | None:
-        """Return the message with this id, if it is in a queue."""
-        name, key = self._keys.get(number, ("", 0))
-        return self._queues[name][1].get(key) if key else None
+    def queued(self, mail_id: int) -> Mail | None:
+        """Return the queued message with this id, or None."""
+        name, arrival = self._positions.get(mail_id, ("", 0))
+        return self._queues[name].waiting.get(arrival) if arrival else None
 
-    def unqueue(self, number: int) -> Mail:
+    def unqueue(self, mail_id: int) -> Mail:
         """Remove and return a message that is in a queue."""
-        name, key = self._keys.pop(number)
+        name, arrival = self._positions.pop(mail_id)
         self._counted(-1)
-        return self._queues[name][1].pop(key)
+        return self._queues[name].waiting.pop(arrival)
 
     def _counted(self, count: int) -> None:
-        """Count messages in queues, and take their number off the capacity of the mailbox."""
+        """Change the count of queued messages. The capacity of the mailbox shrinks by as much."""
         cell = self._cell
         self.count += count
         cell.capacity -= count
@@ -149,13 +162,13 @@ class Dispatcher:
         kernel = self._kernel
         cell = self._cell
         budget = cell.turn_messages
-        for name, (limit, queue) in self._queues.items():
-            while queue and budget and self._running[name] < limit and not cell.held:
+        for name, queue in self._queues.items():
+            while queue.waiting and budget and self._running[name] < queue.places and not cell.held:
                 if kernel.fresh and kernel.tap is not None:  # without an input, a recording would not have this turn
                     kernel.tap.input(cell, "queued")
                 budget -= 1
-                _, mail = queue.popitem(last=False)
-                self._keys.pop(mail.id, None)
+                _, mail = queue.waiting.popitem(last=False)
+                self._positions.pop(mail.id, None)
                 self._counted(-1)
                 self._begin(self.handler_of(mail), mail)
 
@@ -176,7 +189,7 @@ class Dispatcher:
         kernel.current = NOTHING
 
     def _admit(self, handler: Handler | None, mails: list[Mail]) -> list[Mail]:
-        """Count messages as handled, and return those to begin. Expired and unreadable ones become dead letters."""
+        """Count messages as taken. Make dead letters of expired and unreadable messages, and return the rest."""
         kernel = self._kernel
         cell = self._cell
         kind = None if handler is None else handler.message
@@ -198,26 +211,26 @@ class Dispatcher:
         return admitted
 
     def _hold_place(self, handler: Handler, mail: Mail) -> None:
-        """Keep a place for the handler that was just begun, if it waits."""
+        """Take a place for the handler that was just begun, unless that handler has ended already."""
         task = next(reversed(self._cell.tasks or ()), None)
         if task is None or task.mail is not mail:
             return
         name = handler.function.__qualname__
         ask = mail.ask
-        numbers = tuple(ask.waiting) if isinstance(ask, BatchAsk) else ()
+        ask_ids = tuple(ask.waiting) if isinstance(ask, BatchAsk) else ()
         if isinstance(ask, BatchAsk):
-            self.batches |= dict.fromkeys(numbers, ask)
+            self.batches |= dict.fromkeys(ask_ids, ask)
         self._running[name] += 1
-        task.on_end = partial(self._release, name, numbers)
+        task.on_end = partial(self._release, name, ask_ids)
 
-    def _release(self, name: str, numbers: tuple[int, ...]) -> None:
+    def _release(self, name: str, ask_ids: tuple[int, ...]) -> None:
         self._running[name] -= 1
-        for number in numbers:
-            self.batches.pop(number, None)
+        for mail_id in ask_ids:
+            self.batches.pop(mail_id, None)
 
     # --- batches
     def _next(self, mailbox: deque[Mail]) -> tuple[Handler | None, int]:
-        """Return the handler for the head of the mailbox, and how many messages it takes now; 0 if it must wait."""
+        """Return the handler for the head of the mailbox, and the number of messages that can begin now."""
         handler = self.handler_of(mailbox[0])
         if handler is None or not handler.batch:
             return handler, 1
@@ -234,7 +247,7 @@ class Dispatcher:
         return handler, count
 
     def fills(self, wait_ns: int) -> bool:
-        """Return whether a batch that is not full waits on for more messages. The first call begins that time."""
+        """Return whether a short batch should wait for more messages. The first call starts the waiting time."""
         kernel = self._kernel
         if not self._fills_until_ns:
             self._fills_until_ns = kernel.now_ns + wait_ns
@@ -252,7 +265,7 @@ class Dispatcher:
             kernel.output(cell, "batch", len(mails))
         messages = [mail.message for mail in mails]
         if handler.takes_laters:
-            kernel._last = self._promise(handler, mails, messages)
+            kernel._last = self._call_with_laters(handler, mails, messages)
         else:
             kernel._last = kernel.current = whole = _as_one(mails)
             try:
@@ -266,8 +279,8 @@ class Dispatcher:
             self._hold_place(handler, whole)
         kernel.current = NOTHING
 
-    def _promise(self, handler: Handler, mails: list[Mail], messages: list[Any]) -> Mail:
-        """Call a batch handler with a `Later` for each message. Return the cause of what it sends."""
+    def _call_with_laters(self, handler: Handler, mails: list[Mail], messages: list[Any]) -> Mail:
+        """Call a batch handler with a `Later` for each message. Return the mail that counts as the cause."""
         kernel = self._kernel
         cell = self._cell
         if cell.laters is None:
@@ -287,13 +300,13 @@ class Dispatcher:
 
 
 def _as_one(mails: list[Mail]) -> Mail:
-    """Return the mail that stands for a batch. It has the ids of its first message, and the latest deadline."""
+    """Return the mail that stands for a batch, with the ids of the first message and the latest deadline."""
     first = mails[0]
     asks = {mail.id: mail.ask for mail in mails if mail.ask is not None}
     latest = max(asks.values(), key=lambda ask: ask.deadline_ns, default=None)
     has_tells = len(asks) < len(mails)
     deadline_ns = ENDLESS_NS if latest is None or has_tells else latest.deadline_ns
-    flags = SHIELDED * any(ask.flags & SHIELDED for ask in asks.values())
+    flags = SHIELDED if any(ask.flags & SHIELDED for ask in asks.values()) else 0
     ask = BatchAsk("", first.id, deadline_ns, chain_of(latest), flags=flags, mails=mails, waiting=asks)
     ask.has_tells = has_tells
     return Mail(first.message, first.id, first.cause, first.root, first.hlc, first.sender, ask)

@@ -1,7 +1,8 @@
-"""Links that follow the replicas of their targets: the book changes them, and their actors are told.
+"""Links with `follow=True`, whose targets change when a node gets more or fewer replicas.
 
-Invariant: the attribute of a running actor changes only when it takes its `LinkChanged`. That notice is an input like a
-timer, so a recording has it, and a replay changes the link at the same point. A new object begins with the newest link.
+A new address book may come at any time. Setting the actor's attribute right then would change the link in the middle of
+a suspended handler, and no recording would have the change. So `change` only queues a `LinkChanged`, an input like a
+timer, and `apply` sets the attribute when the actor takes that notice. A new object begins with the newest targets.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class Following:
         self._kernel = kernel
 
     def on_book(self, links: FollowedLinks) -> None:
-        """Give the nodes here the links of a book. A link that the book does not name stays as it is."""
+        """Give the local nodes the links of a new book. A link that the book does not name is left alone."""
         for cell in list(self._kernel.cells.values()):
             if cell.linked is None:
                 continue
@@ -38,7 +39,7 @@ class Following:
                     self.change(cell.name, role, [name for name in names if has_itself or name != cell.name])
 
     def change(self, name: str, role: str, names: Sequence[str]) -> None:
-        """Let the link of a node lead to these actors. Raises TypeError if the link does not follow."""
+        """Give the link `role` of a node new targets. Raises TypeError if the link does not follow."""
         kernel = self._kernel
         cell = kernel.cells[name]
         link = describe(cell.kind).links[role]
@@ -70,7 +71,7 @@ class Following:
         kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, name))
 
     def apply(self, cell: Cell, notice: LinkChanged) -> LinkChanged:
-        """Change the attribute of an actor that takes a notice now. Return the notice with the refs of the link."""
+        """Set the attribute of the link, in the actor's turn. Return the notice with the same refs as the attribute."""
         dropping = set(notice.dropping)
         refs = {ref.name: self._kernel.ref(ref.name, drop=ref.name in dropping) for ref in notice.targets}
         targets = tuple(refs.values())

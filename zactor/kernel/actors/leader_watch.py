@@ -1,14 +1,15 @@
-"""Watches a node with `copies`, which is up while one of its processes leads it.
+"""Watches a node with `copies`. Such a node is up while one process is the leader.
 
-One hidden actor does that for all watchers in a process. It watches the node's processes, so it hears at once when the
-leader ends. It also asks them who leads, since a leader can lose its majority or hand over while its process goes on.
-Another leader is a restart of the actor: watchers get a `Down` that is not final, and then an `Up`.
+Watching the leader's process is not enough: a leader can lose the majority, or hand over, while the process goes on.
+Only asking would notice a death late. So one hidden actor does both, for all watchers in a process.
+
+A new leader has a new object of the actor. So watchers see a restart: a `Down` that is not final, and then an `Up`.
 """
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.actor import Actor, Down, Up, assemble, on
 from zactor.kernel.addresses import Leaders, WhoLeads
@@ -18,17 +19,20 @@ from zactor.message import Ref
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
-LOOK_NS, SEARCH_NS = 500_000_000, 50_000_000
-"""The pause between two questions: with a leader or after a long search, and while one is expected soon."""
+POLL_NS = 500_000_000
+"""The pause between two rounds of `WhoLeads`."""
+
+SEARCH_NS = 50_000_000
+"""The shorter pause while a new leader is expected soon."""
 
 ANSWER_NS = 1_000_000_000
 
 FIRST_LEADER_NS = 3_000_000_000
-"""The time after which a node that has not had a leader yet counts as down. Before, it is only starting."""
+"""A node counts as starting for this long, and as down if there is still no leader then."""
 
 
 class LeaderWatch(Actor):
-    """The watch of one node. `watchers` are the actors here that get its notices, and `down` is the last `Down`."""
+    """The watch of one node. `watchers` are the local actors that get the notices, and `down` is the last `Down`."""
 
     def __init__(self) -> None:
         self.node = ""
@@ -37,12 +41,12 @@ class LeaderWatch(Actor):
         self._leader = ""
         self._term = 0
         self._lost_ns = self._cell.kernel.now_ns  # since when there is no leader
-        self._downs: dict[str, Down] = {}  # of its processes
-        self._asked: set[str] = set()
+        self._downs: dict[str, Down] = {}  # the processes of the node that cannot be reached
+        self._asked: set[str] = set()  # the processes whose answers are awaited
 
     def on_start(self) -> None:
         """Begin to ask."""
-        self._look(None)
+        self._poll(None)
 
     @on
     def process_down(self, notice: Down) -> None:
@@ -62,7 +66,8 @@ class LeaderWatch(Actor):
         if not self._leader:
             self._lost_ns = self._cell.kernel.now_ns
 
-    def _look(self, _pause: Wait | None) -> None:
+    def _poll(self, _pause: Wait | None) -> None:
+        """Watch the node's current processes, ask each of them who leads, and plan the next round."""
         cell = self._cell
         kernel = self._cell.kernel
         instances = kernel.routing.instances(self.node)
@@ -79,19 +84,19 @@ class LeaderWatch(Actor):
             if name not in self._asked and name not in self._downs:
                 self._asked.add(name)
                 asked = kernel.run_for(NOTHING, kernel.ask, cell, Ref(name), WhoLeads(), ANSWER_NS)
-                asked.notify = partial(self._heard, name)
+                asked.notify = partial(self._on_answer, name)
         is_expected = not self._leader and kernel.now_ns < self._lost_ns + FIRST_LEADER_NS
         if not self._leader and not is_expected and self.down is None:
             self._lose_leader(f"{self.node} has no leader")
-        kernel.waits.sleep(cell, SEARCH_NS if is_expected else LOOK_NS).notify = self._look
+        kernel.waits.sleep(cell, SEARCH_NS if is_expected else POLL_NS).notify = self._poll
 
-    def _heard(self, name: str, asked: Wait) -> None:
+    def _on_answer(self, name: str, asked: Wait) -> None:
         """Take the answer of a process. Silence means nothing: a leader may be in a slow handler."""
         self._asked.discard(name)
         if asked.error is not None or name in self._downs:
             return
         leaders: Leaders = asked.value
-        term = leaders.terms.get(0)
+        term = leaders.terms.get(0)  # a node without keys has only shard 0
         if leaders.is_keyed:
             self._announce(Down(ref=Ref(self.node), reason=not_watchable(self._cell.kernel, self.node), final=True))
         elif term is None:
@@ -117,22 +122,22 @@ class LeaderWatch(Actor):
 
 
 def begin_watch(kernel: Kernel, node: str, number: int) -> LeaderWatch:
-    """Start the watch of a node. Nobody sees or records its actor, whose name has a number of its own."""
-    # A client with a key may send only under its own name.
+    """Start the hidden actor that watches a node. `number` makes the actor's name unique."""
+    # A client with a client key may send only under its own name.
     is_client = kernel.process[:1] == "@"
     name = f"{kernel.process}/@leader-{number}" if is_client else f"@leader-{number}/{kernel.process}"
     cell = kernel.cells[name] = Cell(kernel, name, LeaderWatch, {})
-    watch: Any = assemble(LeaderWatch, cell, {})
+    watch = assemble(LeaderWatch, cell, {})
+    assert isinstance(watch, LeaderWatch)
     watch.node = node
     cell.recorded = False
     cell.state = "starting"
     cell.actor = watch
     kernel.direct(cell, "start", None)
-    assert isinstance(watch, LeaderWatch)
     return watch
 
 
 def not_watchable(kernel: Kernel, name: str) -> str:
-    """Return why a keyed node, or one of its entities, cannot be watched."""
+    """Return why a keyed node or an entity cannot be watched."""
     processes = ", ".join(kernel.routing.instances(name.partition(":")[0]))
     return f"{name} cannot be watched; watch the processes: {processes}"

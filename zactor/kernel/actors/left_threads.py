@@ -1,10 +1,11 @@
-"""Threads that outlive their requests. A handler can be cancelled, and the function that it runs in a thread cannot.
+"""Threads that outlive their requests. A handler can be cancelled, but a function in a thread cannot.
 
-Such a *left thread* keeps its place until it returns. An actor is *stuck* for a class of messages when left threads
-hold all places of its handler, or all threads that the actor can use. Each balancer that has asked for the capacity of
-an actor is told of its left threads, and may have the process of a stuck worker restarted.
+If cancellation freed the handler's place, a call that hangs would gather ever more threads. So a *left thread* keeps
+the place until the function returns. An actor is *stuck* when left threads hold all places of a handler, or all threads
+that the actor can use.
 
-None of this is an input or an output of the worker, so its recording does not change.
+A stuck worker looks alive, since the kernel still sends heartbeats. So the kernel tells the worker's balancers, which
+may have the process restarted. None of this is an input or an output of the worker.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ LEFT_THREADS = "$left_threads"
 
 
 class LeftRequest(msgspec.Struct, frozen=True):
-    """A request that has ended, and whose thread goes on: the wire name of its message, and its id."""
+    """A request that has ended while a thread goes on. `message` is the wire name."""
 
     message: str
     id: int
 
 
 class ThreadsLeft(Message[None], wire=f"{BUILT_IN}ThreadsLeft"):
-    """Tells a balancer of all left threads of a worker. `stuck` has the messages for which it has no place left."""
+    """Tells a balancer of all left threads of a worker. `stuck` has the messages for which no place is left."""
 
     worker: str
     requests: tuple[LeftRequest, ...]
@@ -64,7 +65,7 @@ class LeftThreads:
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
 
     def add(self, task: Task, wait: Wait) -> None:
-        """Note that a handler is cancelled at a wait. It leaves a thread if that is what it has waited for."""
+        """Note a left thread, if a cancelled handler was waiting for a thread."""
         operation = wait.operation
         handler = task.cell.handlers.get(task.mail.message.__class__)
         if not isinstance(operation, InThread | Iterate) or handler is None or wait.id not in self._kernel.pending:
@@ -77,7 +78,7 @@ class LeftThreads:
         self._tell_all()
 
     def ended(self, token: int, error: BaseException | None = None) -> None:
-        """Note that an operation has ended. No handler waits for the error of a left thread, so it is logged."""
+        """Note that an operation has ended. The error of a left thread is logged, since no handler waits."""
         thread = self.threads.pop(token, None)
         if thread is None:
             return
@@ -97,23 +98,24 @@ class LeftThreads:
         own = [thread for thread in self.threads.values() if thread.cell is cell]
         counts = Counter(thread.handler.function for thread in own)
         has_no_thread = bool(own) and self._has_no_thread(cell)
-        names = {
-            request.message
-            for thread in own
-            if (has_no_thread and thread.is_pooled) or 0 < thread.handler.concurrency <= counts[thread.handler.function]
-            for request in thread.requests
-        }
+        names: set[str] = set()
+        for thread in own:
+            has_no_place = 0 < thread.handler.concurrency <= counts[thread.handler.function]
+            if has_no_place or (has_no_thread and thread.is_pooled):
+                names.update(request.message for request in thread.requests)
         return tuple(sorted(names))
 
     def _has_no_thread(self, cell: Cell) -> bool:
+        """Return whether left threads fill the pool that an actor uses: a private pool, or the shared pool."""
         pools = self._kernel.waits.threads
         pooled = [thread.cell for thread in self.threads.values() if thread.is_pooled]
         if cell in pools:
             return pooled.count(cell) >= pools[cell].count
-        return 0 < self.shared_count <= sum(each not in pools for each in pooled)
+        in_shared_pool = [each for each in pooled if each not in pools]
+        return 0 < self.shared_count <= len(in_shared_pool)
 
     def warnings(self, cell: Cell) -> dict[str, str]:
-        """Return the early warning about the left threads of an actor, if it has any."""
+        """Return the early warning about the left threads of an actor, if any."""
         own = [thread for thread in self.threads.values() if thread.cell is cell]
         if not own:
             return {}
@@ -136,7 +138,7 @@ class LeftThreads:
             self._tell(worker, balancer)
 
     def _tell_all(self, *also: Cell) -> None:
-        """Tell the balancers of all workers here that have left threads, since they may share a pool."""
+        """Tell the balancers of all local workers with left threads. Workers that share a pool get stuck together."""
         for cell in dict.fromkeys((*also, *(thread.cell for thread in self.threads.values()))):
             for balancer in self._balancers.get(cell.name, ()):
                 self._tell(cell, balancer)

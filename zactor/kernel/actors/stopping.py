@@ -1,8 +1,11 @@
-"""The orderly stop of nodes: they work off the mail that waited, and then `life.py` gives `on_stop` its turn.
+"""The orderly stop of nodes. This file decides when a node stops, and `life.py` then calls `on_stop`.
 
-Nodes stop in waves, senders before their receivers, so that the work of one still reaches the next. Each node has its
-`stop_timeout` from the start of its wave. Invariant: nothing here is an input of an actor. It only decides when an
-actor takes no more mail, and when it stops; so a replay needs none of it.
+Stopping at once would drop the waiting mail. Waiting for an empty mailbox might never end, since timers and other nodes
+keep sending. So a node works off exactly the mail that was waiting when the stop began (`_Backlog`), for at most the
+node's `stop_timeout`.
+
+That work may send messages to other nodes. So nodes stop in *waves*, senders before receivers, and each wave has the
+full time. Nothing here is an input of an actor, so a replay needs none of this. Begin with `Stopping.stop_nodes`.
 """
 
 from __future__ import annotations
@@ -20,20 +23,25 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 STOP_TIMEOUT_NS = 10_000_000_000
-"""The time for the stop of a node, unless its topology sets another."""
+"""The default of `stop_timeout`."""
 
 MAIL_SHARE = 0.75
-"""The share of that time for the mail of a kind that has an `on_stop`."""
+"""The share of `stop_timeout` for the mail, if the rest is needed for an `on_stop`."""
 
 LEAST_NS = 1_000_000_000
-"""The time that an `on_stop` gets even if the `stop_timeout` is over. A node that restarts, and a handler that has
-begun after the stop, are waited for so long."""
+"""The time that an `on_stop` gets even after the `stop_timeout`.
+
+A stop also waits this long for a node that restarts, and for a handler that began during the stop.
+"""
 
 LOOK_NS = 2_000_000
-"""The time between two looks at a node that works off its mail. So the turns of actors need no check of their own."""
+"""The time between two checks of a stopping node. A check in each turn would slow all actors, all the time."""
 
-KILLED, UNFINISHED = "killed: ", "unfinished: "
-"""The beginnings of the reason of a stop in which code was cut off, and of one that left work undone."""
+KILLED = "killed: "
+"""Begins the reason of a stop that has cut off running code."""
+
+UNFINISHED = "unfinished: "
+"""Begins the reason of a stop that has left work undone."""
 
 
 class StoppingSteps(Protocol):
@@ -50,7 +58,7 @@ class StoppingSteps(Protocol):
 
 
 def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
-    """Return names in groups, so that each comes before its receivers. Rings, and all between them, are one group."""
+    """Return names in groups, senders before receivers. All cycles, and the names between cycles, form one group."""
     onward = {
         name: [each for each in dict.fromkeys(targets) if each != name and each in receivers]
         for name, targets in receivers.items()
@@ -61,11 +69,12 @@ def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
         for target in targets:
             backward[target].append(name)
     last = _peel(backward)
-    return [*first, *([list(backward)] if backward else []), *reversed(last)]
+    in_cycles = [list(backward)] if backward else []
+    return [*first, *in_cycles, *reversed(last)]
 
 
 def _peel(edges: dict[str, list[str]]) -> list[list[str]]:
-    """Remove and return the names to which no edge leads, again and again (Kahn 1962)."""
+    """Remove the names to which no edge leads, layer by layer, and return the layers (Kahn 1962)."""
     counts = Counter(target for targets in edges.values() for target in targets)
     found = []
     wave = [name for name in edges if not counts[name]]
@@ -80,7 +89,7 @@ def _peel(edges: dict[str, list[str]]) -> list[list[str]]:
 
 
 class _Backlog:
-    """The messages that waited for one actor at a moment, and the handlers that worked for others then."""
+    """The work that one actor had at the start of a stop: waiting messages, and handlers that serve other actors."""
 
     def __init__(self, cell: Cell, now_ns: int) -> None:
         self.cell = cell
@@ -88,7 +97,7 @@ class _Backlog:
         begun = [mail for task in self.running for mail in mails_of(task.mail)]
         self._mail: dict[int, Mail] = {id(mail): mail for mail in (*cell.waiting_mail(), *begun)}
         self._job_ids = {*(cell.laters or ()), *(mail.id for mail in self._mail.values())}  # those that may be jobs
-        self._up_ns = now_ns
+        self._up_ns = now_ns  # when the actor was last seen able to work
 
     def jobs(self) -> Iterator[JobAsk]:
         """Yield the jobs among the messages that the actor has accepted, and not finished."""
@@ -98,7 +107,9 @@ class _Backlog:
     def waits(self) -> bool:
         """Return whether some of the messages were not begun."""
         cell = self.cell
-        heads = [*islice(cell.mailbox, 1), *(() if cell.dispatcher is None else cell.dispatcher.heads())]
+        heads = list(islice(cell.mailbox, 1))
+        if cell.dispatcher is not None:
+            heads += cell.dispatcher.heads()
         if cell.deferred is not None:  # its messages leave the mailbox and return, so they may stand anywhere
             heads += [*cell.deferred.heads(), *cell.mailbox]
         return any(id(mail) in self._mail for mail in heads)
@@ -110,10 +121,11 @@ class _Backlog:
     def left(self) -> int:
         """Return the number of the messages that are not done."""
         begun = [mail for task in self.tasks() for mail in mails_of(task.mail)]
-        return sum(id(mail) in self._mail for mail in (*self.cell.waiting_mail(), *begun)) + len(list(self.jobs()))
+        unfinished = [mail for mail in (*self.cell.waiting_mail(), *begun) if id(mail) in self._mail]
+        return len(unfinished) + len(list(self.jobs()))
 
     def goes_on(self, now_ns: int) -> bool:
-        """Return whether there is work left, and an actor to do it."""
+        """Return whether work is left, and the actor is able to work."""
         cell = self.cell
         if cell.state == "ready" or (cell.state == "starting" and not cell.generation):
             self._up_ns = now_ns
@@ -125,12 +137,12 @@ class _Backlog:
 
 
 def _is_for_another(cell: Cell, task: Task) -> bool:
-    """Return whether another actor has caused a handler. What an actor begins by itself may be a loop without end."""
+    """Return whether a handler serves another actor. An actor's own message may start a loop that never ends."""
     return task.mail.sender is not None and task.mail.sender is not cell
 
 
 class _NodeStop:
-    """The stop of one node. Its own mail comes first, then that of its children, generation by generation."""
+    """The stop of one node. The node's own mail comes first, then the children's, then the grandchildren's."""
 
     def __init__(self, cell: Cell, because: str, now_ns: int, timeout_ns: int) -> None:
         self.cell = cell
@@ -141,7 +153,7 @@ class _NodeStop:
         self._generation = [cell]
         self._backlogs = [_Backlog(cell, now_ns)]
         self._given_up: list[_Backlog] = []
-        self.is_linked = False  # another node of its wave may still need it
+        self.is_linked = False  # another node of the wave may still need this node
         self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
 
     def works(self, now_ns: int) -> bool:
@@ -164,21 +176,22 @@ class _NodeStop:
         return False
 
     def _close_early(self, backlog: _Backlog) -> None:
-        """Keep an actor from beginning a newer message when it is done with the last one that waited."""
+        """Keep an actor that works on the last message of the backlog from beginning a newer message."""
         cell = backlog.cell
         if not (self.is_linked or cell.children or backlog.waits()) and any(task.busy for task in backlog.tasks()):
             cell.is_closed = True
 
     def is_quiet(self, now_ns: int) -> bool:
-        """Let the node take no more mail. Return whether the handlers that it has begun meanwhile are done."""
+        """Close the node's mailbox. Return whether the last handlers and commits have ended, or the time is over."""
         cell = self.cell
         cell.is_closed = cell.held = True
         self._until_ns = min(self._until_ns, now_ns + LEAST_NS)
         is_syncing = cell.durable is not None and cell.durable.is_syncing
-        return now_ns >= self._until_ns or not (is_syncing or any(_is_for_another(cell, t) for t in cell.tasks or ()))
+        has_handlers = any(_is_for_another(cell, task) for task in cell.tasks or ())
+        return now_ns >= self._until_ns or not (is_syncing or has_handlers)
 
     def reason(self) -> str:
-        """Return the reason for the stop, or what was left undone."""
+        """Return the reason for the stop. If work was left undone, describe that work instead."""
         backlogs = (*self._backlogs, *self._given_up)
         left = sum(each.left() for each in backlogs)
         steps = self.cell.kernel.stopping.steps.get(self.cell)
@@ -190,8 +203,9 @@ class _NodeStop:
             return f"{UNFINISHED}it was not ready, and {_messages(left)} left"
         after = f"after {format_duration(self._mail_ns)}; raise its stop_timeout"
         for each in self._backlogs:
-            for task in (task for task in each.running if task in (each.cell.tasks or ())):
-                return f"{KILLED}its handler of {type(task.mail.message).__name__} was cut off {after}"
+            for task in each.running:
+                if task in (each.cell.tasks or ()):
+                    return f"{KILLED}its handler of {type(task.mail.message).__name__} was cut off {after}"
         return f"{UNFINISHED}{_messages(left)} left {after}"
 
 
@@ -218,10 +232,10 @@ class Stopping:
         cells = self._kernel.cells
         receivers = {name: list(self._receivers(cells[name])) for name in names if name in cells}
         self._waves += [(wave, because) for wave in waves(receivers)]
-        self._go_on()
+        self._begin_next_wave()
 
     def left_ns(self, cell: Cell) -> int:
-        """Return the time for an `on_stop` that begins now. That of a child counts for its node."""
+        """Return the time for an `on_stop` that begins now. A child uses up the time of the node."""
         while cell.parent is not None:
             cell = cell.parent
         timeout_ns = self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS)
@@ -230,12 +244,12 @@ class Stopping:
         return max(self.stops[cell].end_ns - self._kernel.world.now_ns(), LEAST_NS)
 
     def gone(self, cell: Cell) -> None:
-        """Note that a node has stopped."""
+        """Note that a node has stopped. The last node of a wave starts the next wave."""
         del self.stops[cell]
         self.steps.pop(cell, None)
-        self._go_on()
+        self._begin_next_wave()
 
-    def _go_on(self) -> None:
+    def _begin_next_wave(self) -> None:
         while self._waves and not self.stops:
             self._begin(*self._waves.popleft(), is_wave=True)
 
@@ -257,21 +271,21 @@ class Stopping:
                 self.steps[cell].begin_stop(now_ns)
             if cell.mailbox:
                 kernel.slow.watched.add(cell)  # its turns end in time, however slow its handlers are
-        self._look([self.stops[cell] for cell in cells], [])
+        self._check([self.stops[cell] for cell in cells], [])
 
-    def _look(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
-        """Stop the nodes that are done. Those that others of the wave link to go on until all are."""
+    def _check(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
+        """Stop the nodes that are done. A node to which others of the wave link serves until all are done."""
         kernel = self._kernel
         now_ns = self._kernel.world.now_ns()
-        still = [stop for stop in working if stop.works(now_ns)]
-        done = set(working) - set(still)
+        still_working = [stop for stop in working if stop.works(now_ns)]
+        done = set(working) - set(still_working)
         waiting = []
         for stop in (*idle, *(each for each in working if each in done)):
             if stop.cell.state == "stopped":
                 continue
-            if (stop.is_linked and still) or not stop.is_quiet(now_ns):
+            if (stop.is_linked and still_working) or not stop.is_quiet(now_ns):
                 waiting.append(stop)
             else:
                 kernel.direct(stop.cell, "stop", stop.reason())
-        if still or waiting:
-            kernel.waits.at(now_ns + LOOK_NS, lambda: self._look(still, waiting))
+        if still_working or waiting:
+            kernel.waits.at(now_ns + LOOK_NS, lambda: self._check(still_working, waiting))

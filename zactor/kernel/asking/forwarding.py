@@ -1,7 +1,10 @@
 """Requests and answers that pass through an actor undecoded: `Actor.forward`, and the fast paths of `Opaque`.
 
-A balancer or a gateway does little else, so the letters are written here directly. Each fast path returns False in
-any unusual case, and the ordinary path then does the same with all its checks and errors.
+A balancer does not have the classes of the requests, and would gain nothing by decoding and encoding each request. So
+the bytes travel on as an `Opaque`, and a callback takes the place of a suspended handler.
+
+All requests of a pool pass one balancer, so the letters are written here directly. Each fast path returns False in any
+unusual case, and the ordinary path then does the same with all checks and errors.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking, 
 from zactor.kernel.connections.link import OPEN, PeerLink
 from zactor.kernel.formats.wire import (
     CHAIN_LENGTH_MAX,
+    CONTROL,
     FRAME_BYTES,
     INDEPENDENT,
     JOB,
@@ -32,10 +36,10 @@ DAY_NS = 86_400_000_000_000
 """How long the target of a `forward` may take for a request that has no deadline."""
 
 PASSED_FLAGS = PATIENT | JOB | INDEPENDENT
-"""The flags of a request that its target gets, too."""
+"""The flags that a forwarded request keeps."""
 
 FRAMES_MAX = 8
-"""Waiting frames up to which an answer takes the fast path. One turn closes a few, and they hold 2 MiB at most."""
+"""An answer takes the fast path only up to this many waiting frames, 2 MiB. Beyond, `backlogs.py` has to count."""
 
 
 def forward(
@@ -47,7 +51,7 @@ def forward(
     done: Callable[[Any, Any, Any], None],
     tag: Any,
 ) -> Wait:
-    """Do an `Actor.forward`."""
+    """Ask `target` on behalf of the asker of `later`, and have `done(tag, answer, error)` called with the result."""
     if message.is_stream and later is not None:
         relayed = kernel.streams.relay(cell, later, target, message)
         relayed.notify = partial(_ended, done, tag)
@@ -62,7 +66,7 @@ def forward(
     if parent is not None:
         deadline_ns = parent.deadline_ns
         depth = parent.depth + 1
-        flags = SHIELDED | parent.flags & PASSED_FLAGS
+        flags = SHIELDED | (parent.flags & PASSED_FLAGS)
     number = kernel.sequence + 1
     wait = Wait(cell, number, deadline_ns, target, parent, depth, message, flags)
     if link is not None and target.cell is None and post_ask(kernel, link, wait, mail, now_ns):
@@ -78,7 +82,8 @@ def forward(
             wait = kernel.ask(cell, target, message, deadline_ns - now_ns, None, flags)
         finally:
             kernel.current = before
-    wait.mail, wait.notify = mail, partial(_ended, done, tag)
+    wait.mail = mail
+    wait.notify = partial(_ended, done, tag)
     return wait
 
 
@@ -107,7 +112,10 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     else:
         asked = asking(wait, now_ns)
     try:
-        body = message.body if cause.size and message is cause.message else unwrap(message)[1]  # a frame was checked
+        if cause.size and message is cause.message:  # the decoder of the frame has checked this body
+            body = message.body
+        else:
+            _, body, _ = unwrap(message)
         batch.add(kind, target.name, wait.cell.name, number, cause.id, cause.root or number, kernel.hlc, body, asked)
     except Exception:  # the ordinary path raises it again
         return False
@@ -120,11 +128,11 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
 
 
 def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> bool:
-    """Add a small `Opaque` answer to the open frame of its asker's link. Return whether that was possible."""
+    """Add a small `Opaque` answer to the open frame for the asker. Return whether that was possible."""
     link = kernel.peers.links.get(ask.process)
     if link is None or link.ours != OPEN or answer.blobs:
         return False
-    lane = link.lanes[0]
+    lane = link.lanes[CONTROL]
     kind = "$reply" if answer.layout is None else "$reply" + answer.layout.mark
     if answer.layout is not None and kind not in lane.kinds:
         return False
@@ -134,7 +142,7 @@ def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> b
     cause = kernel.current
     load = cell.load() if ask.wants_load else None
     try:
-        body = unwrap(answer)[1]
+        _, body, _ = unwrap(answer)
         batch.add(kind, "", cell.name, ask.id, cause.id, cause.root, kernel.hlc, body, None, (), LETTER_BYTES, load)
     except Exception:  # the ordinary path uses the bulk lane, or tells the asker why it gets no answer
         return False

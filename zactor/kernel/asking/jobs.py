@@ -1,10 +1,11 @@
-"""Messages that nobody waits for, and that an actor answers by a `Later`: their failures become dead letters.
+"""Jobs: messages that nobody waits for, and that an actor has accepted for later, as a balancer does.
 
-A *job* is such a message that an actor has accepted, as a balancer does. The kernel keeps a `JobAsk` for it among the
-promises of that actor, as it does for an ask. So whatever would have failed an asker reports the loss of the job: an
-error, a `Later` that is dropped, a restart or a stop. An orderly stop waits for the jobs.
+A lost ask fails the asker, but a lost job would go unnoticed. Reporting that in each path of the balancer would miss
+the balancer's own restart. So the kernel keeps a stand-in for the asker, a `JobAsk`, among the actor's `Later`s.
+Whatever would have failed an asker now makes a dead letter: an error, a dropped `Later`, a restart or a stop.
 
-A process that is killed reports nothing. So its log always has an upper bound of the jobs that it holds, for `lost`.
+A killed process reports nothing, and a log line for each job would cost too much. So the log always has an upper bound
+of the jobs in the process, which `zactor lost` reads.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 JOB_DEADLINE_NS = ENDLESS_NS // 2
-"""The deadline of a job: 36 years of a clock that begins with the computer. An endless ask would end with its asker."""
+"""The deadline of a job: 36 years after the computer's start. An ask without a deadline would end with the asker."""
 
 FAILED = "failed"
 """The reason of a dead letter whose work has failed, and for whose error nobody has waited."""
@@ -41,33 +42,35 @@ _REASONS: tuple[tuple[type[BaseException], str], ...] = (
 
 
 HELD_MIN = 8
+"""The lowest bound that is logged, so that a few jobs cost only one line."""
+
 HELD_LOOK_NS = 2_000_000_000
-"""The lowest bound of jobs that is logged, and the time after which a bound is lowered. So few jobs cost a line."""
+"""The time between two checks whether the bound can be lowered."""
 
 
 class JobCounts:
-    """The jobs of one kernel. `held`: those that have not ended. `lost`: their dead letters, by actor and reason."""
+    """The counts of the jobs of one kernel."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.held = 0
-        self.held_max = 0  # as the log has it
-        self.lost: Counter[tuple[str, str]] = Counter()
+        self.held = 0  # jobs that have not ended
+        self.held_max = 0  # the bound in the log
+        self.lost: Counter[tuple[str, str]] = Counter()  # dead letters, by actor and reason
 
     def raise_bound(self) -> None:
-        """Log a bound with room for as many jobs again."""
+        """Log a bound of twice the present jobs."""
         if not self.held_max:
-            self._look_soon()
+            self._check_soon()
         self._log(max(2 * self.held, HELD_MIN))
 
-    def _look_soon(self) -> None:
+    def _check_soon(self) -> None:
         self._kernel.waits.at(self._kernel.world.now_ns() + HELD_LOOK_NS, self._lower_bound)
 
     def _lower_bound(self) -> None:
         if self.held <= self.held_max // 4 and (self.held_max > HELD_MIN or not self.held):
-            self._log(self.held and max(2 * self.held, HELD_MIN))
+            self._log(max(2 * self.held, HELD_MIN) if self.held else 0)
         if self.held_max:
-            self._look_soon()
+            self._check_soon()
 
     def _log(self, held_max: int) -> None:
         self.held_max = held_max
@@ -75,7 +78,7 @@ class JobCounts:
 
 
 def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
-    """Do a `Later.accept`."""
+    """Make a job of the message of a `Later`. Return False if the asker waits for more than the acceptance."""
     mail: Mail = later.mail
     if mail.ask is not None:
         if not mail.ask.flags & ACCEPTANCE:  # another balancer has accepted it, and waits for its end
@@ -97,7 +100,7 @@ def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
 
 
 def _is_stopping(kernel: Kernel, cell: Cell) -> bool:
-    """Return whether a node has begun to stop. That is no input of its actor, so it is recorded as a clock is."""
+    """Return whether a node has begun to stop. The actor can observe that, so the tap gets the reading."""
     is_stopping = int(cell in kernel.stopping.stops)
     return bool(is_stopping if kernel.tap is None else kernel.tap.reading(cell, is_stopping))
 
@@ -105,7 +108,7 @@ def _is_stopping(kernel: Kernel, cell: Cell) -> bool:
 def unheard(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException, *, is_job: bool = False) -> None:
     """Report the error of a message whose sender does not wait. A refusal is an answer, and is only logged.
 
-    This is no output of the actor, so a replay does not compare it.
+    The report is no output of the actor, and so is not compared in a replay.
     """
     if not mail.id:  # a `Later` that was made outside of a handler stands for no message
         return

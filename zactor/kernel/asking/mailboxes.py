@@ -1,7 +1,8 @@
 """Removal of an ask from the middle of a mailbox, at a cost that does not grow with the mailbox.
 
-A mailbox is a `deque`, which is the fastest queue and has no index. The first search of a long mailbox replaces it by
-an `IndexedMailbox`, until it is empty. So only actors whose asks are cancelled pay for the index.
+A mailbox is a `deque`. Searching a deque for each of 10,000 cancelled asks would take quadratic time, and an index in
+every mailbox would slow each `tell`. So the first search of a long mailbox builds an `IndexedMailbox`, which gives way
+to a deque again when empty.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from typing import Self
 from zactor.kernel.cell import Cell, Mail
 
 SEARCH_MAX = 32
-"""Most messages that are searched one by one. That takes about as long as to answer an ask."""
+"""A mailbox up to this length is searched without an index. That takes about as long as an answer."""
 
 
 class IndexedMailbox:
-    """A mailbox that finds an ask by its id. It has those methods of a `deque` that the kernel and its taps use."""
+    """A mailbox that finds an ask by id, with the methods of a `deque` that the kernel and the taps use."""
 
     __slots__ = ("_cell", "_count", "_mail", "_places")
 
@@ -56,9 +57,9 @@ class IndexedMailbox:
         """Remove and return the first message."""
         return self._forget(*self._mail.popitem(last=False))
 
-    def find(self, number: int, process: str) -> Mail | None:
-        """Return the ask that a process has sent with this id, if it is here."""
-        return self._mail.get(self._places.get((process, number), 0))
+    def find(self, ask_id: int, process: str) -> Mail | None:
+        """Return the ask that a process has sent with this id, or None."""
+        return self._mail.get(self._places.get((process, ask_id), 0))
 
     def remove(self, mail: Mail) -> None:
         """Remove an ask that `find` has returned."""
@@ -74,18 +75,18 @@ class IndexedMailbox:
         return mail
 
 
-def find_ask(cell: Cell, number: int, process: str) -> Mail | None:
-    """Return the ask with this id in an actor's mailbox. `process` has sent it; "" is this process."""
+def find_ask(cell: Cell, ask_id: int, process: str) -> Mail | None:
+    """Return the ask with this id in an actor's mailbox. `process` is the asker's process, or "" for this process."""
     if cell.mailbox.__class__ is deque and len(cell.mailbox) > SEARCH_MAX:
         cell.mailbox = IndexedMailbox(cell)
     mailbox = cell.mailbox
     if isinstance(mailbox, IndexedMailbox):
-        return mailbox.find(number, process)
-    return next((mail for mail in mailbox if mail.id == number and mail.ask and mail.ask.process == process), None)
+        return mailbox.find(ask_id, process)
+    return next((mail for mail in mailbox if mail.id == ask_id and mail.ask and mail.ask.process == process), None)
 
 
 def remove_ask(cell: Cell, mail: Mail) -> None:
-    """Remove an ask that `find_ask` has returned. The actor must not be in its turn, which counts its messages."""
+    """Remove an ask that `find_ask` has returned. Never call this in the actor's turn, which has counted the mail."""
     mailbox = cell.mailbox
     if isinstance(mailbox, IndexedMailbox):
         mailbox.remove(mail)

@@ -1,7 +1,10 @@
-"""Rights of a client with its own key: the allowed operations, and their nodes.
+"""The rights of a client that has a client key: the allowed operations, and the nodes.
 
-They are checked for each letter that the client sends. Processes, and clients that can read the topology's own book,
-have no limits.
+Such a client runs a kernel, too, and could write any letter. So the receiving process checks each letter, and checks
+more than the target. A forged sender, chain or control letter could pose as another actor, or fetch the stored answer
+for another client's idempotency key.
+
+Processes of the topology, and clients that can read the address book, have no limits.
 """
 
 from __future__ import annotations
@@ -22,8 +25,10 @@ RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
 CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
-"""Letters between kernels that any client may send: each concerns only its own asks and its own connection, or gets an
-answer that its rights allow. The others are for processes, which trust each other."""
+"""The control letters that any client may send.
+
+Each concerns only the client's own asks and connection, or gets an answer that is cut to the client's rights.
+"""
 
 FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun")}
 """The built-in messages of durable nodes that a client may ask."""
@@ -47,13 +52,13 @@ FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
 """Other messages that only commands may send, since they change the shards of a node."""
 
 NAMES_MAX = 4096
-"""Most names whose patterns are remembered as checked."""
+"""The size of the cache of `covers`."""
 
 
 class Rights(msgspec.Struct, frozen=True):
-    """The rights of one client. `name` is that of its key, and `nodes` are names and patterns.
+    """The rights of one client. `name` is the name of the client key, and `nodes` are names and patterns.
 
-    A name means all replicas of a node, too; and the actors below a node belong to it.
+    The name of a node includes the node's replicas, children and entities.
     """
 
     name: str
@@ -87,14 +92,15 @@ class Rights(msgspec.Struct, frozen=True):
         return f"{', '.join(self.granted)} {' '.join(self.nodes)}"
 
     def objection(self, process: str, kind: str, target: str, sender: str, letter: Letter) -> str:
-        """Return why a letter of this client is refused, or "". `process` is the client's name in this run."""
+        """Return why a letter of this client is refused, or "". `process` is the name of the client's kernel."""
         if kind[:1] == "$":
             if kind in ("$watch", "$subscribe"):
                 return "" if self.allow("watch", target) else self.refusal("watch", target)
             return "" if kind.partition("#")[0] in CONTROLS else f"{kind} is for processes"
         if sender.partition("/")[0] != process or letter.id >> _ORIGIN_BITS != CLIENT_NUMBER:
             return f"a client does not speak as {sender}"
-        wire, chain = kind.partition("#")[0], () if letter.ask is None else letter.ask.chain
+        wire = kind.partition("#")[0]
+        chain = () if letter.ask is None else letter.ask.chain
         if wire == WhoLeads.wire:
             return "" if self.concern(target) else self.refusal("ask", target)
         is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS
@@ -102,21 +108,33 @@ class Rights(msgspec.Struct, frozen=True):
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"
-        has_session = bool(chain) and chain[1][0] not in (INSPECTED, WAITING)
-        if has_session and not all(_may_use(self.name, *each) for each in chain[::3]):
+        sort = _sort_of(chain)
+        has_session = bool(chain) and sort not in (INSPECTED, WAITING)
+        sessions = chain[::3]  # the client's session, and that of an idempotency key: see `addresses.ROUTED`
+        if has_session and not all(_may_use(self.name, session, number) for session, number in sessions):
             return "a client uses only its own idempotency keys"
-        what: Right = "tell" if letter.ask is None or (chain and chain[1][0] == SENT) else "ask"
+        what: Right = "tell" if letter.ask is None or sort == SENT else "ask"
         what = self.needed_for(wire, what)
         return "" if self.allow(what, target) else self.refusal(what, target)
 
 
 _ORIGIN_BITS = INCARNATION_BITS + SEQUENCE_BITS
 
+_SORTS_BY_LENGTH = {2: (FIRST, AGAIN), 3: ROUTED, 4: (ASKED, REPEATED)}
+
+
+def _sort_of(chain: Chain) -> str:
+    """Return the sort of a numbered ask, which stands in the second link of the chain; "" if there is none."""
+    if len(chain) < 2:
+        return ""
+    sort, _ = chain[1]
+    return sort
+
 
 def _is_of_a_session(chain: Chain) -> bool:
     """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
-    sorts = {2: (FIRST, AGAIN), 3: ROUTED, 4: (ASKED, REPEATED)}.get(len(chain), ())
-    is_named = chain[0][0][:1] == "$" and bool(sorts) and chain[1][0] in sorts
+    session, _ = chain[0]
+    is_named = session.startswith("$") and _sort_of(chain) in _SORTS_BY_LENGTH.get(len(chain), ())
     return is_named and not any(number >> SEQUENCE_BITS for _, number in chain)
 
 
@@ -127,7 +145,7 @@ def _may_use(owner: str, session: str, number: int) -> bool:
 
 @functools.lru_cache(maxsize=NAMES_MAX)
 def covers(nodes: tuple[str, ...], actor: str) -> bool:
-    """Return whether an actor is one of these nodes, one of their replicas, below one of them, or their entity."""
+    """Return whether an actor is one of these nodes, or a replica, child or entity of such a node."""
     parts = actor.partition(":")[0].partition("#")[0].split("/")
     names = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
     return any(fnmatch.fnmatchcase(name, node) for name in names for node in nodes)

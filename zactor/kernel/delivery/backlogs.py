@@ -1,11 +1,14 @@
-"""Answers that wait for their readers. When too many wait, the actors that give them wait; nothing is dropped.
+"""Back-pressure for answers: a process that reads slowly has to wait with further requests.
 
-A process is *behind* when `BEHIND_BYTES` of answers wait in the outbox for it. An actor that answers such a process
-*defers* it: see `deferring.py`. When the answers for all processes together fill this one, such an actor defers all of
-them. Only a client that breaks the rule of progress (`progress.py`) loses its link. A gateway applies that rule to its
-own callers, and a process of the topology is judged by its heartbeats.
+A small request can have a large answer, so a slow reader could fill this process with answers. Refusing an answer is no
+remedy: the handler has done the work by then. So the next requests have to wait instead.
 
-Invariant: the answers that wait exceed these bounds only by those of handlers that had begun. Begin with `answered`.
+A reader is *behind* when `BEHIND_BYTES` of answers wait in the outbox. An actor that answers such a reader *defers* the
+reader's further messages (`deferring.py`). When the answers for all readers together exceed `FULL_BYTES`, such an actor
+defers all other processes. Only handlers that had begun already can push the answers beyond these bounds.
+
+Nothing is dropped, unless a client breaks the rule of progress (`connections/progress.py`) and loses the session.
+Gateways judge their own callers, and processes of the topology are judged by heartbeats. Begin with `answered`.
 """
 
 from __future__ import annotations
@@ -26,35 +29,38 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 BEHIND_BYTES = OUTBOX_BYTES
-"""Bytes of unsent answers from which on a client is behind. It has caught up at half of that."""
+"""A client is behind above this many bytes of unsent answers, and has caught up at half as many."""
 
 PROCESS_BEHIND_BYTES = 3 * BEHIND_BYTES
-"""The same for a process of the topology. There are few of those, and their small messages should seldom wait."""
+"""The same limit for a process of the topology. Such processes are few, and their messages should seldom wait."""
 
 SHARE_BYTES = 2 * BEHIND_BYTES
+"""One reader counts towards `FULL_BYTES` with at most this, so that two slow readers hold up nobody else."""
+
 FULL_BYTES = 3 * SHARE_BYTES
-"""Bytes of unread answers that fill a process. A reader counts with at most `SHARE_BYTES`, so that one or two slow
-readers hold up no other caller."""
+"""This many bytes of unread answers fill a process."""
 
 PASSING_BYTES_MAX = 128 << 20
-"""Bytes of unsent answers for clients from which on this process takes no more large answers from other processes. A
-balancer cannot stop the answers of requests that its workers have begun, so those have to wait at the workers."""
+"""Above this many unsent bytes for clients, a process takes no more large answers from other processes.
+
+A balancer cannot stop the requests that workers have begun, so the answers have to wait at the workers.
+"""
 
 CONTROL_FRAMES_MIN = 32
-"""Waiting frames up to which the control lane is not counted. They hold less than `BEHIND_BYTES`."""
+"""The control lane is counted only above this many waiting frames. Fewer frames hold less than `BEHIND_BYTES`."""
 
 UNCOUNTED_BYTES = 512 << 10
-"""Bytes of large answers after which a reader is counted within a turn. Each flush counts it, too."""
+"""Within a turn, a reader's backlog is counted again after this many bytes of large answers."""
 
 FULL_LOOK_NS = 5_000_000
-"""The time between two counts in a full process. An acknowledgement frees memory, and wakes nothing up."""
+"""The time between two counts in a full process. Polling is needed, since an acknowledgement starts no pass."""
 
 JUDGE_NS = 1_000_000_000
 """The time between two checks of the progress of clients."""
 
 
 class _LargeAnswer(msgspec.Struct, gc=False):
-    """An answer on the bulk lane. `end` is the number of all bytes of that lane up to its last one."""
+    """An answer on the bulk lane. `end` is the position of the answer's last byte, among all bytes of the lane."""
 
     end: int
     size: int
@@ -83,7 +89,7 @@ class _Reader:
         self.was_behind = False
         self.uncounted_bytes = 0
         self.unsent_bytes = 0
-        self.share_bytes = 0  # what it adds to the unread answers of all readers
+        self.share_bytes = 0  # this reader's part of the unread answers of all readers
         self.progress: ReaderProgress | None = None  # while answers wait for a client
         self._large: deque[_LargeAnswer] = deque()
         self._large_bytes = 0
@@ -126,9 +132,9 @@ class Backlogs:
         self._is_judge_due = False
 
     def answered(self, cell: Cell | None, link: PeerLink, large_bytes: int, asked: Any) -> None:
-        """Note an answer on the bulk lane with its size, or with 0 one on a control lane that has many frames.
+        """Count an answer, and have the answering actor defer the reader if too many answers wait.
 
-        `asked` is the message that it answers, or its class.
+        `large_bytes` is 0 for a small answer on a crowded control lane. `asked` is the request, or the request's class.
         """
         reader = self.readers.get(link)
         is_new = reader is None and bool(self.readers)  # many readers with one answer each can fill a process
@@ -146,7 +152,7 @@ class Backlogs:
                 fields = {"reader": link.process, "waiting_bytes": reader.unsent_bytes}
                 self._kernel.world.log("info", "" if cell is None else cell.name, "reader_behind", fields)
         if not self._is_full and self._share_bytes > FULL_BYTES:
-            self._look_if_full()
+            self._check_if_full()
         if cell is None or cell.state == "stopped":
             return
         if self._is_full:
@@ -155,7 +161,7 @@ class Backlogs:
             self._defer(cell, link.process, asked)
 
     def flushed(self, link: PeerLink) -> None:
-        """Note that frames of a link have left. Let the actors go on that have waited for its reader."""
+        """Count again after frames have left. Resume the deferred work if the reader has caught up."""
         reader = self.readers.get(link)
         if reader is None:
             return
@@ -182,7 +188,7 @@ class Backlogs:
             self._resume(link.process)
 
     def pause(self, is_paused: bool) -> None:
-        """Take no more large answers from other processes, or take them again. A gateway does so for its callers."""
+        """Stop or resume taking large answers from other processes. A gateway pauses while callers are slow."""
         self._is_paused = is_paused
         self._decide_on_bulk()
 
@@ -202,12 +208,12 @@ class Backlogs:
             self._kernel.peers.relieved()
 
     # --- a full process
-    def _look_if_full(self) -> None:
+    def _check_if_full(self) -> None:
         for reader in self.readers.values():
             self._count(reader)
         self._is_full = self._share_bytes > FULL_BYTES - SHARE_BYTES // 2
         if self._is_full:
-            self._kernel.waits.at(self._kernel.world.now_ns() + FULL_LOOK_NS, self._look_if_full)
+            self._kernel.waits.at(self._kernel.world.now_ns() + FULL_LOOK_NS, self._check_if_full)
         else:
             self._resume(EVERYBODY)
 
@@ -230,6 +236,7 @@ class Backlogs:
             self._kernel.waits.at(self._kernel.world.now_ns() + JUDGE_NS, self._judge)
 
     def _judge(self) -> None:
+        """End the sessions of the clients that break the rule of progress."""
         kernel = self._kernel
         self._is_judge_due = False
         now_ns = kernel.world.now_ns()

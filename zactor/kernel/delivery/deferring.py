@@ -1,14 +1,14 @@
-"""The work that an actor puts off for a process that is behind with its answers. `backlogs.py` decides when.
+"""The work that an actor puts off for a process that is slow to read answers. `backlogs.py` decides when.
 
-The messages of that process leave the mailbox, and the queues of handlers, for a queue of their own. So they keep their
-order, and the messages of all others pass them. When the process has caught up, its messages return to the mailbox, as
-many at a time as a turn takes.
+Holding the whole mailbox would let one slow reader stop the actor for everybody. So only the messages of that process
+move to a separate queue, in their order, and the messages of all others pass. When the process has caught up, the
+messages return a turn's worth at a time. Returning all at once would mean sorting all again after the next few answers.
 
-The classes of the messages whose answers have piled up are *heavy*. Where no order has to be kept, only those wait: an
-interleaved handler of a heavy message is not resumed, and an `INDEPENDENT` ask of another class is not deferred.
+A class of messages is *heavy* if its answers have piled up. Where no order has to be kept, only heavy messages wait:
+their interleaved handlers are not resumed, while an `INDEPENDENT` ask of another class passes.
 
-A replay needs almost none of this, since a recording has the order in which the actor was fed. Only a message that
-leaves the queue of a handler was fed before, so its removal is the input `deferred`. Begin with `begin_turn`.
+A recording has the order in which the actor was fed, so a replay needs almost none of this. Only a message in the queue
+of a handler was fed already, so removing such a message is an input, `deferred`. Begin with `begin_turn`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ EVERYBODY = "*"
 
 
 class ReadersBehind(Message[None], wire=f"{BUILT_IN}ReadersBehind"):
-    """Names the requests whose answers pile up, for an actor that holds them in `Later`s. It should begin none."""
+    """Tells an actor that holds requests in `Later`s not to begin these messages of these senders."""
 
     senders: tuple[str, ...]
     messages: tuple[str, ...]
@@ -45,15 +45,15 @@ class DeferredWork:
         self._kernel = kernel
         self._cell = cell
         self.count = 0
-        self._processes: set[str] = set()  # those that are deferred now
+        self._processes: set[str] = set()  # the processes that are deferred now
         self._queues: dict[str, OrderedDict[int, Mail]] = {}  # by process, then by id; none is empty
         self._results: list[tuple[Wait | None, Any, BaseException | None]] = []
-        self._returned_until = 0  # the count of handled inputs at which the messages that have returned are done
+        self._returned_until = 0  # the value of `Cell.handled` at which the returned messages are done
         self._heavy: set[str] = set()  # wire names
         self._told = _NOBODY_IS_BEHIND
 
     def defer(self, process: str, asked: Any) -> None:
-        """Begin no more work for a process, after an answer to `asked`. The turn that runs now ends with that."""
+        """Begin no more work for a process, and end the current turn. The class of `asked` is heavy from now on."""
         name = _name_of(asked)
         if process not in self._processes or name not in self._heavy:
             self._processes.add(process)
@@ -65,14 +65,14 @@ class DeferredWork:
         """Go on with the work for a process."""
         self._processes.discard(process)
         cell = self._cell
-        if self._results:  # those of other processes are put off again before the turn
+        if self._results:  # `sort_results` puts off again what is still deferred
             cell.inputs = deque((*self._results, *(cell.inputs or ())))
             self._results = []
         self._tell_actor()
         self._kernel.schedule(cell)
 
     def forget_results(self) -> None:
-        """Drop the results: the actor's object has ended, with all its handlers."""
+        """Drop the deferred results, since a restart or a stop has closed the handlers."""
         self._results = []
         self._told = _NOBODY_IS_BEHIND
 
@@ -99,7 +99,7 @@ class DeferredWork:
         self.count += 1
 
     def find(self, number: int, process: str) -> Mail | None:
-        """Return the ask that a process has sent with this id, if it is here."""
+        """Return the deferred ask that a process has sent with this id, or None."""
         mail = self._queues[process].get(number) if process in self._queues else None
         return None if mail is None or mail.ask is None else mail
 
@@ -120,7 +120,7 @@ class DeferredWork:
 
     # --- turns
     def begin_turn(self) -> None:
-        """Sort the mail and the results of the actor, before its turn takes any."""
+        """Move messages and results out of the actor's queues, or back, before the turn takes any."""
         cell = self._cell
         if cell.must_defer:
             cell.must_defer = False
@@ -144,14 +144,15 @@ class DeferredWork:
             return
         for _ in range(len(inputs)):
             entry = inputs.popleft()
-            if self._waits_for_reader(entry[0]):
+            wait, _, _ = entry
+            if self._waits_for_reader(wait):
                 self._results.append(entry)
             else:
                 inputs.append(entry)
 
     def _waits_for_reader(self, wait: Wait | None) -> bool:
         task = None if wait is None or wait.others else wait.task
-        # A handler that holds the actor or one of its places would keep other callers waiting. There are few of those.
+        # A handler that holds the mailbox or a place would keep other callers waiting, so such a handler goes on.
         if task is None or task.busy or task.on_end is not None:
             return False
         ask = task.mail.ask
@@ -160,7 +161,7 @@ class DeferredWork:
         return self._is_deferred(ask.process) and _name_of(task.mail.message) in self._heavy
 
     def _deferred_process_of(self, mail: Mail) -> str:
-        """Return the process that has sent a message, if it is deferred; else ""."""
+        """Return the sender's process if the message has to wait, or ""."""
         if not mail.size or self._may_pass(mail):
             return ""
         process = self._kernel.peers.process_of(mail.sender) if mail.ask is None else mail.ask.process
@@ -199,7 +200,7 @@ class DeferredWork:
             self._queues[process].move_to_end(mail.id, last=False)
 
     def _may_return(self) -> bool:
-        """Return whether messages can return. They wait until the last ones are done, so sorting again costs little."""
+        """Return whether more messages can return. The messages that returned last have to be done first."""
         cell = self._cell
         is_idle = cell.waiting_count() == self.count
         if cell.held or not (is_idle or cell.handled >= self._returned_until):
@@ -230,12 +231,13 @@ class DeferredWork:
         self._returned_until = cell.handled + cell.waiting_count() - self.count
 
     def _tell_actor(self) -> None:
-        """Tell an actor that holds requests in `Later`s whose of them should wait, if it has a handler for that."""
+        """Send `ReadersBehind` to an actor with such a handler, if the notice has changed."""
         cell = self._cell
         if ReadersBehind not in cell.handlers:
             return
         asks = [ask for ask in (cell.laters or {}).values() if ask.process and self._is_deferred(ask.process)]
-        senders = tuple(sorted({ask.chain[-1][0] for ask in asks if ask.chain}))
+        last_links = [ask.chain[-1] for ask in asks if ask.chain]
+        senders = tuple(sorted({asker for asker, _ in last_links}))
         notice = ReadersBehind(senders=senders, messages=tuple(sorted(self._heavy))) if senders else _NOBODY_IS_BEHIND
         if notice != self._told:
             self._told = notice
@@ -243,6 +245,6 @@ class DeferredWork:
 
 
 def _name_of(asked: Any) -> str:
-    """Return the wire name of a message or of its class; "" for anything else."""
+    """Return the wire name of a message or of a class of messages; "" for anything else."""
     name: str = asked.name if isinstance(asked, Opaque) else getattr(asked, "wire", "")
     return name

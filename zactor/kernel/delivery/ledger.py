@@ -1,9 +1,11 @@
-"""The ledger names the dead letters that are too many to be logged one by one: floods, outboxes, publications.
+"""The ledger counts and logs dead letters.
 
-It sums them by reason, message, sender and target, and logs each sum as a `dead_letters` event. Invariant: after
-`flush`, the log has as many dead letters as the kernel has counted. So `lost` and `ps` agree.
+No message may be lost without a word. But a log line for each dead letter would turn a flood into a flood of the log,
+just when the process is overloaded. So the first dead letters of each reason are logged one by one, and the rest as
+sums by reason, message, sender and target. After `flush` the log has as many dead letters as the kernel has counted, so
+`zactor lost` and `zactor ps` agree.
 
-A message for a durable actor that its sender sends again is no loss. It is counted as `TAKEN_BACK`, and never logged.
+A message that the sender will send again is no loss. Such a message is counted as `TAKEN_BACK`, and never logged.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ OTHERS = "(others)"
 
 _AWAY = ("peer lost", "stopped", "unknown")
 _REPEATED_AFTER = {FIRST: _AWAY, AGAIN: _AWAY, TOLD: (*_AWAY, "full", "expired")}
-"""The reasons after which a numbered ask is sent again, by its sort. A client gives up at its deadline."""
+"""For each sort of numbered ask: the reasons after which the ask is sent again. A client gives up at the deadline."""
 
 
 def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> str:
@@ -46,10 +48,22 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
         return reason
     if wire in (IsDurable.wire, WhoLeads.wire):
         return TAKEN_BACK
-    numbers: Chain = (ask.ask.chain if ask.ask else ()) if isinstance(ask, Letter) else chain_of(ask)[:-1]
-    if len(numbers) > 2 and numbers[1][0] in (TOLD, *ROUTED):  # of a router, which reports its losses
-        return TAKEN_BACK if reason in _REPEATED_AFTER[TOLD] else reason
-    return TAKEN_BACK if len(numbers) == 2 and reason in _REPEATED_AFTER.get(numbers[1][0], ()) else reason
+    numbers = _chain_before(ask)  # see `asking/numbered.py`
+    if len(numbers) < 2:
+        return reason
+    sort, _ = numbers[1]
+    if len(numbers) == 2:
+        is_repeated = reason in _REPEATED_AFTER.get(sort, ())
+    else:  # a router reports its losses itself
+        is_repeated = sort in (TOLD, *ROUTED) and reason in _REPEATED_AFTER[TOLD]
+    return TAKEN_BACK if is_repeated else reason
+
+
+def _chain_before(ask: Wait | RemoteAsk | Letter) -> Chain:
+    """Return the chain of an ask without the last link, which is the ask itself."""
+    if isinstance(ask, Letter):
+        return ask.ask.chain if ask.ask else ()
+    return chain_of(ask)[:-1]
 
 
 def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
@@ -57,8 +71,9 @@ def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
     count = 0
     for ask in asks:
         lane = lanes[lane_of(ask.message)]
-        if ask.message is not None and lane.arrived < ask.id <= lane.asked:
-            count += reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK
+        was_in_flight = lane.arrived < ask.id <= lane.asked
+        if was_in_flight and ask.message is not None and reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK:
+            count += 1
     return count
 
 
@@ -103,10 +118,11 @@ class DeadLetterCounts:
         """Count dead letters. `number` is the id of the last one."""
         self._kernel.dead[reason] += count
         if self.is_on and reason != TAKEN_BACK:
-            key = reason, kind, sender, target
-            if key not in self._sums and len(self._sums) >= SUMS_MAX:
-                key = reason, OTHERS, OTHERS, OTHERS
-            self._sums[key] = self._sums.get(key, (0, 0))[0] + count, number
+            group = reason, kind, sender, target
+            if group not in self._sums and len(self._sums) >= SUMS_MAX:
+                group = reason, OTHERS, OTHERS, OTHERS
+            count_before, _ = self._sums.get(group, (0, 0))
+            self._sums[group] = (count_before + count, number)
 
     def add_outbox(self, reason: str, lanes: Sequence[Lane], count: int) -> None:
         """Count the `count` messages that waited in the lanes of a session that is over."""
@@ -120,6 +136,7 @@ class DeadLetterCounts:
             again = sum(1 + letter.count for kind, *_, letter in asks if reason_of(reason, kind, letter) == TAKEN_BACK)
             self._kernel.dead += Counter({reason: count - again, TAKEN_BACK: again})
             return
+        # `count` has a published message once, but each subscriber gets a dead letter. `unsent` takes the difference.
         self._kernel.unsent += count
         for lane in lanes:
             for kind, target, sender, letter in lane.abandon():
@@ -130,10 +147,10 @@ class DeadLetterCounts:
         self.flush()
 
     def level(self, reason: str, target: str) -> str:
-        """Return the level at which a dead letter is logged. One that crosses an orderly stop is no warning.
+        """Return the level at which a dead letter is logged. `zactor lost` lists all levels.
 
-        Heartbeats and timers go on until the last moment. Nor is it a warning if the log has warned that its process
-        was lost, unless that process is gone for good. `lost` lists them all the same.
+        Heartbeats and timers go on until the last moment, so a message that crosses an orderly stop is no warning. Nor
+        is a message for a lost process of which the log has warned already, unless the process is gone for good.
         """
         kernel = self._kernel
         if reason not in _AWAY or kernel.fatal is not None:

@@ -1,12 +1,14 @@
-"""Layouts: which fields a message had where it was written, so that another version of it can be read.
+"""Layouts: the fields that a message had at the sender, so that another version of the class can read the message.
 
-An encoded message is an array: nothing in it says which field is which. Beside its wire name stands a fingerprint of
-its layout (the names and types of its fields), and the layout itself travels once on each lane. A reader with the
-same layout decodes as always. One with another layout maps the fields by their names:
+During an upgrade, two versions of a class talk to each other. An encoded message is an array without names, so a new
+field in the middle would silently shift all values. Names in each message would prevent that, but cost bytes and time.
 
-- a new field has its default, and one that is gone is left out;
-- where each side has a field that the other lacks, one may be the other under a new name. Nobody can know, so the
-  message is refused until its author says so: `amount: int = field(was="cents")`, or `was=""` for a field that is new.
+So each wire name carries a *mark*, a fingerprint of the names and types of the fields. The whole *layout* travels once
+on each lane. A reader with the same mark decodes as usual. Any other reader matches the fields by name (`_matched`):
+
+- A new field gets the default, and a field that is gone is left out.
+- If each side has a field that the other side lacks, the field may have been renamed. Nobody can know, so the message
+  is refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from zactor.values.codec import Pack, encode, packer
 from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
 
 LAYOUT_BYTES_MAX = 16 << 10
-"""A longer layout is not sent: its message is understood by those who have the same version."""
+"""A longer layout is not sent. Only readers with the same version understand such a message."""
 
 MARK = "#"
 """The sign between a wire name and the fingerprint of its layout."""
@@ -35,9 +37,24 @@ MARK = "#"
 _UNREADABLE = "unreadable"
 
 Node: TypeAlias = Any
-"""A type as plain values: a name, or a list that begins with `many`, `tuple`, `dict`, `union`, `array` or `object`."""
+"""A type as plain values, in the form that travels: a name such as "int", or a list that begins with the sort.
+
+    ["many", element]        ["tuple", [element, ...]]    ["array", class name, [field, ...]]
+    ["dict", key, value]     ["union", [arm, ...]]        ["object", class name, [field, ...]]
+
+The last column has structs, by their encoding. Each field is a `_Field` as a list.
+"""
 
 Mapper: TypeAlias = Callable[[Any], Any]
+
+_STRUCTS = ("array", "object")
+
+
+class _Field(NamedTuple):
+    name: str
+    type: Node
+    was: str | None = None  # the former name; "" if the field is declared to be new
+    is_needed: bool = False  # the field has no default
 
 
 class LayoutMismatch(Exception):
@@ -45,14 +62,14 @@ class LayoutMismatch(Exception):
 
 
 class Reading(NamedTuple):
-    """How bodies of another version are read: a function for the decoded value, and where its pieces of bulk belong."""
+    """How to read another version: a function for the decoded value, and the order of the pieces of bulk."""
 
     map: Mapper | None
     blobs: tuple[int | None, ...]
 
 
 class Layout(NamedTuple):
-    """A layout to be sent: `mark` is `#` and eight letters, which stand beside a name; `text` is all of it, encoded."""
+    """The layout of a type. `mark` is `#` and eight hex digits, and `text` is the encoded `Node`."""
 
     mark: str
     text: bytes
@@ -75,18 +92,18 @@ def layout_of(kind: Any) -> Layout:
 
 @functools.lru_cache(maxsize=4096)
 def answer_layout(kind: type[Message[Any]]) -> Layout | None:
-    """The layout of the answers to a message, if there is anything in them that has fields."""
+    """Return the layout of the answers to a message, or None if the answer contains no struct."""
     return layout_of(kind.answer) if _has_fields(_node(kind.answer, ())) else None
 
 
 def unreadable_layout(because: str) -> Layout:
-    """Return a layout that each reader refuses with this reason, for a kept value that its writer cannot read."""
+    """Return a layout that each reader refuses with this reason, for a stored value that cannot be read."""
     text = encode([_UNREADABLE, because])
     return Layout(f"{MARK}{crc32c.crc32c(text):08x}", text)
 
 
 def signed(kind: type[Message[Any]], wire: str = "") -> str:
-    """A message's wire name with the mark of its layout; it is kept as `kind.signed`. `wire`: another name for it."""
+    """Return a message's wire name, or the other name `wire`, with the mark. Also set `kind.signed`."""
     # `kind.signed` opens the fast path of a message, on which nothing is packed.
     if kind.signed is UNSIGNED and packer(kind) is None:
         kind.signed = kind.wire + layout_of(kind).mark
@@ -95,28 +112,44 @@ def signed(kind: type[Message[Any]], wire: str = "") -> str:
 
 @functools.lru_cache(maxsize=4096)
 def signed_and_packer(kind: Any) -> tuple[str, Pack | None]:
-    """Return the wire name of a message with its mark, and the function that prepares it for the encoder."""
+    """Return the marked wire name of a message, and the function that prepares such a message for the encoder."""
     return signed(kind), packer(kind)
 
 
+def _sort(node: Node) -> Any:
+    """Return the sort of a compound type, such as "tuple", or None for a plain name."""
+    return node[0] if isinstance(node, list) else None
+
+
+def _class_name(struct: Node) -> str:
+    _, name, *_ = struct
+    return str(name)
+
+
+def _fields(struct: Node) -> list[_Field]:
+    _, _, fields, *_ = struct
+    return [_Field(*field[: len(_Field._fields)]) for field in fields]  # a later release may add values
+
+
+def _parts(node: Node) -> list[Node]:
+    """Return the types within a compound type that is no struct."""
+    sort, *parts = node
+    return list(parts[0] if sort in ("tuple", "union") else parts)
+
+
 def _bare(node: Node) -> Node:
-    """A type without what makes no difference to its encoded form: names of classes, and former names of fields."""
-    if isinstance(node, list) and node[0] in ("array", "object"):
-        return [node[0], [[field[0], _bare(field[1])] for field in node[2]]]
+    """Return a type without the names of classes and the former names of fields, which do not affect the encoding."""
+    if _sort(node) in _STRUCTS:
+        return [_sort(node), [[field.name, _bare(field.type)] for field in _fields(node)]]
     return [_bare(each) for each in node] if isinstance(node, list) else node
 
 
 def _has_fields(node: Node) -> bool:
-    return isinstance(node, list) and (node[0] in ("array", "object") or any(map(_has_fields, _parts(node))))
-
-
-def _parts(node: Node) -> list[Node]:
-    """The types within a type that is no struct."""
-    return list(node[1] if node[0] in ("tuple", "union") else node[1:])
+    return isinstance(node, list) and (_sort(node) in _STRUCTS or any(map(_has_fields, _parts(node))))
 
 
 def _node(annotation: Any, within: tuple[Any, ...]) -> Node:
-    """A type as plain values. A struct within itself is its name."""
+    """Return the `Node` of an annotation. `within` has the enclosing structs: a recursive struct is only named."""
     if annotation == Bulk:
         return "Bulk"
     origin = typing.get_origin(annotation)
@@ -151,7 +184,7 @@ def _is_array(kind: Any) -> bool:
 
 # --- another version
 def misfit(writer: Layout, reader: Layout) -> str:
-    """The reason why a reader with one layout cannot read messages of another; empty if it can."""
+    """Return why a reader with one layout cannot read messages of another layout, or ""."""
     try:
         _check(msgspec.msgpack.decode(writer.text), msgspec.msgpack.decode(reader.text))
     except LayoutMismatch as problem:
@@ -162,22 +195,24 @@ def misfit(writer: Layout, reader: Layout) -> str:
 def _check(writer: Node, reader: Node) -> None:
     if not (_has_fields(writer) and _has_fields(reader)) or _bare(writer) == _bare(reader):
         return
-    if writer[0] in ("array", "object") and reader[0] in ("array", "object"):
-        for place, field in zip(_matched(writer, reader), reader[2], strict=True):
+    if _sort(writer) in _STRUCTS and _sort(reader) in _STRUCTS:
+        written = _fields(writer)
+        for place, field in zip(_matched(writer, reader), _fields(reader), strict=True):
             if place is not None:
-                _check(writer[2][place][1], field[1])
-    elif writer[0] == reader[0]:
+                _check(written[place].type, field.type)
+    elif _sort(writer) == _sort(reader):
         for each, other in zip(_parts(writer), _parts(reader), strict=False):
             _check(each, other)
 
 
 @functools.lru_cache(maxsize=4096)
 def reading(kind: Any, layout: bytes) -> Reading:
-    """How a value of that layout becomes one of `kind`. Raises `LayoutMismatch`."""
+    """Plan how to read values that were written with `layout` as values of `kind`. Raises `LayoutMismatch`."""
     try:
         writer = msgspec.msgpack.decode(layout)
-        if isinstance(writer, list) and writer[0] == _UNREADABLE:
-            raise LayoutMismatch(writer[1])
+        if _sort(writer) == _UNREADABLE:
+            _, because = writer
+            raise LayoutMismatch(because)
         return Reading(_plan(writer, kind, ()), _blobs(writer, kind))
     except LayoutMismatch:
         raise
@@ -186,33 +221,35 @@ def reading(kind: Any, layout: bytes) -> Reading:
 
 
 def _shown(node: Node) -> str:
-    if isinstance(node, list) and node[0] in ("array", "object"):
-        return f"{node[1]}({', '.join(field[0] for field in node[2])})"
+    if _sort(node) in _STRUCTS:
+        return f"{_class_name(node)}({', '.join(field.name for field in _fields(node))})"
     return str(node)
 
 
 def _blobs(writer: Node, kind: Any) -> tuple[int | None, ...]:
-    """For each piece of bulk of `kind`, which one of the writer's it is."""
-    if not (isinstance(writer, list) and writer[0] == "array" and is_struct(kind)):
+    """Return, for each `Bulk` field of `kind`, the index among the writer's pieces of bulk."""
+    if _sort(writer) != "array" or not is_struct(kind):
         return ()
-    theirs = [field[0] for field in writer[2] if field[1] == "Bulk"]
+    written = _fields(writer)
+    theirs = [field.name for field in written if field.type == "Bulk"]
     places = _matched(writer, _node(kind, ()))
     found = []
     for place, (_, type_, _was) in zip(places, fields_of(kind), strict=True):
         if type_ == Bulk:
-            name = None if place is None else writer[2][place][0]
+            name = None if place is None else written[place].name
             found.append(theirs.index(name) if name in theirs else None)
     return tuple(found)
 
 
 def _matched(writer: Node, reader: Node) -> list[int | None]:
-    """Find each field of the reader among the writer's. Raises `LayoutMismatch` for a renamed or missing one."""
-    theirs = {field[0]: place for place, field in enumerate(writer[2])}
-    renamed = {field[2]: place for place, field in enumerate(writer[2]) if field[2]}
+    """Return, for each field of the reader, the index among the writer's fields, or None. Raises `LayoutMismatch`."""
+    written = _fields(writer)
+    theirs = {field.name: place for place, field in enumerate(written)}
+    renamed = {field.was: place for place, field in enumerate(written) if field.was}  # the writer may be the newer side
     places: list[int | None] = []
     unknown = []  # fields of the reader that may be one of the writer's
     missed = []
-    for name, _, was, is_needed in reader[2]:
+    for name, _, was, is_needed in _fields(reader):
         place = theirs.get(name)
         if place is None and was:
             place = theirs.get(was)
@@ -223,7 +260,7 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
         if place is None and is_needed:
             missed.append(name)
         places.append(place)
-    left = [field[0] for place, field in enumerate(writer[2]) if place not in places and field[2] != ""]
+    left = [field.name for place, field in enumerate(written) if place not in places and field.was != ""]
     if unknown and left:
         hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
         raise LayoutMismatch(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {hint}")
@@ -233,25 +270,24 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
 
 
 def _plan(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper | None:
-    """How a decoded value of the writer's type becomes one for `kind`; None: as it is."""
+    """Return a function that rearranges a decoded value of the writer's type for `kind`; None if none is needed."""
     while typing.get_origin(kind) is typing.Annotated:
         kind = typing.get_args(kind)[0]
     if kind in within or _bare(writer) == _bare(_node(kind, ())):
         return None
     origin = typing.get_origin(kind)
     arguments = typing.get_args(kind)
-    if origin in (typing.Union, types.UnionType) or (isinstance(writer, list) and writer[0] == "union"):
+    sort = _sort(writer)
+    if origin in (typing.Union, types.UnionType) or sort == "union":
         return _plan_union(writer, arguments if origin in (typing.Union, types.UnionType) else (kind,), within)
     own = origin or kind
-    if not isinstance(writer, list):
-        return None
-    if writer[0] in ("array", "object"):
+    if sort in _STRUCTS:
         return _plan_struct(writer, own, (*within, kind)) if is_struct(own) else None
-    if writer[0] == "tuple" and origin is tuple and len(writer[1]) == len(arguments):
-        plans = [_plan(each, type_, within) for each, type_ in zip(writer[1], arguments, strict=True)]
+    if sort == "tuple" and origin is tuple and len(_parts(writer)) == len(arguments):
+        plans = [_plan(each, type_, within) for each, type_ in zip(_parts(writer), arguments, strict=True)]
         return _each(plans) if any(plans) else None
-    if writer[0] in ("many", "dict") and arguments:
-        of_dict = writer[0] == "dict"
+    if sort in ("many", "dict") and arguments:
+        of_dict = sort == "dict"
         plan = _plan(writer[-1], arguments[1 if of_dict else 0], within)
         if plan is None:
             return None
@@ -266,8 +302,9 @@ def _each(plans: list[Mapper | None]) -> Mapper:
 
 
 def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -> Mapper | None:
-    """Map a value of a union. At most one of its types may have fields, unless both versions are the same."""
-    theirs = [node for node in (writer[1] if writer[0] == "union" else [writer]) if _has_fields(node)]
+    """Plan a union. A value does not name its arm, so at most one arm of a changed union may contain structs."""
+    arms = _parts(writer) if _sort(writer) == "union" else [writer]
+    theirs = [arm for arm in arms if _has_fields(arm)]
     ours = [kind for kind in kinds if _has_fields(_node(kind, ()))]
     if not theirs or not ours:
         return None
@@ -282,17 +319,19 @@ def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -
 
 
 def _plan_struct(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper:
-    if (writer[0] == "array") != _is_array(kind):
-        raise LayoutMismatch(f"{writer[1]} was written as an {writer[0]}, and is none here")
+    is_array = _sort(writer) == "array"
+    if is_array != _is_array(kind):
+        raise LayoutMismatch(f"{_class_name(writer)} was written as an {_sort(writer)}, and is none here")
     if getattr(getattr(kind, "__struct_config__", None), "tag", None) is not None:
-        raise LayoutMismatch(f"{writer[1]} has a tag, and is the same in all versions or nothing")
+        raise LayoutMismatch(f"{_class_name(writer)} has a tag, and is the same in all versions or nothing")
+    written = _fields(writer)
     places = _matched(writer, _node(kind, ()))
     fields = fields_of(kind)
     defaults = _defaults(kind)
     plans = []
     for place, (_, type_, _) in zip(places, fields, strict=True):
-        plans.append(None if place is None else _plan(writer[2][place][1], type_, within))
-    names = [field[0] for field in writer[2]]
+        plans.append(None if place is None else _plan(written[place].type, type_, within))
+    names = [field.name for field in written]
 
     def mapped(value: Any) -> Any:
         if isinstance(value, Ext):  # it names its own fields
@@ -304,7 +343,7 @@ def _plan_struct(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper:
             else:
                 each = value[place if isinstance(value, list) else names[place]]
                 found.append(each if plan is None else plan(each))
-        return found if writer[0] == "array" else dict(zip((name for name, _, _ in fields), found, strict=True))
+        return found if is_array else dict(zip((name for name, _, _ in fields), found, strict=True))
 
     return mapped
 
@@ -321,6 +360,6 @@ def _needed(kind: Any) -> set[str]:
 
 @functools.lru_cache(maxsize=4096)
 def _defaults(kind: Any) -> dict[str, Callable[[], Any]]:
-    """A function that makes the default, for each field that has one, by its name on the wire."""
+    """Return the functions that make the defaults of a struct, by the wire names of the fields."""
     defaults = defaults_of(kind)
     return {name: functools.partial(defaults[own], {}) for own, name in names_of(kind) if own in defaults}

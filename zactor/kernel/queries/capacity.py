@@ -1,6 +1,7 @@
-"""The query by which a balancer learns whether a worker is ready, and how many requests its handlers take at a time.
+"""The query by which a balancer learns whether a worker is ready, and how many requests the worker takes at a time.
 
-The worker's kernel answers at once, also while the mailbox is full or a handler waits. The worker notices nothing.
+Any actor can be a worker, so the balancer cannot expect a handler for this query. The worker's kernel answers from the
+class, at once, even while the mailbox is full. The worker notices nothing.
 """
 
 from __future__ import annotations
@@ -32,41 +33,33 @@ PROTOCOL_MIN = 4
 
 
 class HandlerCapacity(msgspec.Struct, frozen=True):
-    """A handler that works on several messages at a time. `messages` are their wire names.
+    """A handler that works on several messages at a time."""
 
-    `places`: how many a balancer lets it hold. `batch`: the size of its batches, or 0. `waits`: it waits for a batch to
-    fill.
-    """
-
-    messages: tuple[str, ...]
-    places: int
-    batch: int = 0
-    waits: bool = False
+    messages: tuple[str, ...]  # wire names
+    places: int  # the number of requests that a balancer lets the handler hold
+    batch: int = 0  # the size of a batch, or 0
+    waits: bool = False  # whether the handler waits for a batch to fill
 
 
 class Capacity(msgspec.Struct, frozen=True):
-    """The handlers of a ready actor that work on several messages at a time, and the incarnation of its process.
-
-    `blocking`: the wire names of the messages with a `def` handler; None from a version that does not say.
-    `is_stuck`: threads that outlive their requests hold all places of a handler.
-    """
+    """The answer to `GetCapacity`."""
 
     handlers: tuple[HandlerCapacity, ...] = ()
-    incarnation: int = 0
-    blocking: tuple[str, ...] | None = None
-    is_stuck: bool = False
+    incarnation: int = 0  # of the worker's process
+    blocking: tuple[str, ...] | None = None  # the messages with a `def` handler; None from an older release
+    is_stuck: bool = False  # left threads hold all places of a handler
 
 
 class GetCapacity(Message[Capacity], wire="$capacity", idempotent=True):
     """Asks for the capacity of an actor.
 
-    Fails with `ActorStopped` or `ConnectionLost` until the actor is ready, and with `Unhandled` if its process runs a
-    version of zactor that does not know this query.
+    Fails with `ActorStopped` or `ConnectionLost` until the actor is ready, and with `Unhandled` at a process whose
+    release does not know this query.
     """
 
 
 class EndIfStuck(Message[Capacity], wire="$end_if_stuck", idempotent=True):
-    """Has the kernel of a worker end its process if the worker is still stuck. It is answered as `GetCapacity` is."""
+    """Ends the process of a worker that is still stuck. The answer is as for `GetCapacity`."""
 
 
 QUERIES = (GetCapacity, EndIfStuck)
@@ -100,11 +93,12 @@ def _answer(kernel: Kernel, query: type, name: str, asker: str) -> tuple[Capacit
         kernel.left_threads.add_balancer(cell, asker)
     wires = cell.kind._wires.items()
     blocking = tuple(wire for wire, each in wires if MARK not in wire and each.mode & ~WITH_ENVELOPE == SYNC)
-    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, bool(kernel.left_threads.stuck(cell))), None
+    is_stuck = bool(kernel.left_threads.stuck(cell))
+    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, is_stuck), None
 
 
 def answered_locally(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
-    """Answer a query unless another process can. Return whether it was answered."""
+    """Answer a query for a local actor, or for a process that cannot answer. Return False if a letter has to go."""
     link = kernel.peers.link_to(target.name)
     if link is None:
         value, error = _answer(kernel, type(wait.message), target.name, wait.cell.name)

@@ -1,8 +1,11 @@
-"""Queries to a kernel about the messages of its nodes, for clients that do not have their classes.
+"""Queries about the messages of a node, for clients that do not have the classes.
 
-For commands: `Describe` returns the messages of a node. `Write` encodes one from arguments; the asker then sends it as
-an `Opaque`, like any other message. `Show` converts the answer to JSON. Gateways have three queries of their own: see
-`zactor.contracts`. A kernel answers at once, and no actor notices. Kernels before version 0.2 do not answer.
+A command could import the user's files, but these may be on another host, slow to import, or newer than the running
+code. So the node's own process converts: `Describe` lists the messages, `Write` encodes a message from arguments, and
+`Show` converts the answer to JSON. The client sends the encoded message as an ordinary `Opaque`.
+
+Gateways have three similar queries: see `zactor.contracts`. The kernel answers at once, and no actor notices. Kernels
+before version 0.2 do not answer.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ if TYPE_CHECKING:
 
 
 class Encoded(msgspec.Struct, frozen=True):
-    """A message or an answer as it travels: its body, its pieces of bulk, and the layout of its class."""
+    """An encoded message or answer: the body, the pieces of bulk, and the layout of the class."""
 
     body: bytes
     blobs: tuple[bytes, ...]
@@ -57,7 +60,7 @@ class Describe(Message[KindDescription], wire="$describe"):
 
 
 class Write(Message[Encoded], wire="$write"):
-    """Asks for a message of a node, made from arguments. The node does not get it. Wrong arguments are `Refused`."""
+    """Asks to encode a message for a node, without delivering the message. Wrong arguments are `Refused`."""
 
     node: str
     message: str
@@ -71,7 +74,7 @@ class Write(Message[Encoded], wire="$write"):
 
 
 class Show(Message[ShownAnswer], wire="$show"):
-    """Asks for the answer to a message of a node, as people see it."""
+    """Asks to convert an encoded answer into text for people."""
 
     node: str
     message: str
@@ -122,7 +125,7 @@ def _on_command(
 
 
 def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
-    """Answer a gateway. Clients with keys may not send these queries."""
+    """Answer a query of a gateway. A client with a client key may not send these queries."""
     from zactor.contracts.model import QUERIES  # only a process behind a gateway loads them
 
     query = decoder(QUERIES[wire])(letter.body)
@@ -176,4 +179,5 @@ def _decoded(output: Any, body: bytes, blobs: tuple[bytes, ...], layout: Layout 
 
 @cache
 def _answered_by(output: Any) -> Any:
+    # `read_answer` takes a class of messages, and reads only this attribute.
     return type("Output", (), {"answer": output})

@@ -1,7 +1,6 @@
-"""Descriptions of the messages of a kind as plain values, and messages from the arguments that people write.
+"""Descriptions of an actor's messages as plain values, and messages from the arguments of a command.
 
-A client that does not have the classes of a node gets the description from the node's process, and lets that process
-convert its arguments and the answer: see `describing.py`. The same functions serve a client that has the classes.
+These functions run wherever the classes are: in the node's process (`describing.py`), or in a client.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ from zactor.values.shapes import arms_of, bare
 from zactor.values.text import did_you_mean, join
 
 Takes: TypeAlias = Literal["bytes", "secret", "text", "word"]
-"""How a field takes the content of a file: as it is, as a text without its line end, as a text, or as one word."""
+"""How a field takes the content of a file: unchanged, as a text without the line end, as a text, or as one word."""
 
 
 class FieldDescription(msgspec.Struct, frozen=True):
-    """A field of a message. Type and default are as people write them; a field without a default is required."""
+    """A field of a message, with type and default as text. A field without a default is required."""
 
     name: str
     type: str
@@ -41,7 +40,7 @@ class FieldDescription(msgspec.Struct, frozen=True):
 
 
 class MessageDescription(msgspec.Struct, frozen=True):
-    """A message. `about` is its docstring, `answer` the name of a type, and `layout` has the types of all its parts."""
+    """A class of messages. `about` is the docstring, and `answer` is the name of the answer's type."""
 
     name: str
     wire: str
@@ -49,21 +48,21 @@ class MessageDescription(msgspec.Struct, frozen=True):
     fields: tuple[FieldDescription, ...]
     answer: str
     has_plain_answer: bool
-    """Whether the answer is nothing, a text, a number or a truth value, so that msgpack alone decodes it."""
+    """Whether the answer is None, a text, an integer or a truth value, for which msgpack needs no class."""
     is_idempotent: bool
     layout: Layout
     is_stream: bool = False
-    """Whether its handler yields. Then `answer` and `has_plain_answer` are about the items."""
+    """Whether the handler yields. Then `answer` and `has_plain_answer` are about the items."""
 
     def listed(self) -> str:
-        """Return its fields: `name: str, count: int = 1`."""
+        """Return the fields as text: `name: str, count: int = 1`."""
         return ", ".join(map(str, self.fields)) or "no fields"
 
 
 class KindDescription(msgspec.Struct, frozen=True):
-    """The messages that a kind handles, by name, and the roles by which it passes all others on.
+    """The messages that a kind handles, by name, and the links that get all other messages.
 
-    `refusals` are the wire names of the subclasses of `Refused` that its process knows.
+    `refusals` are the wire names of the subclasses of `Refused` in the node's process.
     """
 
     name: str
@@ -73,28 +72,28 @@ class KindDescription(msgspec.Struct, frozen=True):
 
 
 class FieldArgument(msgspec.Struct, frozen=True):
-    """The text for one field; without a name, JSON for all. Recordings blank it if it comes as `secret`."""
+    """The text for one field; without `field`, JSON for all fields. Recordings blank a text that comes as `secret`."""
 
     field: str
     content: bytes = b""
     secret: Secret | None = None
     is_content: bool = False
-    """Whether it is the content of a file for a field that takes texts or bytes, so that `null` is no special word."""
+    """Whether the text is the content of a file, in which `null` is no special word."""
 
     @classmethod
     def of(cls, field: str, text: str, *, is_secret: bool, is_content: bool = False) -> FieldArgument:
-        """Return the argument for a text. Bytes that are no UTF-8 are escaped in it, as Python does for arguments."""
+        """Return the argument for a text, which may have escaped bytes that are no UTF-8, as `sys.argv` does."""
         if is_secret:
             return cls(field, b"", Secret(text), is_content)
         return cls(field, text.encode("utf-8", "surrogateescape"), None, is_content)
 
     def text(self) -> str:
-        """Return the text that it was made from."""
+        """Return the text that was given to `of`."""
         return self.content.decode("utf-8", "surrogateescape") if self.secret is None else self.secret.reveal()
 
 
 class ShownAnswer(msgspec.Struct, frozen=True):
-    """An answer for people: as JSON, and as it is if it is a text."""
+    """An answer for people: always as JSON, and a text also unchanged."""
 
     json: str
     text: str | None
@@ -108,7 +107,7 @@ def description_of(kind: type[Actor]) -> KindDescription:
 
 
 def passes_on(kind: type[Actor]) -> tuple[str, ...]:
-    """Return the roles by which a kind passes on the messages that it does not decode."""
+    """Return the links by which a kind forwards undecoded messages."""
     links = describe(kind).links.values() if Opaque in kind._handlers else ()
     return tuple(link.name for link in links if Opaque in link.messages)
 
@@ -130,7 +129,7 @@ def described(message: type[Message[Any]]) -> MessageDescription:
 
 
 def output_of(message: Any) -> Any:
-    """Return the type that the caller of a message gets: that of the answer, or of a stream's items."""
+    """Return the type of a message's answer, or of a stream's items."""
     return item_type(message) if is_stream(message) else message.answer
 
 
@@ -154,7 +153,7 @@ def _takes(annotation: Any) -> Takes:
 
 
 def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: Any = None) -> Message[Any]:
-    """Make a message from arguments; a later one wins. `start` has the other fields. Raises `UserError`."""
+    """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`."""
     known = _fields(message)
     written: dict[str, Any] = {}
     for word in given:
@@ -162,11 +161,13 @@ def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: 
             written |= _object(word.text())
         else:
             written[word.field] = _read(word, known[word.field], message) if word.field in known else None
-    for name in (each for each in written if each not in known):
-        hint = did_you_mean(name, known)
-        raise UserError(f"{message.__name__} has no field {name!r}.{hint} It has {described(message).listed()}")
-    for name in (each for each, field in known.items() if each not in written and field.required and start is None):
-        raise UserError(f"{message.__name__} needs {name!r}; it has {described(message).listed()}")
+    for name in written:
+        if name not in known:
+            hint = did_you_mean(name, known)
+            raise UserError(f"{message.__name__} has no field {name!r}.{hint} It has {described(message).listed()}")
+    for name, field in known.items():
+        if name not in written and field.required and start is None:
+            raise UserError(f"{message.__name__} needs {name!r}; it has {described(message).listed()}")
     values = {} if start is None else {name: getattr(start, name) for name in known}
     values |= {name: _convert(value, known[name], message) for name, value in written.items()}
     for name, value in values.items():
@@ -181,7 +182,7 @@ def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: 
 
 
 def shown(answer: Any, *, is_exact: bool = False) -> ShownAnswer:
-    """Return an answer as people see it. `is_exact`: in the JSON form that names its types."""
+    """Return an answer for people. `is_exact` chooses the form of JSON that names the types."""
     if is_exact:
         return ShownAnswer(exact_json(answer).decode(), None)
     return ShownAnswer(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
@@ -216,7 +217,7 @@ def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[M
 
 
 def _convert(value: Any, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
-    """Check a value from `--body` or from an argument as strictly as one from the wire."""
+    """Check a value from `--body` or from an argument as strictly as a value from the wire."""
     if has_rules_within(field.type):
         from zactor.contracts.inputs import WrongField, converted  # few messages need it
 

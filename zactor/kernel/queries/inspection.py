@@ -1,4 +1,9 @@
-"""The state of a kernel as plain values, for `ps`, and a log event for each slow handler."""
+"""The state of a kernel as plain values, for `zactor ps`, and a log event for each slow handler.
+
+People inspect a process when an actor is stuck or flooded, so a message through the mailbox would get no answer. The
+kernel answers instead, between turns. The hooks `status` and `early_warnings` are then called outside of any recording,
+so the actor's context is shut meanwhile: looking must not change the actor's behaviour.
+"""
 
 from __future__ import annotations
 
@@ -16,26 +21,28 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 ERROR_LENGTH_MAX = 1000
-"""Most characters of an actor's last error in `inspect`. The log has all of it."""
+"""The most characters of an actor's last error in `inspect`. The log has the whole error."""
 
-STATUS_LENGTH_MAX, STATUS_LINES_MAX = 200, 50
-"""Most characters in a line of an actor's status, which fit on a wide terminal, and the most lines."""
+STATUS_LENGTH_MAX = 200
+"""The most characters in a line of an actor's status: the width of a wide terminal."""
+
+STATUS_LINES_MAX = 50
 
 SLOW_NS = 50_000_000
-"""The time of a turn above which its slowest handler is logged, since other actors wait for it."""
+"""A longer turn is logged, since all other actors of the process have waited."""
 
 SLOW_EVERY_NS = 60_000_000_000
 """The time between two log events about the same slow handler."""
 
 WITHOUT_STATE = ("state_lost", "state_outdated")
-"""The early warnings of an actor that lacks its state. It is `degraded` meanwhile, and still gets its messages."""
+"""The early warnings of an actor without the right state. Such an actor is `degraded`, and still gets messages."""
 
 INSPECTED_MAX = 1000
-"""Most actors in an answer of `inspect`, nodes before their children: it has to fit into one message."""
+"""The most actors in an answer of `inspect`, which has to fit into one message. Nodes come before children."""
 
 
 def inspect(kernel: Kernel) -> dict[str, Any]:
-    """Return message counts, dead letters, refused frames, other processes, and actors with what they wait for."""
+    """Return the counts of messages and refused frames, the state of each link, and the state of each actor."""
     kernel.ledger.flush()
     cells = [cell for cell in kernel.cells.values() if not cell.name.startswith("@")]
     cells.sort(key=lambda cell: cell.name.count("/") if cell.parent is not None else 0)
@@ -61,7 +68,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
 
 
 def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
-    """Return the part of `inspect` that a client may see: the actors that it may watch."""
+    """Return the part of `inspect` that a client's rights allow: the actors that the client may watch."""
     shown = [
         _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
     ]
@@ -91,7 +98,7 @@ def _about(cell: Cell) -> dict[str, Any]:
     warnings |= {
         name: text for name, text in cell.kernel.warnings.get(cell.name, {}).items() if name not in WITHOUT_STATE
     }
-    return {
+    about: dict[str, Any] = {
         "name": cell.name,
         "kind": cell.kind.__name__,
         "state": state,
@@ -103,14 +110,18 @@ def _about(cell: Cell) -> dict[str, Any]:
         "awaits": None if busy is None else _awaited(busy.wait),
         "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
-        **({} if cell.durable is None else {"durable": cell.durable.about()}),
-        **({"measures": cell.measured().about()} if cell.name in cell.kernel.measures else {}),
-        **({"warnings": warnings} if warnings else {}),
     }
+    if cell.durable is not None:
+        about["durable"] = cell.durable.about()
+    if cell.name in cell.kernel.measures:
+        about["measures"] = cell.measured().about()
+    if warnings:
+        about["warnings"] = warnings
+    return about
 
 
 def _awaited(wait: Wait) -> str | None:
-    """Name what a handler waits for, unless that is another actor."""
+    """Describe a wait for people, such as "a thread". Return None for an ask."""
     if wait.target is not None:
         return None
     if wait.operation is not None:
@@ -137,7 +148,7 @@ def status(cell: Cell) -> str:
 def _own_status(cell: Cell, actor: Actor | None) -> str:
     if actor is None or cell.kind.status is Actor.status:
         return ""
-    if hasattr(cell.kind.status, "__zactor_interleave__"):  # a handler that is called so
+    if hasattr(cell.kind.status, "__zactor_interleave__"):  # the class has a handler with the name `status`
         return ""
     actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
     try:
@@ -174,7 +185,7 @@ def early_warnings(cell: Cell) -> dict[str, str]:
 
 
 def degrading_warnings(cell: Cell) -> dict[str, str]:
-    """Return the early warnings that make an actor `degraded`. So is a node whose shards have not begun."""
+    """Return the early warnings that make an actor `degraded`: a missing state, or shards that have not begun."""
     warnings = early_warnings(cell)
     names = (*WITHOUT_STATE, "no_group") if cell.sharding else WITHOUT_STATE
     return {name: warnings[name] for name in names if name in warnings}
@@ -186,7 +197,7 @@ def _short(text: str) -> str:
 
 
 class _ClosedContext:
-    """Replaces an actor's cell during a call of its `status`."""
+    """Replaces an actor's cell during a call of `status` or `early_warnings`."""
 
     def __getattr__(self, _name: str) -> Any:
         raise RuntimeError("status() only looks at what the actor holds")
@@ -196,7 +207,7 @@ _SHUT: Any = _ClosedContext()
 
 
 class SlowHandlers:
-    """Logs the handlers that make turns too long, each one once in a while."""
+    """Logs the handlers that make turns too long, each at most once in `SLOW_EVERY_NS`."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
@@ -205,11 +216,10 @@ class SlowHandlers:
         self._logged_ns: dict[tuple[type[Actor], str], int] = {}  # has no more entries than there are handlers
 
     def add(self, cell: Cell, mail: Mail, busy_ns: int, count: int) -> None:
-        """Note a turn that took too long. `count` inputs were handled in it, `mail` is the last of them."""
+        """Note a turn that took too long for `count` inputs. `mail` was the last input."""
         now_ns = self._kernel.world.now_ns()
         if count > 1 and cell not in self.watched:
-            # Any of them may have been slow. So for a while, turns of this actor end with the message that makes them
-            # too long.
+            # Any of the inputs may have been slow. For a while, the actor's turns end right after a slow message.
             self.watched.add(cell)
             self._kernel.waits.at(now_ns + SLOW_EVERY_NS, lambda: self.watched.discard(cell))
         handler = type(mail.message).__name__

@@ -1,7 +1,8 @@
-"""`Actor.iterate`: the items of a library's generator, each of them the result of an operation of the world.
+"""`Actor.iterate`: the items of a library's generator.
 
-So each item is recorded, and a replay runs no generator. The world closes the generator when the actor lets go of the
-iterator, and when the streaming handler that made it ends.
+A generator that ran within the handler could block the process, and would run again in a replay. So the world runs the
+generator, and each item is the recorded result of an operation. The world closes the generator when the actor drops the
+iterator, or when the streaming handler ends.
 """
 
 from __future__ import annotations
@@ -36,20 +37,20 @@ class IterationHandle:
         self._last = Iterate(source, (), {}, iteration, is_last=True)
         self.has_ended = False
 
-    def step(self) -> Wait:
-        """Begin to take the next item. The result is a list with the item, or an empty one at the end."""
+    def take_next(self) -> Wait:
+        """Begin to take the next item. The result is a list with the item, or an empty list at the end."""
         operation = self._first or self._next
         self._first = None
         return self._kernel.waits.operate(self._cell, operation, None)
 
     async def finish(self) -> None:
-        """Close the generator, and wait until that is done. Raises what its `finally` raises."""
+        """Close the generator, and wait until that is done. Raises the error of the generator's `finally`."""
         if not self.has_ended and self._first is None:
             self.has_ended = True
             await self._kernel.waits.operate(self._cell, self._last, None)
 
     def abandon(self) -> None:
-        """Close the generator without waiting. No actor notices that, so it is not recorded."""
+        """Close the generator without waiting. The actor cannot observe that, so the tap is not told."""
         if not self.has_ended and self._first is None:
             self._kernel.world.begin(0, self._last)
 
@@ -72,7 +73,7 @@ class LibraryItems(Generic[A]):
             raise RuntimeError("another handler waits for the next item of this self.iterate")
         self._is_running = True
         try:
-            items: list[A] = await handle.step()
+            items: list[A] = await handle.take_next()
         except (Cancelled, GeneratorExit):
             handle.abandon()
             raise

@@ -1,9 +1,11 @@
 """The wire format of streams: parts, which carry items to the reader, and credit, which the reader returns.
 
-A stream is an ask with parts. A `$part` letter has the id of the ask, its own number, and the items of one turn. The
-ordinary answer ends the stream: the count of its items, or a failure. Small parts share the control lane with that
-answer, and so precede it. A large part uses the bulk lane and can be overtaken. So the reader puts parts in order and
-confirms each large one, and the writer answers only after that.
+A `$part` letter has the id of the ask, a number, and some consecutive items. The ordinary answer ends the stream, with
+the count of items or a failure.
+
+Small parts share the control lane with that answer, and so arrive first. But a large part would delay other answers
+there, and uses the bulk lane, where later parts and the end could overtake it. So the reader sorts parts by number and
+confirms each large part, and the writer answers only after the last confirmation.
 """
 
 from __future__ import annotations
@@ -23,19 +25,19 @@ from zactor.values.codec import encode
 
 WINDOW_ITEMS = 256
 WINDOW_BYTES = 1 << 20
-"""Items and bytes by which a writer may be ahead of its reader. The item that exceeds the bytes still passes."""
+"""Items and bytes by which a writer may be ahead of the reader. The item that exceeds the bytes still passes."""
 
 PART_BYTES = LETTER_BYTES - (4 << 10)
-"""Bytes of items up to which a part is small: with its envelope it fits the control lane."""
+"""A part is small up to this size, and then fits the control lane together with the envelope."""
 
 ITEM_BYTES_MAX = MESSAGE_SIZE_MAX - (4 << 10)
-"""Bytes of the largest item: with its envelope it is one message."""
+"""The size of the largest item, which with an envelope is the largest message."""
 
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class StreamPart(msgspec.Struct, gc=False):
-    """Consecutive items of a stream. `items` is their msgpack array. An item with `blobs` is alone in its part."""
+    """Consecutive items of a stream, as one msgpack array. An item with `blobs` is the only item of a part."""
 
     number: int
     count: int
@@ -55,7 +57,7 @@ class StreamPart(msgspec.Struct, gc=False):
 
 
 class StreamCredit(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Totals of a reader: the items and bytes that it has consumed, and the parts that have arrived without a gap."""
+    """A reader's totals: the consumed items and bytes, and the parts that have arrived without a gap."""
 
     items: _Count = 0
     size: _Count = 0
@@ -99,7 +101,7 @@ def _list_decoder(kind: Any) -> tuple[Layout | None, Callable[[bytes], list[Any]
 
 
 def read_items(kind: Any, part: StreamPart, add: Callable[[list[Any]], None]) -> None:
-    """Decode a part and `add` its items. Raises as `read_answer` does, after it has added those before the bad one."""
+    """Decode a part, and pass the items to `add`. A bad item raises, after the earlier items were added."""
     layout = part.layout
     items = None
     if kind is Opaque:

@@ -1,7 +1,11 @@
-"""The reading side of a stream: the parts that have arrived, and their items for an actor.
+"""The reading side of a stream.
 
-`StreamInflow` belongs to the kernel: it orders parts, returns credit and notices the end. Actors, clients and tests
-read from it. An actor gets each batch of parts as the result of a `Wait`, so a replay needs no inflow.
+Credit for each part that arrives would let a fast writer fill the memory of a slow reader. So `StreamInflow` returns
+credit only for items that the reader has consumed. The inflow also sorts the parts, and compares their items with the
+count in the writer's answer: a stream with a gap must not end as if complete.
+
+Actors, clients and tests all read from an inflow. An actor gets each batch of parts as the result of a `Wait`, which is
+recorded, so a replay needs no inflow.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ if TYPE_CHECKING:
 A = TypeVar("A")
 
 HELD_BYTES_MAX = WINDOW_BYTES + PART_BYTES + ITEM_BYTES_MAX
-"""More bytes than a writer that keeps to its credit can be ahead."""
+"""A writer that is further ahead than this has ignored the credit."""
 
 
 def _nothing() -> None:
@@ -42,30 +46,36 @@ def _nothing() -> None:
 
 
 class StreamInflow:
-    """The parts of one stream that its reader has not taken. `on_news` is called when `take` has a new result."""
+    """The parts of one stream that the reader has not taken. `on_news` is called when `take` has a new result."""
 
     def __init__(self, kernel: Kernel, wait: Wait, timeout_ns: int) -> None:
         self._kernel = kernel
         self.wait = wait
         self._timeout_ns = timeout_ns
         self.on_news: Callable[[], None] = _nothing
-        self.unread: deque[Any] = deque()  # the reader's decoded items: it makes progress while they become fewer
+        self.unread: deque[Any] = deque()  # decoded items; the reader makes progress while these become fewer
         self._ready: deque[StreamPart] = deque()
         self._early: dict[int, StreamPart] = {}  # parts that have overtaken a large one
-        self._parts = self._items = 0  # totals without a gap
-        self._held_items = self._held_bytes = 0  # not consumed yet
-        self._taken_items = self._taken_bytes = 0  # of the last `take`
-        self._consumed_items = self._consumed_bytes = 0
-        self._told = StreamCredit()
-        self._seen_unread = 0
+        # The totals of the parts that have arrived without a gap.
+        self._parts = 0
+        self._items = 0
+        # An item is *held* from its arrival, *taken* by `take`, and *consumed* by the `take` after that.
+        self._held_items = 0
+        self._held_bytes = 0
+        self._taken_items = 0
+        self._taken_bytes = 0
+        self._consumed_items = 0
+        self._consumed_bytes = 0
+        self._told = StreamCredit()  # the last credit that was sent
+        self._seen_unread = 0  # the length of `unread` at the last check of progress
         self.deadline_ns = kernel.world.now_ns() + timeout_ns
-        self.judges_reader = True  # False: a gateway does that
+        self.judges_reader = True  # whether a slow reader fails the stream; a gateway judges its callers itself
         self.has_ended = False
         self._error: BaseException | None = None
 
     @property
     def name(self) -> str:
-        """The message, its id and its target, for errors."""
+        """The name, id and target of the stream's message, for errors."""
         message: Any = self.wait.message
         wire = message.name if message.__class__ is Opaque else message.wire
         return f"{wire} {format_id(self.wait.id)} to {self.wait.target and self.wait.target.name}"
@@ -81,7 +91,7 @@ class StreamInflow:
             self.stop(Unhandled(f"{self.name}: part {part.number} came twice"))
             return
         self.deadline_ns = self._kernel.world.now_ns() + self._timeout_ns
-        if part.number == self._parts and not (self._early or part.is_large):  # the usual case of the rest
+        if part.number == self._parts and not (self._early or part.is_large):  # a shortcut for the usual case
             self._ready.append(part)
             self._parts += 1
             self._items += part.count
@@ -100,12 +110,13 @@ class StreamInflow:
             self.on_news()
 
     def on_answer(self, wait: Wait) -> None:
-        """Take the end of the stream: the count of its items, or a failure."""
+        """Take the end of the stream: the count of items, or a failure."""
         self._kernel.streams.inflows.pop(wait.id, None)
         wait.reader = wait.notify = None
         if self.has_ended:
             return
-        self.has_ended, self._error = True, wait.error
+        self.has_ended = True
+        self._error = wait.error
         if wait.error is None and ((count := _count_in(wait.value)) != self._items or self._early):
             self._error = Unhandled(f"{self.name}: it ended after {count} items, of which {self._items} came")
         self.on_news()
@@ -115,10 +126,10 @@ class StreamInflow:
         return self.has_ended or bool(self._ready)
 
     def take(self) -> list[StreamPart] | None:
-        """Return the next parts, none at the end, or None if there is nothing yet. Raises the stream's failure.
+        """Return the next parts: [] at the end, and None if there is nothing yet. Raises the stream's failure.
 
-        The call says that the parts of the call before are consumed. It takes half a window at most, so the writer can
-        fill the other half meanwhile.
+        Calling again means that the earlier parts are consumed. One call takes about half a window, so that the writer
+        can fill the other half meanwhile.
         """
         if self._taken_items:
             self._consume()
@@ -151,9 +162,9 @@ class StreamInflow:
         self._kernel.streams.send_credit(self.wait, self._told)
 
     def check_progress(self, now_ns: int) -> None:
-        """Fail the stream at its deadline, unless the reader has taken single items since the last check.
+        """Fail the stream at the deadline, unless the reader has taken single items since the last check.
 
-        The reader has at least as long for those as the rule of progress gives it for their bytes.
+        Such items extend the deadline by at least the time that the rule of progress allows for their bytes.
         """
         waits_for_reader = bool(self._taken_items or self._ready)
         if self._seen_unread != len(self.unread):
@@ -172,7 +183,7 @@ class StreamInflow:
         self._kernel.streams.cancel(self.wait, error)
 
     def close(self, error: Failure) -> None:
-        """Cancel the handler, and drop what has arrived. The reader gets the error, unless it has had all items."""
+        """Cancel the handler, and drop all parts. A reader that has not had all items gets the error."""
         if self._ready or self.unread or not self.has_ended:
             self.has_ended = True
             self._error = error
@@ -193,7 +204,7 @@ def _count_in(answer: Any) -> Any:
 
 
 class StreamItems(Generic[A]):
-    """The decoded items of one stream: what the readers of actors, clients and tests share."""
+    """The decoded items of one stream: the base of the readers for actors, clients and tests."""
 
     def __init__(self, inflow: StreamInflow) -> None:
         self._inflow = inflow
@@ -207,7 +218,7 @@ class StreamItems(Generic[A]):
         return self._inflow.wait.id
 
     def _decode(self, parts: list[StreamPart]) -> None:
-        """Add the items of parts to the unread ones. A bad item ends the stream."""
+        """Add the items of parts to the unread items. A bad item ends the stream."""
         try:
             for part in parts:
                 read_items(self._kind, part, self._unread.extend)
@@ -285,7 +296,7 @@ class ActorStream(StreamItems[A]):
 
 
 class _Batches:
-    """Settles an actor's `Wait` for the next parts as soon as its inflow has any."""
+    """Settles an actor's `Wait` for the next parts as soon as the inflow has any."""
 
     def __init__(self, inflow: StreamInflow) -> None:
         self._inflow = inflow

@@ -1,8 +1,12 @@
-"""The writing side of a stream: it drives the generator of a handler, and sends its items as parts.
+"""The writing side of a stream: drives the generator of a handler, and sends the items as parts.
 
-The kernel sees an ordinary interleaved handler. Between two items that handler may wait for a *grant*: the items and
-bytes that the window still has, and the items that it may yield in one go. A grant is the result of a `Wait`, so it is
-recorded. Invariant: the handler decides by grants alone, never by credit or time, and so a replay does the same.
+A generator has to pause when the reader's credit is used up, and when other actors have waited long enough. But credit
+and time are in no recording: a handler that looked at either would pause at other items in a replay.
+
+So the handler decides only by *grants*. A grant has the totals of items and bytes up to which the handler may go, and
+the length of a *burst*: the items to yield without a pause. The kernel computes a grant from credit and time
+(`_grant`), and delivers the grant as the result of a `Wait`, which is recorded. To the scheduler, the writer is an
+ordinary interleaved handler.
 """
 
 from __future__ import annotations
@@ -36,8 +40,8 @@ from zactor.values.codec import SCALARS, encoded
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
-RUN_NS = 1_000_000
-"""The time for which a generator that never awaits should keep its turn. Its items leave when it gives the turn up."""
+BURST_NS = 1_000_000
+"""The time that a burst should take. The items of a generator that never awaits leave only between bursts."""
 
 _END: Any = object()
 
@@ -56,17 +60,21 @@ class StreamWriter:
         # The handler's own state.
         self._bodies: list[bytes] = []  # of the next part
         self._part_bytes = ARRAY_BYTES
-        self._parts = self._items = self._bytes = 0  # totals of the parts that were sent
+        self._parts = 0  # sent so far, as are the next two
+        self._items = 0
+        self._bytes = 0
         self._large_parts = 0  # the count of parts up to the last large one
-        self._items_max, self._bytes_max, self._run_max = WINDOW_ITEMS, WINDOW_BYTES, 1  # the last grant
-        self._run = 0  # items since the handler last waited
+        self._items_max = WINDOW_ITEMS  # the last grant, with the next two
+        self._bytes_max = WINDOW_BYTES
+        self._burst_max = 1
+        self._burst = 0  # items since the handler last waited
         self._stop: BaseException | None = None  # `Cancelled` or `GeneratorExit`, once it was thrown
         # The kernel's state, which a replay does not have.
         self._credit = StreamCredit()
         self._waiting: Wait | None = None
         self._is_ending = False
-        self._run_began_ns = self._kernel.world.now_ns()
-        self._next_run_max = 1
+        self._burst_began_ns = self._kernel.world.now_ns()
+        self._next_burst_max = 1
 
     async def run(self) -> int:
         """Send all items of the generator, and return their count."""
@@ -93,18 +101,21 @@ class StreamWriter:
 
     @types.coroutine
     def _pump(self) -> Generator[Wait, None, None]:
-        """Take items until the generator ends. An error of the kernel is raised at the generator's `yield`."""
+        """Take items until the generator ends. An error of the kernel is raised at the generator's `yield`.
+
+        `async for` would hide the generator's awaits, and the items before an await have to leave at once.
+        """
         generator: Any = self._generator
-        step = generator.asend(None)
+        advance = generator.asend(None)
         while True:
             try:
-                wait = step.send(None)
+                wait = advance.send(None)
             except StopIteration as ready:
                 item = ready.value
             except StopAsyncIteration:
                 break
             else:
-                item = yield from self._suspended(step, wait)
+                item = yield from self._suspended(advance, wait)
             if item is _END:
                 break
             if self._stop is not None:  # the generator has caught it, and yields again
@@ -117,14 +128,14 @@ class StreamWriter:
                     yield from self._pause()
             except BaseException as thrown:
                 self._note(thrown)
-                step = generator.athrow(thrown)
+                advance = generator.athrow(thrown)
             else:
-                step = generator.asend(None)
+                advance = generator.asend(None)
         if self._stop is not None:  # a generator that returns after that has not given all its items
             raise self._stop
 
-    def _suspended(self, step: Any, wait: Wait) -> Generator[Wait, None, Any]:
-        """Pass the waits of the generator to the kernel, until it yields or ends. Return the item, or `_END`."""
+    def _suspended(self, advance: Any, wait: Wait) -> Generator[Wait, None, Any]:
+        """Pass the generator's waits to the kernel until the next `yield`. Return the item, or `_END`."""
         while True:
             self._send_part()
             error = None
@@ -133,10 +144,10 @@ class StreamWriter:
             except BaseException as thrown:
                 error = thrown
                 self._note(thrown)
-            self._run = 0
-            self._run_began_ns = self._kernel.now_ns
+            self._burst = 0
+            self._burst_began_ns = self._kernel.now_ns
             try:
-                wait = step.send(None) if error is None else step.throw(error)
+                wait = advance.send(None) if error is None else advance.throw(error)
             except StopIteration as ready:
                 return ready.value
             except StopAsyncIteration:
@@ -145,12 +156,12 @@ class StreamWriter:
                 del error  # its traceback has this frame
 
     def _close(self) -> Generator[Wait, None, None]:
-        step: Any = self._generator.aclose()
+        advance: Any = self._generator.aclose()
         try:
-            wait = step.send(None)
+            wait = advance.send(None)
         except StopIteration:
             return
-        yield from self._suspended(step, wait)
+        yield from self._suspended(advance, wait)
 
     def _note(self, thrown: BaseException) -> None:
         if isinstance(thrown, Cancelled | GeneratorExit):
@@ -180,14 +191,14 @@ class StreamWriter:
             self._send_part()
         self._bodies.append(body)
         self._part_bytes += size
-        self._run += 1
+        self._burst += 1
         if blobs:
             self._send_part(blobs)
 
     def _is_spent(self) -> bool:
         """Return whether the last grant allows no further item."""
         return (
-            self._run >= self._run_max
+            self._burst >= self._burst_max
             or self._items + len(self._bodies) >= self._items_max
             or self._bytes + self._part_bytes >= self._bytes_max
         )
@@ -210,17 +221,19 @@ class StreamWriter:
 
     # --- grants
     def _pause(self) -> Generator[Wait, None, None]:
-        """Give up the turn, and wait until the window has room."""
+        """Give up the turn, and wait for the next grant."""
         self._send_part()
-        self._items_max, self._bytes_max, self._run_max = yield from self._granted()
-        self._run, self._run_began_ns = 0, self._kernel.world.now_ns()
+        self._items_max, self._bytes_max, self._burst_max = yield from self._granted()
+        self._burst = 0
+        self._burst_began_ns = self._kernel.world.now_ns()
 
     @types.coroutine
     def _granted(self) -> Generator[Wait, None, Any]:
+        """Wait for `_grant`. The speed of a full burst decides the length of the next burst."""
         kernel = self._kernel
-        if self._run >= self._run_max:
-            fitting = self._run * RUN_NS // max(1, kernel.world.now_ns() - self._run_began_ns)
-            self._next_run_max = max(1, min(fitting, 8 * self._run, self._cell.turn_messages))
+        if self._burst >= self._burst_max:
+            fitting = self._burst * BURST_NS // max(1, kernel.world.now_ns() - self._burst_began_ns)
+            self._next_burst_max = max(1, min(fitting, 8 * self._burst, self._cell.turn_messages))
         wait = self._waiting = kernel.waits.wait(self._cell)
         kernel.ask_soon(self._cell, self._on_turn_end, 0)  # a grant before that would be handled in the same turn
         try:
@@ -235,12 +248,12 @@ class StreamWriter:
         self._grant()
 
     def on_credit(self, credit: StreamCredit) -> None:
-        """Take the reader's totals. It cannot have consumed more than was sent."""
+        """Take the reader's totals, cut to the items and bytes that were sent."""
         self._credit = StreamCredit(min(credit.items, self._items), min(credit.size, self._bytes), credit.parts)
         self._grant()
 
     def _grant(self) -> None:
-        """Let a waiting handler go on, if the window and the outbox have room."""
+        """Let a waiting handler go on, if the credit and the outbox allow more items."""
         kernel = self._kernel
         wait = self._waiting
         credit = self._credit
@@ -254,6 +267,6 @@ class StreamWriter:
         elif self._items < items_max and self._bytes < bytes_max:
             is_large = self._large_parts > 0
             if kernel.streams.has_capacity(self._mail, is_large=is_large):
-                kernel.streams.settle(wait, [items_max, bytes_max, self._next_run_max], None)
+                kernel.streams.settle(wait, [items_max, bytes_max, self._next_burst_max], None)
             else:
                 kernel.streams.await_capacity(self._mail, self._grant, is_large=is_large)

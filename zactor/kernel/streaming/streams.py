@@ -1,9 +1,14 @@
-"""The streams of one kernel: it opens them, routes their parts and credit, and fails those that make no progress.
+"""Streams: answers that come item by item. This file connects the writers and the readers of one kernel.
 
-A stream is an ask without a deadline. Only the kernel of its reader measures time, and cancels the ask. A balancer's
-kernel passes parts and credit on without a turn of the balancer. `stream_parts` has the wire format, `stream_writer`
-and `stream_reader` the two ends. Invariant: an actor hears of a stream only through `settle` and `StreamRelay.reading`,
-which are recorded.
+An ask for each item would cost a round trip each, and a tell for each item would flood a slow reader. So a stream is
+one ask. The writer sends the items in *parts*, as far as the reader's *credit* allows, and the ordinary answer ends the
+stream. Thus all that fails an ask also fails a stream, and a broken stream never looks complete.
+
+A stream may last for hours, so the ask has no deadline. Instead, the reader's kernel cancels a stream that makes no
+progress. At a balancer, the kernel passes parts and credit on without a turn (`StreamRelay`).
+
+Parts and credit arrive between turns, where no tap sees them as inputs. So an actor learns of a stream only through
+`settle` and `StreamRelay.reading`, which are recorded. Read on in `stream_parts.py`, then the writer and the reader.
 """
 
 from __future__ import annotations
@@ -32,17 +37,17 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 CAPACITY_BYTES = OUTBOX_BYTES // 4
-"""Bytes in the outbox of a lane from which on writers wait. So streams leave room for other messages."""
+"""Writers wait while an outbox has this many bytes, so that streams leave capacity for other messages."""
 
 OUTBOX_POLL_NS = 2_000_000
-"""The time between two checks of an outbox that is too full for more parts. One check serves all its writers."""
+"""The time between two checks of an outbox that is too full for more parts. One check serves all writers."""
 
 CHECK_NS = 1_000_000
 """The shortest time between two checks of progress, each of which goes through all streams."""
 
 
 class StreamRelay:
-    """Passes the parts of a worker's stream to the reader of `mail`, and its credit back."""
+    """Passes the parts of a worker's stream on to the asker of `mail`, and that asker's credit back."""
 
     def __init__(self, cell: Cell, mail: Mail) -> None:
         self._cell = cell
@@ -51,7 +56,7 @@ class StreamRelay:
         self.has_parts = False
 
     def reading(self) -> int:
-        """Return `has_parts` to the actor. It changes between turns, so it is recorded as a clock is."""
+        """Return `has_parts` to the actor. The flag changes between turns, so the tap gets the reading."""
         tap = self._cell.kernel.tap
         value = int(self.has_parts)
         return value if tap is None else int(tap.reading(self._cell, value))
@@ -75,7 +80,7 @@ class Streams:
         self._kernel = kernel
         self.inflows: dict[int, StreamInflow] = {}
         self.sources: weakref.WeakValueDictionary[tuple[str, int], StreamWriter | StreamRelay]
-        """The receivers of credit, by the process of the reader ("" is this one) and the id of its ask."""
+        """The receivers of credit, by the reader's process ("" is this process) and the id of the ask."""
         self.sources = weakref.WeakValueDictionary()
         # The writers that wait for an outbox, by its process and by whether their parts are large.
         self._starved: dict[tuple[str, bool], dict[Callable[[], None], None]] = {}
@@ -83,7 +88,7 @@ class Streams:
 
     # --- what actors and clients do
     def open(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> StreamInflow:
-        """Ask for a stream. Raises TypeError for a message that is no `Stream`, and what `Actor.ask` raises."""
+        """Ask for a stream. Raises TypeError for a message that is no `Stream`, and the errors of `Actor.ask`."""
         if not is_stream(message):
             name = message.name if message.__class__ is Opaque else type(message).__name__
             raise TypeError(f"{name} is no Stream, so it has one answer: use ask in place of stream")
@@ -91,13 +96,14 @@ class Streams:
         inflow.wait.reader = inflow
         inflow.wait.notify = inflow.on_answer
         current = self._kernel.current
-        self._ask(inflow.wait, without_ask(current), target, message, SHIELDED * is_shielded(current))
+        flags = SHIELDED if is_shielded(current) else 0
+        self._ask(inflow.wait, without_ask(current), target, message, flags)
         self.inflows[inflow.wait.id] = inflow
         self._check_at(inflow.deadline_ns)
         return inflow
 
     def read(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> ActorStream[Any]:
-        """Do an `Actor.stream`."""
+        """Open a stream for an actor's `async for`."""
         if cell.durable is not None:
             raise TypeError(f"{cell.kind.__name__} is durable, so it reads no stream: let a plain actor read it")
         return ActorStream(self.open(cell, target, message, timeout_ns))
@@ -107,7 +113,10 @@ class Streams:
         return StreamWriter(cell, self._kernel.current, generator).run()
 
     def iterate(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> LibraryItems[Any]:
-        """Do an `Actor.iterate`."""
+        """Return the items of a library's generator.
+
+        Within a streaming handler, the generator ends with the handler.
+        """
         handle = IterationHandle(cell, source, values, named)
         ask = self._kernel.current.ask
         writer = None if ask is None else self.sources.get((ask.process, ask.id))
@@ -116,7 +125,10 @@ class Streams:
         return LibraryItems(handle)
 
     def relay(self, cell: Cell, later: Later[Any], target: Ref[Any], message: Opaque) -> Wait:
-        """Ask a worker for the stream that `later` answers. Its parts go to the reader; the result is only its end."""
+        """Ask a worker for the stream that `later` answers.
+
+        Parts go to the reader, and the `Wait` gets only the end.
+        """
         mail = later.mail
         before = getattr(later, "relay", None)
         if before is not None and (before.has_parts or before.number in self._kernel.pending):
@@ -140,7 +152,7 @@ class Streams:
         wait.mail = cause
 
     def admits(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> bool:
-        """Return whether a `Stream` may be sent; else it is a dead letter. Raises TypeError if nobody reads it."""
+        """Return whether a `Stream` may be sent, or else make a dead letter. Raises TypeError for a tell or an ask."""
         if wait is None or wait.reader is None:
             name = mail.message.name if mail.message.__class__ is Opaque else type(mail.message).__name__
             raise TypeError(f"{name} is a Stream: read its items with stream(...), since it has no single answer")
@@ -158,7 +170,7 @@ class Streams:
 
     # --- all effects; a replay replaces these methods
     def settle(self, wait: Wait, value: Any, error: BaseException | None) -> None:
-        """Give an actor a result, if it is still pending."""
+        """Give a result to a waiting reader or writer."""
         self._kernel.settle(wait, value, error)
 
     def cancel(self, wait: Wait, error: Failure) -> None:
@@ -193,7 +205,7 @@ class Streams:
             self._kernel.mailroom.post_control(target.peer, CREDIT, target.name, wait.cell.name, credit, wait.id)
 
     def flush(self, cell: Cell, mail: Mail) -> None:
-        """Send the parts for the asker of a message now. Cancel its handler if that asker is gone."""
+        """Send the waiting parts now, before the end of the pass. Cancel the handler if a local reader is gone."""
         kernel = self._kernel
         ask = mail.ask
         assert ask is not None, "only asks are answered by parts"
@@ -203,9 +215,10 @@ class Streams:
             kernel.peers.flush()
 
     def has_capacity(self, mail: Mail, *, is_large: bool) -> bool:
-        """Return whether the outbox for the asker of a message takes more parts, small ones or also large ones.
+        """Return whether the outbox for the asker of a message takes more parts.
 
-        Only a process needs room for messages on the bulk lane. The large parts for a client wait by `backlogs.py`.
+        Only a process of the topology needs capacity for messages on the bulk lane. For a client, `backlogs.py` limits
+        the large parts.
         """
         link = None if mail.ask is None else self._kernel.peers.links.get(mail.ask.process)
         if link is None:
@@ -236,7 +249,7 @@ class Streams:
 
     # --- letters from other processes
     def on_part(self, link: PeerLink, kind: str, letter: Letter, blobs: tuple[bytes, ...]) -> None:
-        """Handle a `$part`. Parts of a stream that has ended are dropped, and so are those of a process not asked."""
+        """Handle a `$part`. Drop the part if the stream has ended, or another process was asked."""
         wait = self._kernel.pending.get(letter.id)
         if wait is None or wait.reader is None or wait.target is None or wait.target.peer is not link:
             return

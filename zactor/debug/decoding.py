@@ -1,0 +1,128 @@
+"""Turns the recorded inputs of an actor into objects again, with the classes of today's source.
+
+A recording may lack a value: of large bytes, a ring keeps only length and checksum. The replay goes on with a stand-in,
+since many handlers only pass such bytes on. If an output differs later, `InputDecoder.unkept` says that the recording
+may be the cause, and not the actor.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import Raw
+
+from zactor.debug.alone import read_again
+from zactor.debug.outcome import Differs
+from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.formats.layouts import MARK, Layout, layout_of
+from zactor.kernel.formats.wire import unsplit
+from zactor.kernel.versions import read_answer
+from zactor.message import Load, Opaque, format_id
+from zactor.recording.extract import (
+    ActorExtract,
+    RecordedInput,
+)
+from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, thaw
+from zactor.values.codec import encoded, exactly, read
+from zactor.world import List
+
+_name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode
+
+
+class InputDecoder:
+    """Decodes the messages and results of one replay. `layouts` has the recorded layout for each wire name."""
+
+    def __init__(self, story: ActorExtract, layouts: dict[str, Any], state_folder: Path | None) -> None:
+        self._story = story
+        self._layouts = layouts
+        self._state_folder = state_folder
+        self.unkept = ""  # describes the first value that the recording lacks
+
+    def message(self, cell: Cell, fed: RecordedInput) -> Any:
+        """Decode a message for an actor. Raises `Differs` if the class or the handler has changed."""
+        assert not isinstance(fed.body, LostValue)
+        handlers = cell.kind._wires
+        for blob in fed.blobs:
+            if isinstance(blob, ElidedBytes):
+                self._note_unkept(f"{fed.wire} {format_id(fed.id)} brought {len(blob)} bytes of bulk")
+        handler = handlers.get(fed.wire)
+        try:
+            if fed.wire == Opaque.wire or (handler is None and Opaque in cell.handlers):
+                is_wrapped = fed.wire == Opaque.wire
+                name, body = _name_and_body(fed.body) if is_wrapped else (fed.wire, Raw(fed.body))
+                return Opaque(
+                    name=name, body=body, blobs=fed.blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
+                )
+            if handler is None:
+                raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
+            own = layout_of(handler.message)
+            mark, text = self._layouts.get(fed.wire, ("", b""))
+            mark = MARK + fed.mark if fed.mark else mark
+            if mark and mark != own.mark:
+                recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
+                raise Differs("an input", recorded, f"{own} in this source: replay it with that of the run")
+            message = read(handler.decode, handler.message, fed.body)
+            return unsplit(message, fed.blobs) if fed.blobs or handler.is_bulk else message
+        except Exception as problem:
+            raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
+
+    def result(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
+        """Return (value, error) for an ask or an operation. Raises `Differs` for an answer that cannot be read.
+
+        `how` is "error", "value" for an operation, "reply" for an answer in a frame, or "answer" for a local answer.
+        Anything else is a local answer that stayed undecoded.
+        """
+        if how == "error":
+            return None, self._thawed(value)
+        if how == "value":
+            found = self._thawed(value)
+            if isinstance(found, ElidedBytes):
+                content = read_again(self._state_folder, wait.operation, found)
+                if content is None:
+                    self._note_unkept(f"a read of {len(found)} bytes")
+                found = found if content is None else content
+            elif found.__class__ is list and (piece := _elided_in(found)) is not None:
+                self._note_unkept(f"an item brought {len(piece)} bytes")
+            return tuple(found) if isinstance(wait.operation, List) else found, None
+        kind: Any = wait.message.__class__
+        load = None
+        mark = ""
+        if how == "reply":
+            if wait.id not in self._story.replies:
+                raise Differs(f"the answer to {format_id(wait.id)}", "an answer", "none: its frame was not kept")
+            letter, mark, blobs = self._story.replies[wait.id]
+            body = bytes(letter.body)
+            load = letter.load
+        elif how == "answer":
+            body = encoded(exactly(value))
+        else:
+            _, content, recorded_load, *_ = value
+            body = encoded(exactly(content))
+            load = None if recorded_load is None else Load(*recorded_load)
+        if any(isinstance(blob, ElidedBytes) for blob in blobs):
+            self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
+        if kind is Opaque:
+            return Opaque(name="", body=Raw(body), blobs=tuple(blobs), load=load), None
+        try:
+            return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
+        except Exception as problem:
+            raise Differs(f"the answer to {format_id(wait.id)}", "an answer", f"it cannot be read: {problem}") from None
+
+    def _thawed(self, value: Any) -> Any:
+        try:
+            return thaw(value)
+        except NotRecordable as problem:
+            self.unkept = self.unkept or f"the result of a call cannot be made again: {problem}"
+            raise Differs("an input", "the result of a call", "nothing") from None
+
+    def _note_unkept(self, text: str) -> None:
+        hint = "keep all of it with `record: full`"
+        self.unkept = self.unkept or f"{text}, of which only length and checksum were kept; {hint}"
+
+
+def _elided_in(items: list[Any]) -> ElidedBytes | None:
+    """Return bytes that were not kept, among the items of `self.iterate` or the parts of a stream."""
+    pieces = (piece for item in items for piece in (item if item.__class__ is list else (item,)))
+    return next((piece for piece in pieces if isinstance(piece, ElidedBytes)), None)
