@@ -1,9 +1,13 @@
 """`map`: many tasks for one node, with a window, retries and cancellation. Actors and clients share this code.
 
-`TaskWindow` decides which task is sent again and which answer is next. A `TaskTransport` sends for it, and a
-`TaskInput` reads for it. Invariants: the loop waits for its input only together with its answers; an error of the input
-comes after the answers of all earlier tasks; and at most one retry that may have killed a worker is in flight, so such
-a task does not take the others along again.
+Asking for all tasks at once would flood the node, and could not read an endless input. So only a *window* of tasks is
+open. `TaskWindow` makes all decisions, a `TaskTransport` sends, and a `TaskInput` reads. Three rules are less obvious:
+
+- The loop waits for the input and for answers together. An input that is made from earlier answers would deadlock a
+  loop that only waited for the input.
+- An error of the input is raised after the answers of all earlier tasks, so that no finished work is lost.
+- A task that kills a worker fails the worker's other tasks, too. Repeating these together would fail all again. So such
+  *suspects* are repeated one at a time.
 """
 
 from __future__ import annotations
@@ -30,14 +34,14 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 UNSENT_MAX = 8
-"""How often a task that never left its process is sent again without counting as a retry. The pauses add up to 1 s."""
+"""A task that never left this process is sent again this often without using up a retry: for about 1 s in all."""
 
 Ended = Callable[[Any], None]
 """A function that gets the outcome of an ask: an object with `value` and `error`."""
 
 
 class MapOptions(NamedTuple):
-    """The arguments of `map`, as `Actor.map` describes them."""
+    """The arguments of `Actor.map`."""
 
     window: int
     ordered: bool
@@ -56,13 +60,13 @@ class MapOptions(NamedTuple):
 
 
 class TaskTransport(Protocol):
-    """The access of a `TaskWindow` to its node and to the time."""
+    """The access of a `TaskWindow` to the node and to the time."""
 
     def now_ns(self) -> int:
         """Return the time."""
 
     def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Any:
-        """Send a task, and return what `cancel` takes. `ended` is called later."""
+        """Send a task, and return a handle for `cancel`. `ended` is called later."""
 
     def cancel(self, ask: Any) -> None:
         """Cancel a task in flight."""
@@ -81,31 +85,32 @@ class TaskTransport(Protocol):
 
 
 class TaskInput(Protocol):
-    """Gives a `TaskWindow` its tasks, and at last calls its `end_input`."""
+    """Adds tasks to a `TaskWindow`, and at last calls `end_input`."""
 
     def read(self) -> None:
         """Add the tasks that can be had without waiting. If more may come, have the transport woken then."""
 
     def close(self) -> None:
-        """Read no more. The collector may call this."""
+        """Read no more. The garbage collector may call this."""
 
 
 class MapTask:
-    """One message of a `map`. `ask` is its attempt in flight; `attempts` and `refusals` count failed ones."""
+    """One message of a `map`."""
 
     __slots__ = ("ask", "attempts", "deadline_ns", "error", "is_done", "message", "refusals", "value")
 
     def __init__(self, message: Message[Any], deadline_ns: int) -> None:
         self.message = message
         self.deadline_ns = deadline_ns
-        self.attempts = self.refusals = 0
+        self.attempts = 0  # failed attempts that a worker may have begun
+        self.refusals = 0  # failed attempts that nobody has begun
         self.is_done = False
-        self.ask: Any = None
+        self.ask: Any = None  # the transport's handle for the attempt in flight
         self.value: Any = None
         self.error: BaseException | None = None
 
     def result(self, options: MapOptions) -> Any:
-        """Return what the loop yields for this task, or raise its error."""
+        """Return the value that the loop yields for this task, or raise the task's error."""
         if self.error is not None and not (options.return_exceptions and isinstance(self.error, Failure)):
             raise self.error
         outcome = self.value if self.error is None else self.error
@@ -113,18 +118,15 @@ class MapTask:
 
 
 class TaskWindow:
-    """The tasks of one `map` that were sent. `done` has those that can be yielded, in the order for that.
-
-    `open_count`: tasks that were sent and not yet yielded. `has_input`: more may come. `input_error`: why not.
-    """
+    """The open tasks of one `map`."""
 
     def __init__(self, transport: TaskTransport, options: MapOptions) -> None:
         self.transport = transport
         self.options = options
-        self.done: deque[MapTask] = deque()
+        self.done: deque[MapTask] = deque()  # ready to be yielded, in this order
         self.is_closed = False
-        self.open_count = 0
-        self.has_input = True
+        self.open_count = 0  # tasks that were sent and not yet yielded
+        self.has_input = True  # more tasks may come
         self.input_error: BaseException | None = None
         self._timeout_ns = to_ns(options.timeout_s)
         self._order: deque[MapTask] = deque()  # if `ordered`: tasks from the first one that is not done on
@@ -137,13 +139,13 @@ class TaskWindow:
         return self.has_input and not self.is_closed and self.open_count < self.options.window
 
     def end_input(self, error: BaseException | None = None) -> None:
-        """Note the end of the input. The loop raises its error when it has yielded all answers."""
+        """Note the end of the input. The loop raises `error` after the last answer."""
         if self.has_input:
             self.has_input = False
             self.input_error = error
 
     def add(self, message: Message[Any]) -> None:
-        """Send a task. Raises TypeError for what is no message with one answer."""
+        """Send a task. Raises TypeError for a stream, and for an object that is no message."""
         if not isinstance(message, Message) or is_stream(message):
             raise TypeError(f"map takes messages that have one answer each, and got a {type(message).__name__}")
         task = MapTask(detached(message), self.transport.now_ns() + self._timeout_ns)
@@ -153,10 +155,11 @@ class TaskWindow:
         self._send(task, self._timeout_ns)
 
     def close(self) -> None:
-        """Cancel all tasks. The newest go first, so that no worker begins one in the place of another."""
+        """Cancel all tasks, newest first. Otherwise each cancellation would let a worker begin the next task."""
         self.is_closed = True
         while self._in_flight:
-            self.transport.cancel(self._in_flight.popitem()[0].ask)
+            task, _ = self._in_flight.popitem()
+            self.transport.cancel(task.ask)
 
     def _send(self, task: MapTask, timeout_ns: int) -> None:
         try:
@@ -181,7 +184,7 @@ class TaskWindow:
         task.ask = None
         task.value = outcome.value
         task.error = outcome.error
-        if task.error is None or not self._is_repeated(task):
+        if task.error is None or not self._plan_retry(task):
             self._finish(task)
             if self.done:
                 self.transport.wake()
@@ -197,8 +200,8 @@ class TaskWindow:
         while self._order and self._order[0].is_done:
             self.done.append(self._order.popleft())
 
-    def _is_repeated(self, task: MapTask) -> bool:
-        """Plan another attempt of a task that has failed, if there may be one."""
+    def _plan_retry(self, task: MapTask) -> bool:
+        """Plan another attempt of a failed task. Return False if no further attempt is allowed."""
         error = task.error
         pause_ns = PAUSES_NS.at(task.refusals + task.attempts)
         if self.transport.now_ns() + pause_ns >= task.deadline_ns:
@@ -208,7 +211,7 @@ class TaskWindow:
             task.refusals += 1
         elif is_passing(error) and is_idempotent(task.message) and task.attempts < self.options.retries:
             task.attempts += 1
-            # A lost balancer takes the whole window along: one at a time is then kept for the last attempt.
+            # A lost balancer fails the whole window. Such tasks become suspects only for their last attempt.
             is_suspect = isinstance(error, WorkerLost) or task.attempts == self.options.retries
             if is_suspect and not (self._suspects and self._suspects[0] is task):
                 self._suspects.append(task)
@@ -265,7 +268,7 @@ class AsyncMap(Generic[T]):
 
 
 class _Loop(Generic[T]):
-    """One `async for` over a `map`. Python drops it when the loop is left, also if a variable still has the map."""
+    """One `async for` over a `map`. Python frees this object at a `break`, even if a variable still has the map."""
 
     def __init__(self, answers: AsyncMap[T]) -> None:
         self._answers = answers
@@ -284,7 +287,7 @@ class _Loop(Generic[T]):
 
 
 class PlainInput:
-    """A plain iterator as the input of an `async for`. It runs in the thread of the actor or the loop."""
+    """A plain iterator as the input, read in the thread of the actor or of the event loop."""
 
     def __init__(self, window: TaskWindow, messages: Iterable[Any]) -> None:
         self._window = window
@@ -309,9 +312,10 @@ class PlainInput:
 
 
 class _HandlerInput:
-    """An asynchronous input in a handler. Its steps run in that handler, which waits for it and for answers at once.
+    """An async iterator as the input of a handler's `map`.
 
-    So the handler does not await the result that the input waits for. That result wakes the transport instead.
+    A handler that awaited the input could yield no answers meanwhile. So this class drives the input's coroutine, and
+    lets each `Wait` of the input wake the transport.
     """
 
     def __init__(self, window: TaskWindow, kernel: Kernel, cell: Cell, messages: AsyncIterable[Any]) -> None:
@@ -319,29 +323,29 @@ class _HandlerInput:
         self._kernel = kernel
         self._cell = cell
         self._messages = aiter(messages)
-        self._step: Generator[Any, None, Any] | None = None  # the `anext` that has begun
-        self._wait: Wait | None = None  # where that step stands
+        self._reading: Generator[Any, None, Any] | None = None  # the `anext` that has begun
+        self._wait: Wait | None = None  # what that `anext` waits for
 
     def read(self) -> None:
         window = self._window
         while window.wants_task:
-            if self._step is None:
+            if self._reading is None:
                 if window.done:  # the answer goes first
                     return
-                self._step = anext(self._messages).__await__()
+                self._reading = anext(self._messages).__await__()
             elif self._wait is not None and not self._wait.done:
                 return
-            self._advance(self._step)
+            self._advance(self._reading)
 
-    def _advance(self, step: Generator[Any, None, Any]) -> None:
+    def _advance(self, reading: Generator[Any, None, Any]) -> None:
         self._wait = None
         try:
             try:
-                wait = step.send(None)
+                wait = reading.send(None)
                 while wait.__class__ is not Wait or wait.cell is not self._cell:
-                    wait = step.throw(wrong_await(self._cell, wait, self._messages))
+                    wait = reading.throw(wrong_await(self._cell, wait, self._messages))
             except StopIteration as read:
-                self._step = None
+                self._reading = None
                 self._window.add(read.value)
             else:
                 self._wake_after(wait)
@@ -351,6 +355,7 @@ class _HandlerInput:
             self._window.end_input(error)
 
     def _wake_after(self, wait: Wait) -> None:
+        """Wake the loop when a result has come. If others wait for the same result, a further task joins them."""
         kernel = self._kernel
         self._wait = wait
         if wait.notify is None and not wait.is_awaited:
@@ -366,20 +371,20 @@ class _HandlerInput:
         self._window.transport.wake()
 
     async def _wake_beside_others(self, wait: Wait) -> None:
-        with contextlib.suppress(*FAILURES):  # the input gets that error in its next step
+        with contextlib.suppress(*FAILURES):  # the input gets that error when it is resumed
             await wait
         self._kernel.waits.sleep(self._cell, 0).notify = self._wake
 
     def close(self) -> None:
-        """Cancel the ask that the input waits for. Python ends the input itself when it frees it."""
+        """Cancel the ask that the input waits for. Python closes the input itself."""
         wait = self._wait
-        self._step = self._wait = None
+        self._reading = self._wait = None
         if wait is not None and wait.target is not None and not wait.is_awaited:
             self._window.transport.cancel(wait)
 
 
 class _ActorTransport:
-    """Sends the tasks of a handler. Each attempt is an ordinary ask, so a recording has all of them."""
+    """Sends the tasks of a handler. Each attempt is an ordinary ask, so a recording needs nothing special."""
 
     def __init__(self, kernel: Kernel, cell: Cell, target: Ref[Any]) -> None:
         self._kernel = kernel
@@ -424,5 +429,5 @@ class _ActorTransport:
 
 
 def map_tasks(kernel: Kernel, cell: Cell, target: Ref[Any], messages: Iterable[Any], *options: Any) -> AsyncMap[Any]:
-    """Do an `Actor.map`."""
+    """Return the answers of `Actor.map`. `options` are the fields of `MapOptions`."""
     return AsyncMap(TaskWindow(_ActorTransport(kernel, cell, target), MapOptions(*options).checked()), messages)

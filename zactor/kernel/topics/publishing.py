@@ -1,8 +1,12 @@
-"""The publishers of one process: their subscribers, and the way of a published message to each of them.
+"""The publishing side of topics: who has subscribed, and how a message gets to each subscriber.
 
-A message has one id and is encoded once. One letter goes to each process, and names all subscribers there as its
-target (`wire.audiences`). Invariant: nothing here waits or raises because of a subscriber; a message for which there
-is no capacity is counted in the `ledger`. Read `publish` first. The other side is `subscribing.py`.
+A `tell` to each subscriber would encode the message again and again, and one slow subscriber would stop the publisher
+for all. So a message has one id and is encoded once. One letter goes to each process, and names all subscribers there
+(`wire.audiences`). `publish` never waits or raises because of a subscriber: without capacity, the message is dropped
+for that subscriber, and counted as a dead letter.
+
+Matching all subscriptions for each message would be slow, too. So the receivers are cached as a `_FanOut`, until a
+subscriber or a session changes. Begin with `publish`. The other side is `subscribing.py`.
 """
 
 from __future__ import annotations
@@ -51,59 +55,68 @@ SHARE = 2
 """Published messages fill at most half of an outbox, so that a `tell` to the same process still finds capacity."""
 
 FANS_MAX = 10_000
-"""Most keys of a publisher whose subscribers are remembered. Beyond it they are looked up again."""
+"""The most cached fan-outs of one publisher. At this number the cache is cleared."""
 
 SUBSCRIPTIONS_MAX = 100
-"""Most subscriptions at one publisher of a client."""
+"""The most subscriptions of one client at one publisher."""
 
 GATEWAY_SUBSCRIPTIONS_MAX = 10_000
-"""The same for a gateway, which has one subscription for each of its own clients."""
+"""The same limit for a gateway, which subscribes once for each caller."""
 
 REPORT_NS = 250_000_000
-"""The time after which losses are logged, and subscribers report how far they are."""
+"""The time after which losses are logged, and subscribers report their progress."""
 
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 _subscribe = decoder(tuple[Interests, _Count])
 _progress = decoder(tuple[_Count, _Count])
 
 
-class _Way(msgspec.Struct, eq=False):
-    """The way of one class of messages to some subscribers in another process. Without a link they are away."""
+class _Route(msgspec.Struct, eq=False):
+    """The route of one class of messages to some subscribers in one other process.
+
+    Messages are counted here, once for all these subscribers. `Publishing.settle` passes the counts on.
+    """
 
     sender: str
     kind: str
-    audience: str
-    link: PeerLink | None
+    audience: str  # the target of the letters
+    link: PeerLink | None  # None while the subscribers' process is away
     lane: Lane
     sent: int = 0
     dropped: int = 0
-    last_dropped: int = 0
-    reason: str = ""
-    has_untold: bool = False  # it has dropped messages, and its subscribers may not know
-    shut: int = 0  # the stamp of the turn that found no capacity: there will be none before that turn ends
+    last_dropped: int = 0  # an id
+    reason: str = ""  # why messages were dropped last
+    has_untold: bool = False  # messages were dropped for a client, who has not been told yet
+    blocked_in: int = 0  # the stamp of the turn that found no capacity; none can come before that turn ends
 
 
-class _Fan(msgspec.Struct):
-    """The receivers of the messages of one topic, class and key. `is_plain`: they are encoded as they are.
+class _FanOut(msgspec.Struct):
+    """The receivers of the messages with one *subject*: topic, class and topic key."""
 
-    `published` counts the messages of that topic and class. `has_key`: their key is a field, which is cheap to read.
-    """
-
-    cells: list[Cell]
-    ways: list[_Way]
-    is_plain: bool
-    published: KeyCounts = {}
-    has_key: bool = False
+    cells: list[Cell]  # subscribers in this process
+    routes: list[_Route]
+    is_plain: bool  # the class needs no packing, and has no bulk
+    published: KeyCounts = {}  # the counts for this topic and class: see `missed.py`
+    has_key: bool = False  # the topic key is a field, and so cheap to read
 
 
-class _Outlet(Audience):
-    """The subscribers and kept messages of one publisher. They outlive a restart within the process."""
+class _KeptMessage(msgspec.Struct):
+    """A message that a topic keeps for later subscribers."""
+
+    topic: str
+    mail: Mail
+    body: bytes
+    blobs: tuple[bytes, ...]
+
+
+class _PublisherState(Audience):
+    """The subscribers and kept messages of one publisher. Both outlive a restart within the process."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.kept: dict[str, RetainedMessages[tuple[Mail, bytes, tuple[bytes, ...]]]] = {}
-        self.fans: dict[tuple[str, type, str], _Fan] = {}
-        self.ways: dict[tuple[type, str], _Way] = {}
+        self.kept: dict[str, RetainedMessages[_KeptMessage]] = {}  # by topic
+        self.fans: dict[tuple[str, type, str], _FanOut] = {}
+        self.routes: dict[tuple[type, str], _Route] = {}
         self.published: dict[tuple[str, type], KeyCounts] = {}  # since this process began
         self.untold: Counter[str] = Counter()  # messages that were dropped for clients, which do not know it yet
 
@@ -127,11 +140,11 @@ def _count_key(published: KeyCounts, key: str | None) -> None:
 
 
 class Publishing:
-    """Sends what the actors of one kernel publish."""
+    """Sends the published messages of one kernel's actors."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self._outlets: dict[str, _Outlet] = {}
+        self._states: dict[str, _PublisherState] = {}
         self._is_due = False
 
     def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
@@ -140,13 +153,13 @@ class Publishing:
 
     # --- publishing
     def publish(self, cell: Cell, topic: Topic[Any], message: Message[Any]) -> None:
-        """Do an `Actor.publish`. It raises only for the message itself, whoever has subscribed."""
+        """Encode, count, keep and send a message. Errors depend on the message alone, and never on the subscribers."""
         kernel = self._kernel
         if topic.__class__ is not Topic:
             raise TypeError(f"publish takes a topic, such as `readings: Topic[Reading]`, not {topic!r}")
-        outlet = self._outlets.get(cell.name) or self._outlet_of(cell)
-        place = topic.name, message.__class__, key_of(message) if outlet.keyed else ""
-        fan = outlet.fans.get(place) or self._find_fan(cell, outlet, place, message)
+        state = self._states.get(cell.name) or self._state_of(cell)
+        subject = (topic.name, message.__class__, key_of(message) if state.keyed else "")
+        fan = state.fans.get(subject) or self._find_fan(cell, state, subject, message)
         value, blobs = (message, ()) if fan.is_plain else split(message)
         body = encoded(value)
         size = len(body) + sum(map(len, blobs)) if blobs else len(body)
@@ -155,7 +168,7 @@ class Publishing:
                 f"{message.wire} has {size} bytes; at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
             )
         kernel.sequence = number = kernel.sequence + 1
-        kernel.unsent += 1  # the books count its copies instead
+        kernel.unsent += 1  # the books count one message for each receiver instead
         key = message.key if fan.has_key else OTHER_KEYS  # type: ignore[attr-defined]
         if (key is OTHER_KEYS or key.__class__ is str) and key in fan.published:
             fan.published[key] += 1
@@ -163,13 +176,13 @@ class Publishing:
             _count_key(fan.published, key_of(message) if fan.has_key else OTHER_KEYS)
         current = kernel.current
         mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell)
-        if topic.name in outlet.kept:
+        if topic.name in state.kept:
             kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
-            outlet.kept[topic.name].add(key_of(message), (kept, body, blobs), size)
+            state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, blobs), size)
         self.spread(fan, mail, body, blobs)
 
-    def spread(self, fan: _Fan, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
-        """Give a message to its receivers. This is the main cost of a publisher, so it is written out for speed."""
+    def spread(self, fan: _FanOut, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
+        """Give a message to all receivers. In a burst, a further message for a process costs no Python call here."""
         kernel = self._kernel
         number = mail.id
         for cell in fan.cells:
@@ -180,147 +193,156 @@ class Publishing:
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()
-        for way in fan.ways:
-            lane = way.lane
+        for route in fan.routes:
+            lane = route.lane
             batch = lane.batch
-            if number == batch.next and batch.like == (way, mail.hlc, mail.cause, mail.root):
+            if number == batch.next and batch.like == (route, mail.hlc, mail.cause, mail.root):
                 batch.bodies.append(body)  # as in `PeerLink.tell`: only id and body differ from the letter before
                 batch.next += 1
                 batch.count += 1
                 batch.size += len(body)
                 if batch.count >= lane.letters_max or batch.size >= FRAME_BYTES:
                     lane.close()
-            elif way.shut == kernel.hlc or not self._post(way, mail, body, blobs):
-                way.dropped += 1
-                way.last_dropped = number
+            elif route.blocked_in == kernel.hlc or not self._post(route, mail, body, blobs):
+                route.dropped += 1
+                route.last_dropped = number
                 continue
-            way.sent += 1
+            route.sent += 1
             kernel.unsent -= 1
 
-    def _post(self, way: _Way, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> bool:
-        """Begin a letter. Return False if there is no capacity, or nobody to take it."""
+    def _post(self, route: _Route, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> bool:
+        """Begin a letter. Return False if the outbox is too full, or the process is away."""
         kernel = self._kernel
-        link = way.link
-        lane = way.lane
+        link = route.link
+        lane = route.lane
         if link is None or link.is_over:
-            return self._shut(way, "peer lost")
+            return self._block(route, "peer lost")
         if link.is_leaving or link.has_said_bye:
-            return self._shut(way, "stopped")
+            return self._block(route, "stopped")
         if lane.frames:  # let the other side begin with them
             kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         if lane.messages * SHARE >= OUTBOX_MESSAGES or lane.size * SHARE >= OUTBOX_BYTES - 2 * FRAME_BYTES:
-            return self._shut(way, "full")
-        if way.has_untold:
-            self._tell_of_losses(way, link)
-        if way.kind not in lane.kinds:
-            link.explain(lane, way.kind, layout_of(mail.message.__class__))
+            return self._block(route, "full")
+        if route.has_untold:
+            self._tell_of_losses(route, link)
+        if route.kind not in lane.kinds:
+            link.explain(lane, route.kind, layout_of(mail.message.__class__))
         numbers = mail.id, mail.cause, mail.root, mail.hlc
-        lane.post(way.kind, way.audience, way.sender, numbers, msgspec.Raw(body), None, blobs, is_message=True)
+        lane.post(route.kind, route.audience, route.sender, numbers, msgspec.Raw(body), None, blobs, is_message=True)
         if lane.batch.letters and not blobs:
             lane.batch.next = mail.id + 1
-            lane.batch.like = (way, mail.hlc, mail.cause, mail.root)
+            lane.batch.like = (route, mail.hlc, mail.cause, mail.root)
         kernel.peers.touch(link)
         return True
 
-    def _shut(self, way: _Way, reason: str) -> bool:
-        way.shut = self._kernel.hlc
-        way.reason = reason
-        way.has_untold = way.link is not None and way.link.is_client
+    def _block(self, route: _Route, reason: str) -> bool:
+        """Drop the messages of a route for the rest of this turn. Return False, for `_post`."""
+        route.blocked_in = self._kernel.hlc
+        route.reason = reason
+        route.has_untold = route.link is not None and route.link.is_client
         self._log_soon()
         return False
 
-    def _tell_of_losses(self, way: _Way, link: PeerLink) -> None:
-        """Tell the clients of a way what was dropped for them, before its next message."""
-        outlet = self._outlets[way.sender]
-        way.has_untold = False
-        self._settle(outlet, [way])
-        for name in targets_of(way.audience):
-            self._tell_dropped(way.sender, name, link, way.lane)
+    def _tell_of_losses(self, route: _Route, link: PeerLink) -> None:
+        """Tell the clients of a route how many messages were dropped, ahead of the next message."""
+        state = self._states[route.sender]
+        route.has_untold = False
+        self._settle(state, [route])
+        for name in targets_of(route.audience):
+            self._tell_dropped(route.sender, name, link, route.lane)
 
     def _tell_dropped(self, publisher: str, name: str, link: PeerLink, lane: Lane) -> None:
-        count = self._outlets[publisher].untold.pop(name, 0)
+        count = self._states[publisher].untold.pop(name, 0)
         if count and not link.has_said_bye:
             lane.post(DROPPED, name, publisher, (0, 0, 0, self._kernel.hlc), count)
             self._kernel.peers.touch(link)
 
     def tell_of_losses(self, *, is_last: bool = False) -> None:
-        """Tell clients of the losses that no message has followed. One that still takes nothing is told later."""
+        """Tell clients of the losses that no message has followed. A client that still reads nothing is told later."""
         self.settle()
-        for publisher, outlet in self._outlets.items():
-            for name in list(outlet.untold):
+        for publisher, state in self._states.items():
+            for name in list(state.untold):
                 link = self._kernel.peers.link_to(name)
-                if link is None or name not in outlet.subscribers:
-                    del outlet.untold[name]
+                if link is None or name not in state.subscribers:
+                    del state.untold[name]
                 elif is_last or not link.mail.frames:
                     self._tell_dropped(publisher, name, link, link.mail)
                 else:
                     self._log_soon()
 
-    def _outlet_of(self, cell: Cell) -> _Outlet:
+    def _state_of(self, cell: Cell) -> _PublisherState:
         if cell.linked is None:
             raise TypeError(f"{cell.name} is no node, so nobody can subscribe to it: let its parent publish")
-        return self._outlets.setdefault(cell.name, _Outlet())
+        return self._states.setdefault(cell.name, _PublisherState())
 
-    def _find_fan(self, cell: Cell, outlet: _Outlet, place: tuple[str, type, str], message: Message[Any]) -> _Fan:
-        topic, kind, key = place
+    def _find_fan(
+        self, cell: Cell, state: _PublisherState, subject: tuple[str, type, str], message: Message[Any]
+    ) -> _FanOut:
+        """Find and cache the receivers of a subject."""
+        topic, kind, key = subject
         check_topic(cell.kind, topic, kind)
-        if len(outlet.fans) >= FANS_MAX or len(outlet.ways) >= FANS_MAX:
-            self._renew(outlet)
-        fan = self._fan(cell.name, outlet, outlet.wanting(*place), message)
-        fan.published = outlet.published.setdefault((topic, kind), {})
+        if len(state.fans) >= FANS_MAX or len(state.routes) >= FANS_MAX:
+            self._clear_routes(state)
+        fan = self._fan(cell.name, state, state.wanting(*subject), message)
+        fan.published = state.published.setdefault((topic, kind), {})
         fan.has_key = "key" in getattr(kind, "__struct_fields__", ())
         if len(key) <= PATTERN_LENGTH_MAX:
-            outlet.fans[place] = fan
+            state.fans[subject] = fan
         return fan
 
-    def _fan(self, publisher: str, outlet: _Outlet, names: Iterable[str], message: Message[Any]) -> _Fan:
+    def _fan(self, publisher: str, state: _PublisherState, names: Iterable[str], message: Message[Any]) -> _FanOut:
+        """Group subscribers into local cells and routes to other processes."""
         kernel = self._kernel
         kind = message.__class__
-        fan = _Fan([], [], not bulk_fields(kind) and packer(kind) is None)
+        fan = _FanOut([], [], not bulk_fields(kind) and packer(kind) is None)
         far: dict[PeerLink | None, list[str]] = {}
         for name in names:
             if name in kernel.cells:
                 fan.cells.append(kernel.cells[name])
-            elif outlet.subscribers[name].is_away:
+            elif state.subscribers[name].is_away:
                 far.setdefault(None, []).append(name)
             elif (link := kernel.peers.link_to(name)) is not None:
                 far.setdefault(link, []).append(name)
         for link, there in far.items():
             lane = Lane(0) if link is None else link.lanes[lane_of(message)]
             for audience in audiences(there):
-                way = outlet.ways.get((kind, audience))
-                if way is None:
-                    way = outlet.ways[kind, audience] = _Way(publisher, signed(kind), audience, link, lane)
+                route = state.routes.get((kind, audience))
+                if route is None:
+                    route = state.routes[kind, audience] = _Route(publisher, signed(kind), audience, link, lane)
                     for name in targets_of(audience):
-                        outlet.subscribers[name].ways.append(way)
-                fan.ways.append(way)
+                        state.subscribers[name].routes.append(route)
+                fan.routes.append(route)
         return fan
 
     # --- counting
     def settle(self) -> None:
-        """Move the counts of all ways to their subscribers and to the ledger."""
-        for outlet in self._outlets.values():
-            self._settle(outlet, outlet.ways.values())
+        """Move the counts of all routes to the subscribers and to the ledger."""
+        for state in self._states.values():
+            self._settle(state, state.routes.values())
 
-    def _settle(self, outlet: _Outlet, ways: Iterable[_Way]) -> None:
-        for way in ways:
-            for name in targets_of(way.audience) if way.sent or way.dropped else ():
-                outlet.subscribers[name].sent += way.sent
-                if way.dropped:
+    def _settle(self, state: _PublisherState, routes: Iterable[_Route]) -> None:
+        for route in routes:
+            if not (route.sent or route.dropped):
+                continue
+            for name in targets_of(route.audience):
+                state.subscribers[name].sent += route.sent
+                if route.dropped:
                     if name[:1] == "@":
-                        outlet.untold[name] += way.dropped
-                    self._kernel.unsent -= way.dropped
-                    self._kernel.ledger.add(way.reason, way.kind, way.sender, name, way.last_dropped, way.dropped)
-            way.sent = way.dropped = 0
+                        state.untold[name] += route.dropped
+                    self._kernel.unsent -= route.dropped
+                    self._kernel.ledger.add(
+                        route.reason, route.kind, route.sender, name, route.last_dropped, route.dropped
+                    )
+            route.sent = route.dropped = 0
 
-    def _renew(self, outlet: _Outlet) -> None:
-        """Forget who gets what, before subscribers or their connections change."""
-        self._settle(outlet, outlet.ways.values())
-        for way in outlet.ways.values():
-            for name in targets_of(way.audience):
-                outlet.subscribers[name].ways.clear()
-        outlet.fans.clear()
-        outlet.ways.clear()
+    def _clear_routes(self, state: _PublisherState) -> None:
+        """Clear the cache of receivers, before subscribers or sessions change."""
+        self._settle(state, state.routes.values())
+        for route in state.routes.values():
+            for name in targets_of(route.audience):
+                state.subscribers[name].routes.clear()
+        state.fans.clear()
+        state.routes.clear()
 
     def _log_soon(self) -> None:
         if not self._is_due:
@@ -334,74 +356,77 @@ class Publishing:
 
     # --- subscribers come and go
     def set_up(self, publisher: str, keep: Mapping[str, Keep], announced: Mapping[str, Interests]) -> None:
-        """Begin with what the topology says. Messages for announced subscribers wait, so they miss none at first."""
-        outlet = self._outlets.setdefault(publisher, _Outlet())
-        outlet.kept = {topic: RetainedMessages(how) for topic, how in keep.items()}
+        """Subscribe the nodes that the topology names, so that a subscriber that starts later misses nothing."""
+        state = self._states.setdefault(publisher, _PublisherState())
+        state.kept = {topic: RetainedMessages(how) for topic, how in keep.items()}
         for name, interests in announced.items():
-            if name not in outlet.subscribers:
+            if name not in state.subscribers:
                 self.subscribe(publisher, name, "", interests, 0)
 
     def subscribe(self, publisher: str, name: str, process: str, interests: Interests, after: int) -> int:
-        """Set all interests of a subscriber; none ends its subscription. `after`: the id of the last message it got.
+        """Set all interests of a subscriber. No interests end the subscription.
 
-        Returns the number of kept messages that it is sent.
+        Also send the kept messages that are new to the subscriber, and return their number. `after` is the id of the
+        last message that the subscriber has got.
         """
         self._kernel.ledger.is_on = True
-        outlet = self._outlets.setdefault(publisher, _Outlet())
-        self._renew(outlet)
+        state = self._states.setdefault(publisher, _PublisherState())
+        self._clear_routes(state)
         if not interests:
-            outlet.remove(name)
+            state.remove(name)
             return 0
-        known = outlet.subscribers.get(name)
+        known = state.subscribers.get(name)
         had = () if known is None or known.is_away or not (known.process or known.sent) else known.interests
-        outlet.set(name, process, interests)
+        state.set(name, process, interests)
         if after >> SEQUENCE_BITS != self._kernel.sequence >> SEQUENCE_BITS:
-            after = 0  # another process has sent that
-        kept = [(topic, *each) for topic, messages in outlet.kept.items() for each in messages]
+            after = 0  # an id of another process or incarnation says nothing about these messages
+        all_kept = [kept for messages in state.kept.values() for kept in messages]
         count = 0
-        for topic, mail, body, blobs in sorted(kept, key=lambda each: each[1].id):
-            place = topic, mail.message.__class__, key_of(mail.message)
-            if mail.id > after and wants(interests, *place) and not wants(had, *place):
-                self.spread(self._fan(publisher, outlet, [name], mail.message), mail, body, blobs)
+        for kept in sorted(all_kept, key=lambda kept: kept.mail.id):
+            mail = kept.mail
+            subject = (kept.topic, mail.message.__class__, key_of(mail.message))
+            if mail.id > after and wants(interests, *subject) and not wants(had, *subject):
+                self.spread(self._fan(publisher, state, [name], mail.message), mail, kept.body, kept.blobs)
                 count += 1
         return count
 
     def forget_kept(self, publisher: str) -> None:
-        """Drop the kept messages of a publisher here, since it goes on in another process."""
-        for kept in self._outlets[publisher].kept.values() if publisher in self._outlets else ():
-            kept.clear()
+        """Drop the kept messages of a publisher that goes on in another process."""
+        if publisher in self._states:
+            for kept in self._states[publisher].kept.values():
+                kept.clear()
 
     def subscribers_of(self, publisher: str) -> Iterable[str]:
         """Return the names of a node's subscribers."""
-        return self._outlets[publisher].subscribers if publisher in self._outlets else ()
+        return self._states[publisher].subscribers if publisher in self._states else ()
 
     def forget(self, process: str) -> dict[str, int]:
         """End the session with a process. Return how many messages each subscriber there may not have handled."""
-        unsure: dict[str, int] = {}
-        for outlet in self._outlets.values():
-            self._renew(outlet)
-            for name, each in list(outlet.subscribers.items()):
+        unconfirmed: dict[str, int] = {}
+        for state in self._states.values():
+            self._clear_routes(state)
+            for name, each in list(state.subscribers.items()):
                 if (each.process or self._kernel.peers.process_of(name)) != process:
                     continue
                 if each.sent > each.done:
-                    unsure[name] = unsure.get(name, 0) + each.sent - each.done
+                    unconfirmed[name] = unconfirmed.get(name, 0) + each.sent - each.done
                 each.is_away = True
                 each.sent = 0
                 each.done = 0
                 if process[:1] == "@":
-                    outlet.remove(name)
-                    outlet.untold.pop(name, None)  # its next session begins with the count of all messages
-        return unsure
+                    state.remove(name)
+                    state.untold.pop(name, None)  # its next session begins with the count of all messages
+        return unconfirmed
 
     def on_book(self) -> None:
         """Forget the subscribers that will not come back."""
         peers = self._kernel.peers
-        for outlet in self._outlets.values():
-            self._renew(outlet)
-            for name, each in list(outlet.subscribers.items()):
+        for state in self._states.values():
+            self._clear_routes(state)
+            for name, each in list(state.subscribers.items()):
                 process = peers.process_of(name)
                 if peers.gone(process) or (each.is_away and not process):
-                    outlet.remove(name)
+                    state.remove(name)
 
     def _on_subscribe(self, link: PeerLink, publisher: str, name: str, letter: Letter) -> None:
         kernel = self._kernel
@@ -409,7 +434,7 @@ class Publishing:
         if AND in name or len(name) >= NAME_LENGTH_MAX or not self._may_speak(link, name):
             kernel.peers.note_rejection(link.name, "false name", f"subscribes for {name!r}")
             return
-        known = self._outlets[publisher].subscribers if publisher in self._outlets else {}
+        known = self._states[publisher].subscribers if publisher in self._states else {}
         if not interests:
             if name in known and known[name].process in ("", link.process):  # else it has moved
                 self.subscribe(publisher, name, link.process, (), 0)
@@ -418,7 +443,7 @@ class Publishing:
         if not because:
             kept_count = self.subscribe(publisher, name, link.process, interests, after)
             if link.is_client:
-                count, is_exact = count_matching(self._outlets[publisher].published, interests)
+                count, is_exact = count_matching(self._states[publisher].published, interests)
                 published = PublishedSoFar(kernel.sequence >> SEQUENCE_BITS, max(0, count - kept_count), is_exact)
                 kernel.mailroom.post_control(link, PUBLISHED, name, publisher, published)
         if link.is_client:
@@ -426,16 +451,18 @@ class Publishing:
 
     def _may_speak(self, link: PeerLink, name: str) -> bool:
         """Return whether a subscriber can be in that process. A node may be newer than the book here."""
-        return name.partition("/")[0] == link.process if link.is_client else name[:1] != "@"
+        if link.is_client:
+            return name.partition("/")[0] == link.process
+        return not name.startswith("@")
 
     def _objection(self, link: PeerLink, publisher: str, name: str, interests: Interests) -> str:
         """Return why a client cannot subscribe, or "". The subscriptions of nodes were checked with the topology."""
         if publisher not in self._kernel.peers.nodes:
             return f"there is no node {publisher}"
-        outlet = self._outlets.get(publisher)
+        state = self._states.get(publisher)
         is_gateway = link.rights is None and link.process.startswith(GATEWAY)
         most = GATEWAY_SUBSCRIPTIONS_MAX if is_gateway else SUBSCRIPTIONS_MAX
-        if outlet and name not in outlet.subscribers and outlet.of_process[link.process] >= most:
+        if state and name not in state.subscribers and state.of_process[link.process] >= most:
             return f"this program has {most} subscriptions at {publisher} already"
         cell = self._kernel.cells.get(publisher)
         topics = [()] if cell is None else list(describe(cell.kind).topics.values())
@@ -446,12 +473,13 @@ class Publishing:
         return ""
 
     def _on_progress(self, link: PeerLink, publisher: str, name: str, letter: Letter) -> None:
+        """Take a subscriber's report, cut to the messages that were really sent."""
         done, dropped = _progress(letter.body)
-        outlet = self._outlets.get(publisher)
-        subscriber = None if outlet is None else outlet.subscribers.get(name)
-        if outlet is None or subscriber is None or not self._may_speak(link, name):
+        state = self._states.get(publisher)
+        subscriber = None if state is None else state.subscribers.get(name)
+        if state is None or subscriber is None or not self._may_speak(link, name):
             return
-        self._settle(outlet, subscriber.ways)
+        self._settle(state, subscriber.routes)
         done = min(done, subscriber.sent)
         dropped = min(dropped, done - subscriber.done)
         subscriber.done = max(done, subscriber.done)
