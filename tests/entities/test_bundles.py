@@ -232,7 +232,7 @@ def test_a_damaged_bundle_ends_no_process(market):
         except UNDECODABLE:
             continue
         taken += 1
-        market.server.mailroom.take(market.server.peers.links["@client"], frame, len(content), ())
+        market.server.incoming.take(market.server.peers.links["@client"], frame, len(content), ())
         market.virtual.run(0.01)
 
     assert taken > 100

@@ -244,23 +244,17 @@ class AsyncClient(AsyncRunCalls):
         self, joined: RunConnection, target: Ref[Any], message: Message[A], calls: NumberedAsks | None, timeout_ns: int
     ) -> Awaitable[A]:
         """Ask an entity, or a node with copies. `calls` stands for an idempotency key."""
-        numbers = None if calls is None else NumberedAsk(calls, 0).numbers()
         if message._may_change:  # the program may change it before it is asked again
             message = detached(message)
-
-        def begin_in(run: RunConnection, left_ns: int) -> Wait:
-            aimed = target
-            if run is not joined:
-                _, aimed, is_still_routed = self._aim(target.name, message, "ask")
-                if not is_still_routed:
-                    raise ConnectionLost(f"{target.name} has no copies since the topology was stopped", "not sent")
-            if numbers is None:
-                return run.kernel.ask(run.cell, aimed, message, left_ns)
-            return ask_numbered(run.cell, aimed, message, numbers, left_ns)
-
-        if isinstance(message, GetResult):  # it may have no timeout, and the next run may never come
-            return self._answer(joined, begin_in(joined, timeout_ns))
-        return RoutedAskFuture(loop=self._loop).ask(joined, begin_in, timeout_ns, self._unsettled, self._hold)
+        if calls is None:
+            wait = joined.kernel.routing.ask(joined.cell, target, message, timeout_ns)
+        else:
+            wait = ask_numbered(joined.cell, target, message, NumberedAsk(calls, 0).numbers(), timeout_ns)
+        if message.__class__ is GetResult:  # it may have no timeout, and the next run may never come
+            return self._answer(joined, wait)
+        future = RoutedAskFuture(loop=self._loop)
+        future.hold = self._hold
+        return future.begin(joined, wait, self._unsettled)
 
     def _hold(self, ask: RoutedAskFuture) -> None:
         """Keep an ask whose run is over until the next run, which may be there already."""
@@ -268,7 +262,7 @@ class AsyncClient(AsyncRunCalls):
         if self._joined.is_over:
             self._held.append(ask)
         else:
-            ask.ask_again(self._joined)
+            ask.ask_again(self._aim)
 
     async def _ask_again(self, attempt: Awaitable[A], target: Ref[Any], message: Message[A], deadline_ns: int) -> A:
         pauses = pauses_ns()
@@ -657,7 +651,7 @@ class AsyncClient(AsyncRunCalls):
         held = self._held
         self._held = []
         for ask in held:
-            ask.ask_again(self._joined)
+            ask.ask_again(self._aim)
 
     # --- watching
     def _hear(self, notice: Down | Up) -> None:

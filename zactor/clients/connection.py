@@ -157,45 +157,47 @@ class SessionAskFuture(AskFuture):
 class RoutedAskFuture(AskFuture):
     """The future of an ask to an entity, or to a node with copies.
 
-    An ask that has not left when its run ends waits for the next run, as one to any durable actor does. It waits in
-    `held`, so that the client can ask again in the old order.
+    An ask that has not left when its run ends waits for the next run, as one to any durable actor does. The client
+    gets it by `hold`, so that it can ask again in the old order.
     """
 
-    __slots__ = ("_begin_in", "_deadline_s", "_held")
+    __slots__ = ("hold",)
 
-    def ask(
-        self,
-        joined: RunConnection,
-        begin_in: Callable[[RunConnection, int], Wait],
-        timeout_ns: int,
-        unsettled: set[AskFuture | SharedAskFuture],
-        held: Callable[[RoutedAskFuture], None],
-    ) -> Self:
-        """Make the first attempt. `begin_in` asks in a run, with a timeout. Raises what that raises."""
-        self._begin_in = begin_in
-        self._held = held
-        self._deadline_s = self.get_loop().time() + timeout_ns / 1e9
-        return self.begin(joined, begin_in(joined, timeout_ns), unsettled)
+    hold: Callable[[RoutedAskFuture], None]
 
-    def ask_again(self, joined: RunConnection) -> None:
-        """Ask in the next run."""
+    def ask_again(self, aim: Callable[[str, object, Right], tuple[RunConnection, Ref[Any], bool]]) -> None:
+        """Ask in the next run. `aim` returns that run, its ref for an address, and whether a router takes that."""
         if self.done():
             return
-        left_ns = max(1, int((self._deadline_s - self.get_loop().time()) * 1e9))
+        last = self._waiting
+        assert last.target is not None, "it is an ask"
+        assert last.message is not None, "it is an ask"
         try:
-            self.begin(joined, self._begin_in(joined, left_ns), self._unsettled)
+            joined, target, is_routed = aim(last.target.name, last.message, "ask")
+            if not is_routed:
+                raise ConnectionLost(f"{target.name} has no copies since the topology was stopped", "not sent")
+            if last.parent is None:
+                wait = joined.kernel.ask(joined.cell, target, last.message, self._left_ns())
+            else:  # it has an idempotency key
+                wait = ask_numbered(joined.cell, target, last.message, last.parent.chain or (), self._left_ns())
+            self.begin(joined, wait, self._unsettled)
         except Exception as error:  # the new run has no such node, or does not allow the ask
             self._unsettled.discard(self)
             self.fail(error)
 
+    def _left_ns(self) -> int:
+        return max(1, self._waiting.deadline_ns - self._joined.kernel.world.now_ns())
+
     def _take(self, done: Wait) -> None:
         error = done.error
-        if isinstance(error, ConnectionLost) and not error.sent and self._joined.is_over:
+        if error is None:
+            self.set_result(done.value)
+        elif isinstance(error, ConnectionLost) and not error.sent and self._joined.is_over:
             self._unsettled.add(self)
-            self.get_loop().call_at(self._deadline_s, self._give_up, done)
-            self._held(self)
+            self.get_loop().call_later(self._left_ns() / 1e9, self._give_up, done)
+            self.hold(self)
         else:
-            super()._take(done)
+            self.fail(error)
 
     def _give_up(self, attempt: Wait) -> None:
         if not self.done() and self._waiting is attempt:  # else a later attempt has its own deadline

@@ -16,6 +16,7 @@ from zactor.actor import Actor
 from zactor.durability.entries import ATTRIBUTES, CLASS, DELETED, ROW, Entries
 from zactor.durability.opening import OpenedState, read_current
 from zactor.errors import TooLarge, UserError
+from zactor.message import encode
 from zactor.table import Row, Table, changed_rows, is_touched, rows_of, settle, undo
 from zactor.values.codec import PLAIN, decode_any, encoded
 from zactor.values.comparing import same
@@ -37,6 +38,12 @@ def _names(names: tuple[str, ...]) -> frozenset[str]:
     return frozenset(names)
 
 
+@functools.lru_cache(maxsize=256)
+def _in_order(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Return a tuple that all objects with these attributes share."""
+    return names
+
+
 def _differs(value: Any, given: Any) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
     with contextlib.suppress(ValueError):  # arrays compare by item
@@ -55,6 +62,7 @@ class Attributes:
 
     __slots__ = (
         "_actor",
+        "_committed_names",
         "_defaults",
         "_fixed",
         "_flat",
@@ -77,6 +85,7 @@ class Attributes:
         self._found: dict[int, Table[Any, Any]] = {}  # as the attributes have them now
         self._numbers: dict[int, int] = {}  # by identity
         self._last = 0
+        self._committed_names: tuple[str, ...] = ()  # of the object at its last commit; () if it has tables
         self._flat = _NOT_FLAT  # the names and values of attributes that cannot change in place, and their entry
         self._writer = ValueWriter(self._number)
         self._row_writer = ValueWriter()
@@ -171,6 +180,7 @@ class Attributes:
         self._delete_again(source)
         vars(self._actor).update(stored)
         self._unfix(stored)
+        self._committed_names = ()
         self._shaped = 0
         self._flat = _NOT_FLAT
         if tables or self._tables:
@@ -220,8 +230,39 @@ class Attributes:
             has_changed |= self._commit_deleted()
         if self._found or self._tables:
             self._note_flat(state)  # most handlers of an object with tables change only rows
+            self._committed_names = ()
             return self._commit_rows(changes) or has_changed
+        self._committed_names = _in_order(tuple(own))
         return has_changed
+
+    def only_entry(self) -> bytes | None:
+        """Return the entry `ATTRIBUTES` as a `commit` would put it, if that would change no other entry.
+
+        Returns None after a new name, table or class, after a changed setting, and for a value that cannot be kept.
+        """
+        own = self._actor.__dict__
+        if not self._committed_names or tuple(own) != self._committed_names:
+            return None
+        state = own.copy()
+        for name, given in self._fixed.items():
+            if state.pop(name, given) is not given:
+                return None
+        try:
+            if PLAIN.issuperset(map(type, state.values())):
+                content = encode(state)
+            else:
+                content = self._writer.dumps(state)
+                if self._found or len(self._writer.classes) != self._shaped:
+                    return None
+        except (Unkeepable, TooLarge, OverflowError, UnicodeError):
+            return None
+        return content if len(content) <= STATE_SIZE_MAX else None
+
+    def each_encoded(self, without: tuple[str, ...]) -> Iterator[tuple[str, bytes]]:
+        """Yield name and encoded value of the attributes, after a commit."""
+        for name, value in self._state().items():
+            if name not in without:
+                yield name, dumps(value, self._number)
 
     def _state(self) -> dict[str, Any]:
         """Return the attributes without the settings and links that are as they were given."""

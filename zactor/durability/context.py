@@ -14,7 +14,8 @@ from typing import Any, Protocol, Self, TypeAlias
 from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.durability.attributes import Attributes
 from zactor.durability.durable_asks import DurableAsk, serve_ask
-from zactor.durability.entries import CLASS, RNG, Entries, Kept, name_of
+from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, name_of
+from zactor.durability.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.step_runner import StepRunner, step_options
 from zactor.durability.steps import begin_step
@@ -66,6 +67,7 @@ class DurableContext:
     asker: DurableAsk | None = None  # while the ask of a workflow is handled
     is_asked = False
     may_refuse = False  # the current message can come again, so the outbox of a keyed node may refuse it
+    _large_attributes: LargeAttributes | None = None
     _actor: Any
     _attributes: Attributes
     _store: MarkerFile
@@ -203,7 +205,11 @@ class DurableContext:
 
     def _commit(self) -> bool:
         """Put the changes of the attributes into the entries, and return whether there are any."""
-        return self._attributes.commit()
+        has_changed = self._attributes.commit()
+        if has_changed and (size := len(self._attributes.entries.values[ATTRIBUTES])) > WATCHED_SIZE:
+            self._large_attributes = self._large_attributes or LargeAttributes(self.cell)
+            self._large_attributes.changed(self.name, self._attributes, size)
+        return has_changed
 
     def _interrupt(self, error: BaseException) -> None:
         """After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker."""

@@ -58,6 +58,8 @@ NODE = "g"  # says that a journal has this actor
 BODY_SIZE_MAX = MESSAGE_SIZE_MAX - (64 << 10)
 """Bytes of a message or an answer that is kept. The rest is for its envelope."""
 
+_SMALL = frozenset((int, float, bool, type(None)))
+
 Changes: TypeAlias = dict[str, Any]
 """New values by their keys. None removes an entry."""
 
@@ -130,6 +132,8 @@ class Entries:
 
     def answer(self, kind: type[Message[Any]], value: Any) -> Kept:
         """Encode the answer to a message. Raises TypeError and `TooLarge`."""
+        if value.__class__ is kind.answer and value.__class__ in _SMALL:  # such a type has no layout and no packer
+            return "", encoded(value)
         body = _body_of("the answer", packed(value, kind.answer))
         layout = answer_layout(kind)
         if value.__class__ in PLAIN:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict, deque
+from itertools import chain, takewhile
 from typing import Any, Literal
 
 import msgspec
@@ -31,7 +32,8 @@ class _Session(msgspec.Struct):
     last: int = 0
     written: int = 0  # the last number when it was written
     use: int = 0
-    answers: OrderedDict[int, Any] = msgspec.field(default_factory=OrderedDict)
+    lowest: int = 0  # its router waits for no number below this one
+    answers: dict[int, Any] = {}  # by number, the oldest first
     rows: deque[int] = msgspec.field(default_factory=deque)  # the last number of each entry with answers
 
 
@@ -69,20 +71,36 @@ class OrderedSessions:
 
     def take(self, name: str, number: int, lowest: int, answer: Any) -> None:
         """Note a new message, with its answer or None. Its router waits for none below `lowest`."""
+        session = self._changed.get(name)
+        if session is None or session.use != self._uses:
+            session = self._use(name)
+        session.last = number
+        if lowest != session.lowest:
+            self._forget_answers(session, lowest)
+        if answer is not None:
+            session.answers[number] = answer
+            size = ANSWER_SIZE  # `_size_of`, written out for speed
+            for part in answer:
+                size += len(part)
+            self._size += size
+        while self._size > ANSWERS_SIZE_MAX or len(self._sessions) > SESSIONS_MAX:
+            self._drop_oldest()
+
+    def _use(self, name: str) -> _Session:
+        """Make a session the most recently used one, and have it written with the next record."""
         session = self._sessions.get(name) or self._sessions.setdefault(name, _Session())
         self._sessions.move_to_end(name)
         self._changed[name] = session
         self._uses += 1
-        session.last = number
         session.use = self._uses
-        answers = session.answers
-        while answers and next(iter(answers)) < lowest:
-            self._size -= _size_of(answers.popitem(last=False)[1])
-        if answer is not None:
-            answers[number] = answer
-            self._size += _size_of(answer)
-        while self._size > ANSWERS_SIZE_MAX or len(self._sessions) > SESSIONS_MAX:
-            self._drop_oldest()
+        return session
+
+    def _forget_answers(self, session: _Session, lowest: int) -> None:
+        """Drop the answers that the router has got. The calls of a bundle share their `lowest`."""
+        session.lowest = lowest
+        numbers = list(takewhile(lowest.__gt__, session.answers))
+        parts = chain.from_iterable(map(session.answers.pop, numbers))
+        self._size -= sum(map(len, parts)) + ANSWER_SIZE * len(numbers)
 
     def write(self) -> None:
         """Put the changes into the entries, for a record."""
@@ -91,13 +109,9 @@ class OrderedSessions:
             lowest = next(iter(session.answers), session.last + 1)
             while session.rows and session.rows[0] < lowest:
                 entries.drop(f"{ANSWERS}{name} {session.rows.popleft()}")
-            new = []
-            for number in reversed(session.answers):
-                if number <= session.written:
-                    break
-                new.append((number, session.answers[number]))
+            new = list(takewhile(session.written.__lt__, reversed(session.answers)))
             if new:
-                entries.put(f"{ANSWERS}{name} {session.last}", dict(reversed(new)))
+                entries.put(f"{ANSWERS}{name} {session.last}", {each: session.answers[each] for each in reversed(new)})
                 session.rows.append(session.last)
             entries.put(SESSION + name, (session.last, session.use))
             session.written = session.last

@@ -14,6 +14,7 @@ from zactor.durability.attributes import Attributes
 from zactor.durability.context import DurableContext, Outcome, refusal_of_a_copy
 from zactor.durability.entries import ATTRIBUTES, CLASS, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.durability.export import write_copy
+from zactor.durability.large_attributes import WATCHED_SIZE
 from zactor.durability.step_runner import StepJob, StepRunner
 from zactor.durability.steps import STEPS
 from zactor.durability.timers import CANCELLED, ONCE, Timer, Timers, sort_of
@@ -130,7 +131,7 @@ class Entity(DurableContext):
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
         "_counters", "_first", "_head", "_is_erasing", "_sender", "_shared", "_tap",
-        "key", "may_refuse", "memory", "record", "segment", "shard", "size", "slot",
+        "key", "may_refuse", "memory", "place", "record", "segment", "shard", "size", "slot",
     )  # fmt: skip
 
     entries: EntityEntries
@@ -143,7 +144,8 @@ class Entity(DurableContext):
         self.key = key
         self.slot = slot_of(key)
         self._head = rows.head_of(key)
-        self.name = f"{shard.host.node}:{key}" if key else shard.host.node
+        self.place = f":{key}" if key else ""
+        self.name = shard.host.node + self.place
         self.common = shard.entries
         self._store = shard.host.strikes
         self.delivery = shard.host.outboxes
@@ -191,6 +193,15 @@ class Entity(DurableContext):
         return self._sender
 
     # --- its object
+    def is_ready(self) -> bool:
+        """Return whether `open` has nothing to do: the object is there, and the recording has its entries."""
+        if self._actor is None:
+            return False
+        recorder: Any = self._kernel.tap
+        if self._tap is None:
+            return recorder is None or not self.cell.recorded
+        return recorder is not None and self.segment == recorder.segment
+
     def open(self) -> Failure | None:
         """Make its object, unless it has one. Return the failure of its `on_start`, its `upgrade` or its state."""
         tap = self.shard.host.tap
@@ -385,13 +396,19 @@ class Entity(DurableContext):
     def _commit(self) -> bool:
         if self._is_erasing:
             return True
-        has_changed = self._attributes.commit()
         entries = self.entries
+        has_done_more = self._effects or self.timers.changes or entries.changes or entries.timer_classes
+        if self._shared and not has_done_more and self._saved_only_attributes():
+            return False  # nothing is left for `_finish`
+        has_changed = self._attributes.commit()
+        host = self.shard.host
+        if has_changed and not host.has_runs and len(entries.values[ATTRIBUTES]) > WATCHED_SIZE:
+            host.large_attributes.changed(self.name, self._attributes, len(entries.values[ATTRIBUTES]))
         if self.key and (has_changed or self.timers.changes):
             size = self.size + entries.growth
             if self.timers.changes:
                 size += sum(map(_size_of, self.timers.changes.values()))
-            size_max = getattr(self.cell.kind, "_entity_size_max", ENTITY_SIZE_MAX)  # a run has its own limits
+            size_max = host.entity_size_max or ENTITY_SIZE_MAX
             if size > size_max and size > self.size:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
@@ -423,7 +440,7 @@ class Entity(DurableContext):
             self._tap.finishing(self, self._effects)
         if self._is_erasing and STEPS in vars(self._actor):
             self._leave_steps(vars(self._actor)[STEPS])
-        super()._finish()
+        DurableContext._finish(self)
         if self._is_erasing:
             self.shard.host.tap.add("erase")
             self.remove()
@@ -480,6 +497,34 @@ class Entity(DurableContext):
             shard.put(self._head, rows.encode_head(self._shared, entries.values, self._counters))
         shard.shell.must_write = True
         self.record = shard.commits.next_record
+
+    def _saved_only_attributes(self) -> bool:
+        """Do a `_commit` and a `save` at once, if only values of attributes can have changed. Else return False.
+
+        Most handlers end here. It stays flat, since to note the change in the entries first takes twice the time.
+        """
+        content = self._attributes.only_entry()
+        if content is None:
+            return False
+        values = self.entries.values
+        before = values[ATTRIBUTES]
+        if content == before:
+            return True
+        size = len(content)
+        if growth := size - len(before):
+            if self.size + growth > ENTITY_SIZE_MAX:
+                return False
+            self.grow(growth)
+        values[ATTRIBUTES] = content
+        shard = self.shard
+        if self._tap is not None:
+            self._tap.add_state(self, [content])
+        shard.put(self._head, rows.encode_head(self._shared, values, self._counters))
+        shard.shell.must_write = True
+        self.record = shard.commits.next_record
+        if size > WATCHED_SIZE:
+            shard.host.large_attributes.changed(self.name, self._attributes, size)
+        return True
 
     def _save_row(self, name: str, before: Any, value: Any) -> None:
         if before is not None or value is not None:

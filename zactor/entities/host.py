@@ -16,6 +16,7 @@ from zactor.context import Later
 from zactor.durability.context import OUTSIDE_OF_A_STEP
 from zactor.durability.draining import GetStepsState, steps_of
 from zactor.durability.entries import CLASS, Entries
+from zactor.durability.large_attributes import LargeAttributes
 from zactor.durability.shell import HELD
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.steps import may_have_steps
@@ -29,6 +30,7 @@ from zactor.entities.shard import Shard
 from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, ShardStore
 from zactor.entities.strikes import Strikes
 from zactor.entities.subscriber import CopiedSubscriber
+from zactor.entities.usual_calls import took_usual_call
 from zactor.errors import Unhandled, UserError
 from zactor.kernel.addresses import (
     NODE_LENGTH_MAX,
@@ -58,6 +60,10 @@ ACTIVE_SIZE_MAX = 256 << 20
 READY_NS, LOOK_NS = 3_000_000_000, 5_000_000
 """How long the only process of a node waits for its shards before it is ready, and how often it looks."""
 
+TURN_MESSAGES = 256
+TURN_NS = 10_000_000
+"""The bounds of a turn. Each turn ends with a record for each of its shards, so a whole bundle should fit into one."""
+
 PASS_ON_NS = 60_000_000_000
 
 
@@ -81,9 +87,9 @@ def prepare(cell: Cell) -> None:
         kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in own.items()
     }
     cell.wires = {handler.message.wire: handler for handler in cell.handlers.values()}
-    cell.turn_messages = (
-        max(cell.turn_messages, 256) if cell.turn_messages == Actor.turn_messages else cell.turn_messages
-    )
+    cell.turn_ns = TURN_NS
+    if cell.turn_messages == Actor.turn_messages:
+        cell.turn_messages = TURN_MESSAGES
 
 
 def host_in(cell: Cell) -> EntityHost:
@@ -141,6 +147,9 @@ class EntityHost:
         self.given = about.changeable | vars(actor)
         self.has_turn_end = cell.kind.on_turn_end is not Actor.on_turn_end
         self.started_ns = cell.kernel.now_ns
+        self.has_runs = hasattr(cell.kind, "_declare_handlers")  # its class is a workflow
+        self.entity_size_max: int | None = getattr(cell.kind, "_entity_size_max", None)  # a run has its own limits
+        self.large_attributes = LargeAttributes(cell)
         self.troubles: dict[int, str] = {}
         self.refusals: dict[int, str] = {}  # why a shard cannot run here
         self.shards: dict[int, Shard] = {}
@@ -154,7 +163,7 @@ class EntityHost:
         self.tap: EntityTap = EntityRecorder(self)
         self.subscriber = None if self.is_keyed else CopiedSubscriber(self)
         self.fed = 0  # the id of the last message that came from no mailbox
-        self._due: dict[Shard, None] = {}
+        self.due: dict[Shard, None] = {}
         self._is_woken = False
         self._noted: set[str] = set()
         self._is_current: dict[str, bool] = {}  # by the name of shared entries
@@ -250,6 +259,8 @@ class EntityHost:
     def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
         """Give a message to its shard."""
         mail = self._kernel.current
+        if handler is not None and took_usual_call(self, handler, mail):
+            return HELD
         if mail.ask is None and handler is not None and self._took_notice(mail, handler):
             return HELD
         numbering = None if mail.ask is None else routed_numbering(mail.ask)
@@ -286,7 +297,7 @@ class EntityHost:
 
     def give(self, shard: Shard, request: DurableRequest) -> None:
         """Give a shard a message within a turn of this process."""
-        self._due[shard] = None
+        self.due[shard] = None
         shard.take(request)
 
     def _without_key(self) -> str:
@@ -359,7 +370,7 @@ class EntityHost:
     # --- turns
     def wake(self, shard: Shard) -> None:
         """Give a shard a turn soon, from any turn."""
-        self._due[shard] = None
+        self.due[shard] = None
         if not self._is_woken and self.cell.durable is self:
             self._is_woken = True
             wait = self._kernel.waits.wait(self.cell)
@@ -376,8 +387,8 @@ class EntityHost:
 
     def end_turn(self) -> None:
         """End the turns of the shards that have something to do, and passivate entities."""
-        due = self._due
-        self._due = {}
+        due = self.due
+        self.due = {}
         for shard in due:
             if shard.is_running and not self.interruption:
                 shard.end_turn()
@@ -445,7 +456,7 @@ class EntityHost:
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.shell.delivery.troubles()][:3]
         counts = {"shards": len(self.shards), "active": len(self.active), "stored": sum(each.stored for each in shards)}
-        if hasattr(self.cell.kind, "_declare_handlers"):  # a workflow
+        if self.has_runs:
             counts["waiting"] = sum(each.waiting for each in shards)
         parked = sum(len(each.shell.parked.numbers) for each in shards)
         return {"set_aside": parked, "troubles": troubles, "entities": counts}

@@ -17,7 +17,7 @@ from zactor.errors import Failure
 from zactor.kernel.addresses import WAITING
 from zactor.kernel.cell import chain_of, sender_name
 from zactor.kernel.tap import digest_of
-from zactor.message import Message
+from zactor.message import UNSIGNED, Message
 from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, Deed
 from zactor.recording.file import INPUT
 from zactor.recording.recorder import Recorder
@@ -34,6 +34,9 @@ INLINE_BYTES = 256
 BODY_BYTES = 16 << 10
 """Of a longer answer or told message there is only a digest."""
 
+DEED_BYTES = 64
+"""Bytes of a deed besides its texts and its body, about."""
+
 DEEDS_MAX = 256
 """Deeds of one handler that are written out. The rest has one digest."""
 
@@ -45,7 +48,7 @@ _STATE = ATTRIBUTES + ROW
 
 def is_run(entity: Entity) -> bool:
     """Return whether an entity is the run of a workflow."""
-    return hasattr(entity.cell.kind, "_declare_handlers")
+    return entity.shard.host.has_runs
 
 
 class EntityTap:
@@ -74,7 +77,7 @@ class EntityTap:
             if size > BODY_BYTES or (size > INLINE_BYTES and self.size > 4 * BODY_BYTES):
                 body = digest_of(body)
                 size = 0
-            self.size += size + 64 + len(to) + len(kind)
+            self.size += size + DEED_BYTES + len(to) + len(kind)
             self.deeds.append((what, to, kind, body))
 
     def key_format(self, number: int) -> int:
@@ -88,10 +91,12 @@ class EntityTap:
 
     def answered(self, outcome: Outcome) -> None:
         """Add the answer or the failure of a handler."""
-        if outcome[2] is not None:
-            self.failed(outcome[2])
-        elif outcome[1] is not None:
-            self.add("answer", "", "", outcome[1][1])
+        _, kept, error = outcome
+        if error is not None:
+            self.failed(error)
+        elif kept is not None:
+            _, body = kept
+            self.add("answer", "", "", body)
 
     def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:
         """Add the effects and the timers of a handler that has ended."""
@@ -112,7 +117,14 @@ class EntityTap:
     def saving(self, entity: Entity, changes: dict[str, Any]) -> None:
         """Add the changes of attributes and tables. The numbers of rows depend on when the object was made."""
         if state := [value for name, value in changes.items() if name[0] in _STATE]:
-            self.add("state", "", RUN_STATE if is_run(entity) else "", digest_of(state))
+            self.add_state(entity, state)
+
+    def add_state(self, entity: Entity, state: list[Any]) -> None:
+        """Add the digest of changed entries."""
+        if self.deeds is not None:
+            kind = RUN_STATE if entity.shard.host.has_runs else ""
+            self.size += DEED_BYTES + len(kind)
+            self.deeds.append(("state", "", kind, digest_of(state)))
 
     def take_deeds(self) -> list[Deed]:
         """Return the deeds as they are recorded."""
@@ -181,27 +193,31 @@ class EntityRecorder(EntityTap):
     def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool) -> None:
         """Write an input."""
         kernel = self._kernel
-        self.deeds = []
         mail = kernel.current
+        self.deeds = []
         timer = entity.timers.taken
-        ask: Any = mail.ask
+        if timer:
+            entity.timers.taken = 0
         wire = ""
         body = None
         asked = None
-        entity.timers.taken = 0
-        if ask is not None and message is not None:
-            asked = ask.deadline_ns, (ask.chain or chain_of(ask))[1][0], is_asked
         if message is not None:
             wire = message.wire
-            if mail.size <= INLINE_BYTES or asked is None or asked[1] == WAITING:  # that one may outlast its frame
-                body = packed(message, message.__class__)
-        own = asked, timer, entity.common.values[RNG]
-        values = mail.cause, mail.root, sender_name(mail), wire, body, mail.id, own
+            ask = mail.ask
+            is_in_frame = False
+            if ask is not None:
+                sort, _ = (ask.chain or chain_of(ask))[1]
+                asked = ask.deadline_ns, sort, is_asked
+                is_in_frame = mail.size > INLINE_BYTES and sort != WAITING  # an ask that waits may outlast its frame
+            if not is_in_frame:
+                body = packed(message, message.__class__) if message.signed is UNSIGNED else message
+        sender = mail.sender if mail.size else sender_name(mail)
+        values = mail.cause, mail.root, sender, wire, body, mail.id, (asked, timer, entity.common.values[RNG])
         tag = "timer" if wire and mail.id == self._host.fed else HANDLED
         when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
         self._recorder.write((INPUT, entity.name, when, tag, values), 4)
 
     def done(self, entity: Entity) -> None:
         """Write the deeds."""
-        size = self.size + 64
+        size = self.size + DEED_BYTES
         self._recorder.write_soon((INPUT, entity.name, None, DID, (self.take_deeds(),)), size)

@@ -130,7 +130,8 @@ def shared_entries(values: Mapping[str, Any]) -> tuple[str, bytes]:
 
 def encode_head(shared: str, values: Mapping[str, Any], counters: list[str]) -> bytes:
     """Return the value of an entity's first row."""
-    return encode((bytes.fromhex(shared[1:]), values[ATTRIBUTES], {name: values[name] for name in counters}))
+    numbers = {name: values[name] for name in counters} if counters else {}
+    return encode((bytes.fromhex(shared[1:]), values[ATTRIBUTES], numbers))
 
 
 def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:

@@ -183,9 +183,15 @@ class Shard:
         return bool(self.commits.turns or self._waiting)
 
     # --- messages
+    def takes_at_once(self) -> bool:
+        """Return whether a new message need not wait: none is before it, and the shard is not busy."""
+        if self._waiting or not self.is_loaded:
+            return False
+        return len(self.commits.turns) < RECORDS_MAX and self._size < RECORD_SIZE
+
     def take(self, request: DurableRequest) -> None:
         """Handle a message, or let it wait in its order."""
-        if not self._waiting and not self.is_busy and self._handled(request):
+        if self.takes_at_once() and self._handled(request):
             return
         if len(self._waiting) < WAITING_MAX or request.mail.ask is None:
             self._waiting.append(request)
@@ -315,7 +321,7 @@ class Shard:
         host.current = None
         if entity is not None:
             host.strikes.has_ended()
-            if not entity.is_stored and entity.record <= self.commits.committed:
+            if entity.record <= self.commits.committed and not entity.is_stored:
                 host.passivate(entity)
 
     def prefetch(self, keys: Iterable[str]) -> None:

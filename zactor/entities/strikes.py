@@ -33,6 +33,8 @@ KEPT = 64
 TELL_NS, DOUBT_NS, PAUSE_NS = 500_000_000, 5_000_000_000, 50_000_000
 """How long a process that starts waits for the others; how long a leader does; the pause between two attempts."""
 
+_MARKER_OFFSET = -CRASH_MARKER.size
+
 
 class Strikes:
     """The strikes that one process knows of. `crash_marker` is for the message whose handler runs."""
@@ -46,6 +48,8 @@ class Strikes:
         self._counter = StrikeCounter(self, "")
         self._doubts: dict[Suspect, int] = {}  # the answers that are awaited for each
         self._began_ns = 0
+        self._session = ""  # of the last usual call
+        self._checksum = 0  # of that session
 
     async def start(self) -> None:
         """Read the file. After a death in a handler, tell the others."""
@@ -125,6 +129,18 @@ class Strikes:
         """Write a message on the marker, unless it has killed or blocked processes too often."""
         if not self._counter.may_try(source, number or 1):  # in the file, the number 0 is an empty place
             return False
+        if self._host.sharding.copies > 1:
+            self._began_ns = self._kernel.world.now_ns()
+        return True
+
+    def mark_unless_suspect(self, session: str, number: int) -> bool:
+        """Do a `may_try` for a call without any strike. For a call with one, do nothing and return False."""
+        if session != self._session:
+            self._session = session
+            self._checksum, _ = suspect_of(session, number)
+        if self._counter.counts and (self._checksum, number) in self._counter.counts:
+            return False
+        CRASH_MARKER.pack_into(self.crash_marker, _MARKER_OFFSET, 0, self._checksum, number, 1)
         if self._host.sharding.copies > 1:
             self._began_ns = self._kernel.world.now_ns()
         return True

@@ -301,6 +301,7 @@ class Cell:
         "timers",
         "track",
         "turn_messages",
+        "turn_ns",
         "waiters",
         "watching",
         "wires",
@@ -317,6 +318,7 @@ class Cell:
         self.handlers: dict[type, Handler] = kind._handlers  # by the class of the message
         self.wires: dict[str, Handler] = kind._wires  # by the wire name of the message
         self.turn_messages = kind.turn_messages
+        self.turn_ns = 0  # the time for the mail of one turn; 0 is the usual one
         self.has_turn_end = kind._has_turn_end
 
         # Life and family.

@@ -543,7 +543,7 @@ class Kernel:
             if cell.held or cell.must_defer:
                 break
             if taken == next_clock_check:
-                if self.world.now_ns() > self.now_ns + TURN_NS:
+                if self.world.now_ns() > self.now_ns + (cell.turn_ns or TURN_NS):
                     break
                 next_clock_check += stride - next_clock_check % stride
         self._last = mail

@@ -28,6 +28,7 @@ from zactor.kernel.addresses import (
     WAITING,
     instances_of,
     parse_address,
+    slot_of,
 )
 from zactor.kernel.asking.node_routes import NodeRoutes
 from zactor.kernel.asking.routed import RoutedMessage
@@ -38,6 +39,9 @@ from zactor.message import BUILT_IN, Opaque, Ref, is_idempotent, is_stream
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+
+_OWN_MESSAGES = BUILT_IN, "$"
+"""The beginnings of the wire names of the messages of tools and kernels."""
 
 
 class Routing:
@@ -67,6 +71,32 @@ class Routing:
             return node in self._nodes or bool(self.instances(node))
         return "/" not in name and (first in self._kernel.peers.nodes or first in self._kernel.cells)
 
+    def ask(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> Wait:
+        """Do a `Kernel.ask` for a client, which has checked the address, and has its own `target` and message.
+
+        A gateway does little else. The way through the mailroom to `take` costs a fifth of its call.
+        """
+        kernel = self._kernel
+        name, colon, key = target.name.partition(":")
+        node = self._nodes.get(name)
+        wire = message.name if message.__class__ is Opaque else message.wire
+        is_usual = key and not (wire.startswith(_OWN_MESSAGES) or message._is_stream or self.ended_because)
+        if node is None or not is_usual or node.objection(place := colon + key):
+            return kernel.ask(cell, target, message, timeout_ns)
+        kernel.sequence = number = kernel.sequence + 1
+        deadline_ns = kernel.world.now_ns() + timeout_ns
+        target.cell = self.cell
+        wait = kernel.pending[number] = Wait(cell, number, deadline_ns, target, None, 1, message)
+        cell.outstanding += 1
+        if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
+            kernel.waits.watch_deadline(deadline_ns)
+        mail = Mail(message, number, 0, number, kernel.hlc, cell, wait)
+        wait.value = routed = RoutedMessage(mail, wait, node, place, slot_of(key), ASKED, ())
+        kernel.handled += 1
+        self.waiting += 1
+        node.add(routed)
+        return wait
+
     def take(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
         """Take a message for an address. Return why there is no capacity for it, or None."""
         kernel = self._kernel
@@ -87,7 +117,8 @@ class Routing:
         sort, given = _sort_of(message, wait)
         if sort != TOLD and (objection := node.objection(place)) is not None:
             return objection
-        kernel.mailroom.detach(mail, wait)
+        if message._may_change:
+            kernel.mailroom.detach(mail, wait)
         kernel.handled += 1
         routed = RoutedMessage(mail, wait, node, place, slot, sort, given)
         if wait is not None:

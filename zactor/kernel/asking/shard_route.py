@@ -248,7 +248,7 @@ class ShardRoute:
         names = lane.batch.names
         now_ns = kernel.world.now_ns()
         previous = next(reversed(self._flying), 0)
-        answered = self._answered
+        answered = partial(self._answered, self._round)
         calls: list[Call] = []
         size = 0
         for _ in range(count_max):
@@ -263,10 +263,9 @@ class ShardRoute:
             # An attempt is pending like any ask. So a lost link, a deadline or an error ends it by itself.
             kernel.sequence = routed.newest = number = kernel.sequence + 1
             deadline_ns = now_ns + TELL_NS if routed.wait is None else routed.wait.deadline_ns
-            attempt = kernel.pending[number] = Wait(cell, number, deadline_ns, leader, None, 2, mail.message)
+            attempt = kernel.pending[number] = Wait(cell, number, deadline_ns, leader, None, 2, mail.message, 0, routed)
             attempt.chain = _BUNDLED
-            attempt.value = routed
-            attempt.notify = partial(answered, routed, self._round)
+            attempt.notify = answered
             if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
                 kernel.waits.watch_deadline(deadline_ns)
             sort = routed.sort
@@ -314,7 +313,8 @@ class ShardRoute:
             self._flying[routed.number] = None
         routed.open += 1
         routed.newest = attempt.id
-        attempt.notify = partial(self._answered, routed, self._round)
+        attempt.operation = routed
+        attempt.notify = partial(self._answered, self._round)
         return True
 
     def _chain_of(self, routed: RoutedMessage) -> Chain:
@@ -333,11 +333,12 @@ class ShardRoute:
         """Take the answer to the last attempt of a message, straight from a bundle of answers."""
         self.heard_ns = heard_ns
         self._node.finish(routed, value, None)
-        if self._unsent or self._is_broken:
+        if self._is_broken or (self._unsent and self not in self._due):
             self.go_on()
 
-    def _answered(self, routed: RoutedMessage, in_round: int, attempt: Wait) -> None:
+    def _answered(self, in_round: int, attempt: Wait) -> None:
         """Take the end of any attempt, in a turn of the router."""
+        routed: RoutedMessage = attempt.operation
         error = attempt.error
         is_current = in_round == self._round
         if is_current:

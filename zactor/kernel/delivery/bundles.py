@@ -96,7 +96,7 @@ def take_answers(kernel: Kernel, link: PeerLink, names: list[str], letter: Lette
         attempt: Any = pending.get(answer.id)
         if attempt is None:
             continue
-        routed = attempt.value
+        routed = attempt.operation
         is_awaited = routed.__class__ is RoutedMessage and routed.newest == answer.id and attempt.target.peer is link
         if not is_awaited or router.inputs:  # an answer must not pass the errors that came before it
             take_letter(link, names, letter_of_answer(letter, answer), 0, ())
