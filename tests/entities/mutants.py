@@ -29,6 +29,7 @@ REPLICA, COPY, RECORDS, TABLE, BLOCKS, PLACEMENT = (
     f"nodes/entities/{stem}.py" for stem in ("replica", "copy", "records", "table", "blocks", "placement")
 )
 STEPS, EFFECTS = "zactor/durability/step_runner.py", "zactor/workflows/effects.py"
+RECEIVING = "zactor/durability/receiving.py"
 
 FEW_SESSIONS = Mutant("a shard keeps two sessions", SESSIONS, "> SESSIONS_MAX:", "> 2:")
 """No mistake: the trial has too few callers for a shard to drop a session, unless it keeps so few."""
@@ -85,6 +86,35 @@ MUTANTS = (
         "        for each in sessions.values() if self.host.sharding.copies > 1 else ():\n"
         "            each.last -= 1\n",
         3,
+    ),
+    # --- bundles
+    _after(
+        "a bundle is answered before its commit",
+        SHARD,
+        "        turn.changes = changes\n",
+        "        answers = [each for each in turn.effects if each[1] == self.shell.answer and each[0].size]\n"
+        "        is_bundle = len(answers) == 3 and answers[2][0].id == answers[0][0].id + 2\n"
+        "        if is_bundle and self.host.sharding.copies > 1:\n"
+        "            self.host.answers.release(answers, self.shell.answer)\n",
+        1,
+    ),
+    _before(
+        "a repeated bundle runs twice",
+        RECEIVING,
+        "            self._note_repeated(request.mail, verdict)\n",
+        "            if verdict == 'done' and request.mail.id == self._last_done + 1 and self._store.host.is_keyed:\n"
+        "                self.run(request, numbering.source, numbering.number, is_asked=True)\n",
+        1,
+    ),
+    _before(
+        "one failure in a repeated bundle undoes its neighbour",
+        RECEIVING,
+        "        self.inbox.take(numbering, kept if is_asked else None)\n",
+        "        if error is not None and numbering.sort == REPEATED and self._store.host.is_keyed:\n"
+        "            for each in list(self._store.host.active.values()):\n"
+        "                if each.shard is self._store:\n"
+        "                    self._store._changes.pop(each._head, None)\n",
+        1,
     ),
     # --- passivation, timers and merging
     _after(

@@ -82,8 +82,8 @@ class Receiving:
         if (error := context.open()) is not None:
             return _failed(error)
         context.may_refuse = is_asked
-        outcome = context.handle(handler, request.message, is_asked=is_asked)
-        return outcome if outcome[2] is None else _failed(outcome[2])
+        value, kept, error = context.handle(handler, request.message, is_asked=is_asked)
+        return (value, kept, None) if error is None else _failed(error)
 
     def _park(self, request: DurableRequest, error: Failure | None) -> Failure:
         kept = self._shell.entries.message(request.message)
@@ -219,7 +219,7 @@ class Receiving:
         own = DurableRequest(
             request.mail, detached(request.message), request.handler, numbering, request.key, request.slot
         )
-        error = self.run(own, epoch, number, is_asked=False)[2]
+        _, _, error = self.run(own, epoch, number, is_asked=False)
         has_failed = error is not None and (isinstance(error, Corrupt) or not isinstance(error, Refused | NoRoom))
         if has_failed and len(shell.parked.numbers) == parked_before:  # one that kills is parked already
             error = self._park(request, error)

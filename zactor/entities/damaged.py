@@ -43,8 +43,8 @@ def erase_damaged(shard: Shard, key: str) -> bool:
     else:
         entity = host.active[key] = Entity(shard, key, [])
         shard.active += 1
-        if is_known and shard.stored:  # else the key may never have been stored
-            shard.count_stored(entity.slot, -1)
+        if is_known and shard.stored.total:  # else the key may never have been stored
+            shard.stored.add(entity.slot, -1)
     shard.put(CLEAR + head, None)
     shard.erasures.keys.append(key)
     shard.shell.must_write = True

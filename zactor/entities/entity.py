@@ -1,13 +1,16 @@
 """One entity in memory: an object of the user's class, its entries, and the rows that follow from their changes.
 
-An entity that is not stored gets a new object for each message. What its `on_start` sends and sets counts only if that
-handler writes something; else nothing is left of it. Read `open`, `_finish`, then `save`.
+Any text is a key, so a read of a key that nobody has written must leave nothing. But `on_start` has to run before that
+read, and may send and set timers. To store each entity at its start would let wrong keys fill the disk. So an entity
+that is not stored gets a new object for each message, and its start counts only if that handler writes something.
+
+Read `open`, `_finish`, then `save`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.actor import Handler
 from zactor.durability.attributes import Attributes
@@ -42,6 +45,14 @@ _ONLY_TIMER_NUMBER = frozenset((NUMBER + TIMER,))
 
 _DROPPED = Timer(0, 0, ("", b""))
 """Stands for the timer of an `after` in the `on_start` of a stored entity. It has counted at the first start."""
+
+
+class _FirstStart(NamedTuple):
+    """The deeds of a new entity up to the end of its `on_start`. A handler that adds to them stores the entity."""
+
+    effect_count: int
+    timers: dict[int, Timer | None]
+    rng_state: object
 
 
 class EntityEntries(Entries):
@@ -156,24 +167,26 @@ class Entity(DurableContext):
         self._tap: EntityTap | None = None  # while it is recorded or replayed
         self._actor = None
         self._sender: Cell | None = None
-        self._first: tuple[int, dict[int, Timer | None], Any] | None = None  # what `on_start` did for a new one
+        self._first: _FirstStart | None = None
         self._shared = ""  # empty while it is not stored
         self._counters: list[str] = []
         self.entries = EntityEntries(self._decoded(found) if found else {})
 
     def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, Any]:
-        shared, attributes, counters = decode_any(found[0][1])
+        (_, head), *others = found
+        shared, attributes, counters = decode_any(head)
         self._shared = rows.SHARED + shared.hex()
         self._counters = list(counters)
-        values: dict[str, Any] = {**self.shard.shared(self._shared), "a": attributes, **counters}
-        for row, value in found[1:]:
+        values: dict[str, Any] = {**self.shard.shared.named(self._shared), "a": attributes, **counters}
+        for row, value in others:
             values[row[len(self._head) :].decode()] = _entry(decode_any(value))
         self.size = _size_of(tuple(values.values()))
         return values
 
     def adopt(self, shared: str, values: dict[str, Any]) -> None:
         """Give a new entity the entries that a recording has."""
-        self._shared, self.entries = shared, EntityEntries({name: _entry(value) for name, value in values.items()})
+        self._shared = shared
+        self.entries = EntityEntries({name: _entry(value) for name, value in values.items()})
         self.size = sum(map(_size_of, values.values()))
 
     @property
@@ -232,9 +245,13 @@ class Entity(DurableContext):
             self.must_write |= not self._shared
             self._finish()
         else:
-            self._first = len(self._effects), dict(self.timers.changes), self._stream and self._stream.getstate()
+            self._first = self._deeds_so_far()
             self.must_write = False
         return None
+
+    def _deeds_so_far(self) -> _FirstStart:
+        rng_state = None if self._stream is None else self._stream.getstate()
+        return _FirstStart(len(self._effects), dict(self.timers.changes), rng_state)
 
     def _activate(self) -> None:
         """Give a new object the stored state. That writes nothing, unless the code has changed."""
@@ -314,10 +331,11 @@ class Entity(DurableContext):
             raise refusal_of_a_copy(error) from None
         self._finish()
 
-    # --- steps
+    # --- transactions
     def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
-        tap, is_inner = self._tap, self.asker is not None  # the message within the ask of a workflow is no input
+        tap = self._tap
+        is_inner = self.asker is not None  # the message within the ask of a workflow is no input
         if self.shard.host.has_turn_end:
             self.shard.stepped(self)
         if not self.key:  # as without copies, a full outbox holds up the durable senders, too
@@ -429,13 +447,13 @@ class Entity(DurableContext):
 
     def _finish(self) -> None:
         if self._first is not None:
-            (count, timers, state), self._first = self._first, None
-            has_written = self.must_write or self._effects[count:] or self.timers.changes != timers
-            if not has_written and (self._stream and self._stream.getstate()) == state:
+            first = self._first
+            self._first = None
+            if not self.must_write and self._deeds_so_far() == first:
                 self.close()
                 return
             if self._is_erasing:
-                del self._effects[:count]
+                del self._effects[: first.effect_count]
         if self._tap is not None and (self._effects or self.timers.changes):
             self._tap.finishing(self, self._effects)
         if self._is_erasing and STEPS in vars(self._actor):
@@ -449,8 +467,8 @@ class Entity(DurableContext):
 
     def _leave_steps(self, steps: Any) -> None:
         """Give the shard the steps of the handler that erases the entity. All others end with that."""
-        jobs = [values[0] for _, values in self._effects if values and values[0].__class__ is StepJob]
-        self._effects = [each for each in self._effects if not (each[1] and each[1][0].__class__ is StepJob)]
+        jobs = [values[0] for _, values in self._effects if _begins_step(values)]
+        self._effects = [(function, values) for function, values in self._effects if not _begins_step(values)]
         for job in jobs:
             self.shard.erased_steps.add(self.key, job.key, steps.pop(job.key))
         if steps:  # older recordings lack this event, so it does not pass the tap
@@ -482,7 +500,7 @@ class Entity(DurableContext):
             if name[0] in rows.IN_THE_HEAD:
                 is_head = True
                 if name == _IS_WAITING and value != before[name]:
-                    shard.count_waiting(self.slot, -1 if value is None else 1)
+                    shard.waiting.add(self.slot, -1 if value is None else 1)
                 if name[0] == NUMBER and name not in self._counters:
                     self._counters.append(name)
             elif name[0] in rows.IS_SHARED:
@@ -490,8 +508,9 @@ class Entity(DurableContext):
             else:
                 self._save_row(name, before[name], value)
         if is_shared:
-            shard.count_stored(self.slot, not self._shared)
-            self._shared = shard.share(entries.values)
+            if not self._shared:
+                shard.stored.add(self.slot, 1)
+            self._shared = shard.shared.share(entries.values)
         if is_head:
             self._counters = [name for name in self._counters if name in entries.values]
             shard.put(self._head, rows.encode_head(self._shared, entries.values, self._counters))
@@ -543,9 +562,9 @@ class Entity(DurableContext):
                 if name[0] not in rows.IN_THE_HEAD + rows.IS_SHARED:
                     self._save_row(name, value, None)
             shard.put(self._head, None)
-            shard.count_stored(self.slot, -1)
+            shard.stored.add(self.slot, -1)
             if _IS_WAITING in self.entries.values:
-                shard.count_waiting(self.slot, -1)
+                shard.waiting.add(self.slot, -1)
             shard.shell.must_write = True
             self.record = shard.commits.next_record
         if shard.shell.must_write:
@@ -560,6 +579,10 @@ class Entity(DurableContext):
         """Count bytes that it has more in memory."""
         self.size += size
         self.shard.host.size += size
+
+
+def _begins_step(values: tuple[Any, ...]) -> bool:
+    return bool(values) and values[0].__class__ is StepJob
 
 
 def _is_once(entry: Any) -> bool:

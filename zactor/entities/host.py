@@ -57,7 +57,8 @@ JOURNAL_BYTES = 2 << 20
 ACTIVE_SIZE_MAX = 256 << 20
 """Bytes of the rows of all active entities of a process. Beyond it they are passivated, however few they are."""
 
-READY_NS, LOOK_NS = 3_000_000_000, 5_000_000
+READY_NS = 3_000_000_000
+LOOK_NS = 5_000_000
 """How long the only process of a node waits for its shards before it is ready, and how often it looks."""
 
 TURN_MESSAGES = 256
@@ -180,7 +181,8 @@ class EntityHost:
             steps_of(cell).others = lambda: [name for name in self._instances if name != self.name]
         await self.strikes.start()
         self._on_book()
-        was_recorded, cell.recorded = cell.recorded, False  # a child is recorded like its parent
+        was_recorded = cell.recorded
+        cell.recorded = False  # a child is recorded like its parent
         try:
             kernel.life.spawn_child(cell, placement_kind(), PLACEMENT_NAME, {})
         finally:
@@ -201,7 +203,8 @@ class EntityHost:
 
     def relink(self, role: str, value: Any) -> None:
         """Give all entities a link that follows, with its new targets."""
-        self.given[role], self.tap = value, EntityRecorder(self)  # a new one writes the links again
+        self.given[role] = value
+        self.tap = EntityRecorder(self)  # a new one writes the links again
         for entity in self.active.values():
             entity.relink(role, value)
 
@@ -253,7 +256,7 @@ class EntityHost:
 
     def counts(self) -> dict[int, tuple[int, int]]:
         """Return the active and the stored entities of each shard that runs here."""
-        return {number: (shard.active, shard.stored) for number, shard in self.shards.items()}
+        return {number: (shard.active, shard.stored.total) for number, shard in self.shards.items()}
 
     # --- messages
     def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
@@ -333,7 +336,9 @@ class EntityHost:
     def sender(self, name: str) -> Cell:
         """Return a cell that stands for an entity as the sender of a message. Nobody can reach it."""
         cell = Cell(self._kernel, name, Actor, {})
-        cell.recorded, cell.state, cell.reference = False, "stopped", Ref(name)
+        cell.recorded = False
+        cell.state = "stopped"
+        cell.reference = Ref(name)
         return cell
 
     def note(self, event: str, **fields: Any) -> None:
@@ -435,7 +440,7 @@ class EntityHost:
 
     def status(self) -> str:
         """Return the line for `zactor top`."""
-        stored = sum(shard.stored for shard in self.shards.values())
+        stored = sum(shard.stored.total for shard in self.shards.values())
         line = f"leads {len(self.shards)} of {self.sharding.shards} shards; {len(self.active)} active, {stored} stored"
         return f"{line}\n{self._of_placement(inspection.status, '')}".strip()
 
@@ -446,7 +451,7 @@ class EntityHost:
             found["shard_refused"] = f"shard {number} cannot run here: {because}"
         for shard in self._loaded():
             found |= shard.shell.continuity.warnings()
-            if shard.cannot_start:
+            if shard.start.has_failed:
                 found["cannot_start"] = self.cell.last_error or ""
         return found
 
@@ -455,9 +460,13 @@ class EntityHost:
         shards = self._loaded()
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.shell.delivery.troubles()][:3]
-        counts = {"shards": len(self.shards), "active": len(self.active), "stored": sum(each.stored for each in shards)}
+        counts = {
+            "shards": len(self.shards),
+            "active": len(self.active),
+            "stored": sum(each.stored.total for each in shards),
+        }
         if self.has_runs:
-            counts["waiting"] = sum(each.waiting for each in shards)
+            counts["waiting"] = sum(each.waiting.total for each in shards)
         parked = sum(len(each.shell.parked.numbers) for each in shards)
         return {"set_aside": parked, "troubles": troubles, "entities": counts}
 

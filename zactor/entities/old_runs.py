@@ -44,7 +44,7 @@ class OldRuns:
         """Begin, if the shard has runs without shapes."""
         if self._handler is not None:
             names = (rows.SHARED + name for name, _ in self._shard.entries.of(rows.SHARED))
-            self._unused = {name for name in names if RUN_SHAPES not in self._shard.shared(name)}
+            self._unused = {name for name in names if RUN_SHAPES not in self._shard.shared.named(name)}
         if self._unused:
             self._pause()
 

@@ -164,7 +164,7 @@ class ShardOperating:
         shards = self._host.sharding.shards
         slots = slots_of(shard.store.shard, shards)
         unsent = sum(map(len, shard.shell.delivery.outboxes.values()))
-        numbers = shard.active, shard.stored, len(shard.shell.parked.numbers), unsent
+        numbers = shard.active, shard.stored.total, len(shard.shell.parked.numbers), unsent
         has_runs = hasattr(shard.cell.kind, "_declare_handlers")
         return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers, has_runs)
 

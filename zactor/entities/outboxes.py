@@ -108,12 +108,16 @@ class ChannelRows:
         self.slot = slot
         self.target = target
         self.counter = f"{rows.CHANNEL}{slot:02}{target}"
-        known: tuple[str, int] = shard.entries.values.get(self.counter) or (shard.new_epoch(), 0)
+        known: tuple[str, int] = shard.entries.values.get(self.counter) or (self._new_epoch(), 0)
         self.epoch, self.last = known
         # With several messages in flight, `leave_reused` would repeat those that the receiver has taken meanwhile.
         self.needs_proof: bool = self.counter not in shard.outboxes.proven
         self._prefix = rows.channel_prefix(slot, target)
         self._is_reading = False
+
+    def _new_epoch(self) -> str:
+        cell = self._shard.cell
+        return f"${cell.kernel.rng(cell).getrandbits(63):x}"
 
     def append(self, message: Outgoing, count: int, size: int) -> bool:
         """Number a message and store it, behind so many others and bytes. Return whether it stays in memory."""
@@ -163,7 +167,7 @@ class ChannelRows:
 
     def leave_reused(self, _last: int, /) -> bool:
         """Take another epoch. New numbers would mean to write all rows again."""
-        self.epoch = self._shard.new_epoch()
+        self.epoch = self._new_epoch()
         self._shard.entries.put(self.counter, (self.epoch, self.last))
         return True
 

@@ -105,9 +105,11 @@ class EntityTap:
                 if not (job := values[0]).target:
                     self.add("step", job.key, job.name, digest_of((job.attempt, job.values, job.named)))
             elif function == entity.delivery.add:
-                self.add("tell", values[0], *values[1])
+                address, (kind, body), _ = values
+                self.add("tell", address, kind, body)
             elif function == entity.hold and values[0] == entity._publish:
-                self.add("publish", values[1], values[2].wire, encoded(packed(values[2], values[2].__class__)))
+                _, topic, message = values
+                self.add("publish", topic, message.wire, encoded(packed(message, message.__class__)))
         for number, timer in entity.timers.changes.items():
             if timer is None or timer.sort == CANCELLED:
                 self.add("cancel", str(number))
@@ -180,7 +182,7 @@ class EntityRecorder(EntityTap):
             recorder.write((INPUT, host.name, None, GIVEN, (given,)), 0)
         if shared and shared not in self._shared:
             self._shared.add(shared)
-            recorder.write((INPUT, host.name, None, SHARED, (shared, entity.shard.shared(shared))), 1)
+            recorder.write((INPUT, host.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
         own = {name: value for name, value in values.items() if name[0] not in rows.IS_SHARED}
         self._write_opened(entity, how, shared, own)
 

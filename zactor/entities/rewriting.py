@@ -42,7 +42,7 @@ def list_shared(shard: Shard) -> SharedList:
 
 
 def _is_current(shard: Shard, shared: str) -> bool:
-    return shard.host.is_current(shared, Entries(shard.shared(shared)))
+    return shard.host.is_current(shared, Entries(shard.shared.named(shared)))
 
 
 class PageRewriter:

@@ -1,31 +1,37 @@
 """A shard in one term is the store of a `DurableShell`: it activates entities, and keeps their changes as rows.
 
-The rows go to a `ShardStore`, which is a Raft group. A turn without a record waits until a majority has confirmed the
-term. Invariant: an entity stays in memory until its last record is committed, so rows on the disk are new enough for
-all others. Read `take`, `entity`, then `end_turn`.
+The rows go to a `ShardStore`, which is a Raft group. To wait for each commit before the next handler would be simple,
+and would allow one call for each sync. So handlers run ahead of the commit, and the store has older rows than the
+memory. Three rules keep that from being seen:
+
+- An entity stays in memory until its last record is committed. So the rows of all other entities are new enough.
+- A turn without a record waits until a majority has confirmed the term. Else a deposed leader would answer reads.
+- When a message has to wait for the disk, all later messages wait behind it.
+
+Read `take`, `entity`, then `end_turn`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from zactor.backoff import Backoff
 from zactor.durability.commits import RECORDS_MAX, PendingTurn
-from zactor.durability.entries import CLASS, RNG, Changes, Entries, Kept, entries_of_kind
+from zactor.durability.entries import CLASS, RNG, Changes, Entries
 from zactor.durability.kept_values import KeptValue
 from zactor.durability.parked import ParkedMessages
 from zactor.durability.shell import DurableShell
 from zactor.durability.state_store import DurableRequest
 from zactor.entities import rows
 from zactor.entities.askers import WaitingAskers
+from zactor.entities.common import SharedEntries, SlotCounter
 from zactor.entities.entity import Entity
 from zactor.entities.erased_steps import ErasedSteps
 from zactor.entities.erasures import ShardErasures
-from zactor.entities.messages import Activate
+from zactor.entities.keyless import KeylessStart
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
 from zactor.entities.outboxes import ChannelRows, ShardOutboxes
@@ -52,9 +58,6 @@ RECORD_SIZE = 4 << 20
 
 WRITE_NS = 100_000_000
 """The time after which acknowledged messages leave the disk, if no record has come."""
-
-START_PAUSES_NS = Backoff(100_000_000, 60_000_000_000)
-"""The pauses before an actor without keys is started again, after its start has failed."""
 
 ALL = 1 << 40
 
@@ -103,18 +106,19 @@ class Shard:
         self.may_try = host.strikes.may_try
         self.is_running = True
         self.is_loaded = False
-        self.active = self.stored = self.waiting = 0
+        self.active = 0  # the count of its entities in memory
+        self.stored: SlotCounter = SlotCounter(self.entries, rows.STORED)  # of entities
+        self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
+        self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=host.is_keyed)
+        self.start: KeylessStart = KeylessStart(self)
         self._changes: RowChanges = {}
         self._size = 0  # of these
         self._waiting: deque[DurableRequest] = deque()
         self._stepped: dict[Entity, None] = {}
-        self._shared: dict[str, dict[str, Any]] = {}
         self._cursor = rows.OWN
         self._fetches = 0
         self._fetched: list[Callable[[], None]] = []
         self._is_writing_soon = False
-        self._is_start_due = False
-        self._start_pause_ns = 0
 
     # --- its term
     def _load(self) -> None:
@@ -123,8 +127,9 @@ class Shard:
         about = class_of(self.cell.kind)
         while found := self.store.scan(self._cursor, rows.OWN + rows.END, 4096):
             values.update((row[1:].decode(), decode_any(value)) for row, value in found)
-            self._cursor = found[-1][0] + b"\0"
-        version = values.get(CLASS, ("", 0))[1]
+            last_row, _ = found[-1]
+            self._cursor = last_row + b"\0"
+        _, version = values.get(CLASS, ("", 0))
         if version > about.version:
             self.host.refuse(
                 self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
@@ -133,11 +138,11 @@ class Shard:
         self.outboxes.load()
         if RNG not in values:
             self.entries.put(RNG, (self._kernel.rng(self.cell).getrandbits(63), 0))
-        if version < about.version and (self.host.is_keyed or not version):  # else with the upgrade: see `share`
+        if version < about.version and (self.host.is_keyed or not version):  # else with the upgrade: see `common.py`
             self.entries.put(CLASS, (self.cell.kind.__name__, about.version))
             self.shell.must_write = bool(version)
-        self.stored = sum(count for _, count in self.entries.of(rows.STORED))
-        self.waiting = sum(count for _, count in self.entries.of(rows.WAITING))
+        self.stored.load()
+        self.waiting.load()
         self.shell.open(ShardParked(self.cell, self.entries))
         self.timers.load()
         self.is_loaded = True
@@ -145,14 +150,8 @@ class Shard:
         self.erasures.load()
         if self.host.subscriber is not None:
             self.host.subscriber.take_over(self)
-        self.activate_soon()
+        self.start.soon()
         OldRuns(self).begin()
-
-    def activate_soon(self) -> None:
-        """Start an actor without keys before the next message: it runs without one, as it does without copies."""
-        if not self.host.is_keyed:
-            self._waiting.appendleft(DurableRequest(Mail(Activate(), 0, 0, 0, 0, None), Activate(), None))
-            self.wake()
 
     def end(self, because: str) -> None:
         """End the term. The asks that wait go back to their routers."""
@@ -207,6 +206,11 @@ class Shard:
             self._waiting.append(DurableRequest(mail, message, handler, None, key, slot_of(key)))
             self.wake()
 
+    def take_first(self, request: DurableRequest) -> None:
+        """Handle a message before all that wait."""
+        self._waiting.appendleft(request)
+        self.wake()
+
     def take_again(self, requests: Iterable[DurableRequest]) -> None:
         """Handle asks again that have waited for their entity."""
         self._waiting.extend(requests)
@@ -243,28 +247,12 @@ class Shard:
             return
         mail = self.host.feed(entity, request.message, request.mail.root, request.mail.cause)
         if self._kernel.run_for(mail, entity.open) is not None:
-            self._start_again_later()
+            self.start.again_later()
             return
         if request.handler is not None:
             self._kernel.run_for(mail, entity.handle, request.handler, request.message)
         elif entity.timers.resume():  # the start of an actor without keys, whose clock was set back meanwhile
             entity.save()
-
-    def _start_again_later(self) -> None:
-        """Try again to start an actor without keys, as the supervision of one without copies does."""
-        if not self.host.is_keyed and not self._is_start_due:
-            self._is_start_due = True
-            self._start_pause_ns = START_PAUSES_NS.after(self._start_pause_ns)
-            self._kernel.waits.sleep(self.cell, self._start_pause_ns).notify = self._start_again
-
-    def _start_again(self, _pause: object) -> None:
-        self._is_start_due = False
-        self.activate_soon()
-
-    @property
-    def cannot_start(self) -> bool:
-        """Whether the last start of an actor without keys has failed."""
-        return bool(self._start_pause_ns) and self.host.entity("") is None
 
     def _ask_for_result(self, request: DurableRequest) -> None:
         """Handle an ask that was answered by `NotYet` before. It is in no session, since it changes nothing."""
@@ -352,49 +340,12 @@ class Shard:
         """Return rows with the changes that are not committed yet, and where the next scan begins; at last `end`."""
         found = self.store.scan(start, end, limit)
         if len(found) == limit:
-            end = found[-1][0] + b"\0"
+            last_row, _ = found[-1]
+            end = last_row + b"\0"
         merged: RowChanges = dict(found)
         for changes in (*(turn.changes or {} for turn in self.commits.turns), self._changes):
             merged |= {row: value for row, value in changes.items() if start <= row < end}
         return sorted((row, value) for row, value in merged.items() if value is not None), end
-
-    def shared(self, name: str) -> dict[str, Any]:
-        """Return entries that entities share."""
-        if name not in self._shared:
-            self._shared[name] = decode_any(self.entries.values[name])
-        return self._shared[name]
-
-    def share(self, values: Mapping[str, Any]) -> str:
-        """Keep the entries that an entity shares with others, and return their name."""
-        name, content = rows.shared_entries(values)
-        if not self.host.is_keyed and tuple(values[CLASS]) != tuple(self.entries.values.get(CLASS, ())):
-            self.entries.put(CLASS, values[CLASS])  # not before: after an upgrade that fails, the old code may go on
-        if name not in self.entries.values:
-            self.entries.put(name, content)
-        return name
-
-    def count_stored(self, slot: int, more: int) -> None:
-        """Count entities that were stored or erased."""
-        if more:
-            self.stored += more
-            self.entries.put(f"{rows.STORED}{slot:02}", self.entries.values.get(f"{rows.STORED}{slot:02}", 0) + more)
-
-    def count_waiting(self, slot: int, more: int) -> None:
-        """Count runs that have begun or ended."""
-        name = f"{rows.WAITING}{slot:02}"
-        self.entries.put(name, self.entries.values.get(name, 0) + more)
-        self.waiting += more
-
-    def adopt(self, kept: Kept, source: Entries) -> Kept:
-        """Take over the layout and the shapes of a message that an entity has kept."""
-        for name in entries_of_kind(kept[0]):
-            if name in source.values:
-                self.entries.put(name, source.values[name])
-        return kept
-
-    def new_epoch(self) -> str:
-        """Draw the epoch of a channel."""
-        return f"${self._kernel.rng(self.cell).getrandbits(63):x}"
 
     # --- names, for the shell: see `StateStore`
     def key_of(self, address: str) -> str | None:

@@ -183,7 +183,7 @@ class ShardTimers:
         except Failure as failure:
             shard.host.strikes.crash_marker[-1] = 0
             entity.close()
-            shard.activate_soon()
+            shard.start.soon()
             if isinstance(failure, NoRoom):
                 return FULL_NS
             entity.timers.take(number)
@@ -195,7 +195,7 @@ class ShardTimers:
         return 0
 
     def _park(self, entity: Entity, timer: Timer, error: Failure | None) -> int:
-        kept = self._shard.adopt(timer.kept, entity.entries)
+        kept = self._shard.shared.adopt(timer.kept, entity.entries)
         if isinstance(self._shard.shell.park(entity.key, kept, entity.name, error), NoRoom):
             entity.close()
             return FAILED_NS

@@ -248,7 +248,8 @@ class NodeRoutes:
                 self.fail(routed, ActorStopped(f"{self.name} has another number of shards now"))
         for route in self._routes:
             route.close()
-        self._early, self._routes = [], [ShardRoute(self, shard) for shard in range(shards)]
+        self._early = []
+        self._routes = [ShardRoute(self, shard) for shard in range(shards)]
         for routed in waiting:
             if not routed.is_over:
                 routed.number = 0

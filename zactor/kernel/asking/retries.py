@@ -19,7 +19,8 @@ from zactor.message import Message, Ref, detached, is_idempotent
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
-PAUSE_NS_MIN, PAUSE_NS_MAX = 10_000_000, 250_000_000
+PAUSE_NS_MIN = 10_000_000
+PAUSE_NS_MAX = 250_000_000
 """The first and the longest pause between two attempts. A process is back after some 100 ms."""
 
 PAUSES_NS = Backoff(PAUSE_NS_MIN, PAUSE_NS_MAX)
@@ -80,7 +81,8 @@ class _Attempts:
         if result.awaited and not result.is_awaited:
             return  # its handler was cancelled
         if result.flags & WITHDRAWN:
-            result.done, result.error = True, NotBegun("the ask was cancelled between two attempts")
+            result.done = True
+            result.error = NotBegun("the ask was cancelled between two attempts")
             resume(kernel, result.cell, result)
             return
         assert result.target is not None

@@ -66,7 +66,8 @@ class Routing:
 
     def owns(self, name: str) -> bool:
         """Return whether a name that no actor has is an address for the router."""
-        node, first = name.partition(":")[0].partition("#")[0], f"{name}/0"
+        node = name.partition(":")[0].partition("#")[0]
+        first = f"{name}/0"
         if node != name:
             return node in self._nodes or bool(self.instances(node))
         return "/" not in name and (first in self._kernel.peers.nodes or first in self._kernel.cells)
@@ -122,7 +123,8 @@ class Routing:
         kernel.handled += 1
         routed = RoutedMessage(mail, wait, node, place, slot, sort, given)
         if wait is not None:
-            wait.target, wait.value = Ref(target.name, self.cell), routed  # its answer comes from within this process
+            wait.value = routed
+            wait.target = Ref(target.name, self.cell)  # its answer comes from within this process
             if message.__class__ is IsDurable:
                 kernel.settle(wait, None, None)
                 return None
