@@ -222,7 +222,8 @@ class ShardCopy(RaftPeer):
     def _take_part(self, found: RaftDiskState) -> None:
         folder = self._folder
         assert folder.memory is not None, "a member has a token"
-        folder.found, self.condition.lost_at_start = None, "; ".join(found.damaged)
+        folder.found = None
+        self.condition.lost_at_start = "; ".join(found.damaged)
         self.founding.note(folder.memory)
         self.lineage_guard.current = folder.lineage
         self.begin(folder.identity, found)

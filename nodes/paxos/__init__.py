@@ -1,4 +1,4 @@
-"""Paxos: a group agrees on one value, or on a log. Begin with `acceptor` and `proposer`, beside "Paxos Made Simple"."""
+"""Paxos: a group agrees on one value, or on a log. Begin with `decree.py`, beside "Paxos Made Simple"."""
 
 from __future__ import annotations
 

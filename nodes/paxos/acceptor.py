@@ -1,7 +1,10 @@
 """An acceptor, the memory of Paxos. Read it beside "Paxos Made Simple", 2.2, phases 1 (b) and 2 (b).
 
-Its state is the highest ballot that it promised, and the last proposal that it accepted. Both are saved before they are
-sent (2.5): if a crash could undo a promise, two values could be chosen.
+A proposer has to know which values were accepted in lower ballots, and which values will still be. An acceptor can
+report the past, but not predict the future. So it *promises* that there is none: it accepts no lower ballot any more.
+
+The promise and the accepted proposal are saved before they are sent (2.5). If a crash could undo either, two values
+could be chosen. Each method returns its effects in order, so the `Save` stands before the `Send`.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ class Acceptor:
         proposal = message.proposal
         if proposal.ballot < self.promised:
             return [Send(source, Preempted(promised=self.promised))]
-        self.promised, self.accepted = proposal.ballot, proposal
+        self.promised = proposal.ballot  # so no lower proposal can replace this one
+        self.accepted = proposal
         return [self._save(), *(Send(learner, Accepted(proposal=proposal)) for learner in self.learners)]
 
     def on_what_accepted(self, source: str, message: WhatAccepted) -> list[Effect]:  # noqa: ARG002 - it has no fields

@@ -34,11 +34,11 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
     @property
     def machine_name(self) -> str:
-        """The name of its state machine."""
+        """The name of the state machine."""
         return self.machine
 
     def service(self) -> Service:
-        """Return the service that hosts the state machine. Raises `UserError`."""
+        """Return a service with a new, empty state machine. Raises `UserError`."""
         return self.hosting(machine(self.machine)())
 
     @on(interleave=True)
@@ -50,7 +50,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         return Survived(self.applied_index, self.log_service.time_ns)
 
     async def _stand_alone(self) -> None:
-        """Make a snapshot that names only this acceptor. Others begin with it, and never see the acceptors before."""
+        """Write a snapshot that names only this acceptor. Peers begin with it, and never see the former acceptors."""
         self.core.choose_all()
         self.core_driver.go_on()
         while self.snapshotter.is_active:
@@ -60,7 +60,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
 
 class Replica(PaxosPeer):
-    """A proposer: it may lead, and proposes commands to `acceptors`. It also learns them, and hosts `machine`."""
+    """A proposer: it may lead, and proposes commands to `acceptors`. It also applies them to `machine`."""
 
     is_acceptor: ClassVar[bool] = False
 
@@ -68,12 +68,12 @@ class Replica(PaxosPeer):
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
-        """Return all acceptors."""
+        """All acceptors."""
         return tuple(self.acceptors)
 
 
 class LearnerReplica(Replica):
-    """A learner: it hosts `machine` and answers queries, and never leads."""
+    """A learner: it applies the chosen commands to `machine`, answers queries, and never leads."""
 
     is_proposer: ClassVar[bool] = False
 
@@ -88,5 +88,5 @@ class AcceptorAlone(PaxosMember):
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
-        """Return all acceptors but this one."""
+        """All acceptors but this one."""
         return tuple(self.acceptors)

@@ -12,14 +12,14 @@ from .messages import PaxosStatus, Reconfigure, Resign, Status
 
 
 class PaxosAdmin(GroupAdmin[PaxosStatus]):
-    """An operator of one group of Paxos."""
+    """An operator's client for one Paxos group. While nobody leads, its changes fail as those of any client do."""
 
     status_query = Status()
 
     async def resign(self) -> None:
-        """Make the leader hand over. Raises the errors that a client gets when nobody leads."""
+        """Make the leader hand over."""
         await self._client.ask(Resign(), attempt_s=STATUS_S)
 
     async def reconfigure(self, acceptors: Sequence[str]) -> tuple[str, ...]:
-        """Make these nodes the acceptors. Raises `Refused`, and the errors that a client gets when nobody leads."""
+        """Make these nodes the acceptors. Raises `Refused`."""
         return await self._client.ask(Reconfigure(acceptors=tuple(acceptors)), attempt_s=CHANGE_S)

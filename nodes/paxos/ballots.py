@@ -1,4 +1,4 @@
-"""Ballots: the numbers of proposals. No two proposers ever have the same one (Paxos Made Simple, 2.2 and 2.5)."""
+"""Ballots, which "Paxos Made Simple" calls proposal numbers. No two proposers share a ballot (2.2, 2.5)."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import msgspec
 
 
 class Ballot(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """The number of a proposal. Of equal numbers the proposer's name decides, so each proposer has its own ballots."""
+    """The number of a proposal. Between equal numbers, the proposer's name decides the order."""
 
     number: int
     proposer: str
 
     def next_for(self, proposer: str) -> Ballot:
-        """Return a ballot of that proposer that is higher than this one."""
+        """Return a higher ballot that belongs to `proposer`."""
         return Ballot(self.number + 1, proposer)
 
     def __str__(self) -> str:
@@ -20,4 +20,4 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True, order=True):
 
 
 ZERO = Ballot(0, "")
-"""The ballot lower than all those of proposers. An acceptor without a promise has promised this one."""
+"""Lower than the ballot of any proposer. A new acceptor begins with this promise."""

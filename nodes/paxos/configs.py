@@ -1,10 +1,11 @@
-"""Changes of acceptors: the log itself says which acceptors choose the value of each slot (Made Simple, 3).
+"""Changes of acceptors: the log itself says which acceptors choose each slot (end of Made Simple, 3).
 
-A value that names acceptors is in a slot like any other, and applies from `ALPHA` slots later on. Up to there the
-leader goes on with the old acceptors. Then it does phase 1 again with the new ones, for all slots that follow. So each
-slot has its acceptors, and each leader works with one set of them: it never proposes beyond their last slot.
+If two proposers counted different acceptors for one slot, their quorums need not intersect. So the acceptors are a
+value in the log, chosen like any other. If that value applied from the very next slot, a leader could propose nothing
+before all earlier slots were chosen. So it applies `ALPHA` slots later.
 
-An acceptor is named by its identity, which changes when it has forgotten its promises.
+A leader has promises from one set of acceptors only. It never proposes beyond their last slot, and does phase 1 again
+with the next set.
 """
 
 from __future__ import annotations
@@ -19,11 +20,10 @@ from zactor.replication.parts import decoded
 from .quorums import Quorums
 
 ALPHA = 16
-"""The number of slots that a leader can still fill while new acceptors are being agreed on. It fills them with no-ops
-if no client needs them."""
+"""The paper's α: acceptors that are named in slot i choose the slots from i + α on."""
 
 MARK = b"Q"
-"""The first byte of a value that names acceptors. A batch of changes never begins so: it is an array of msgpack."""
+"""The first byte of a value that names acceptors. A batch of commands is a msgpack array, and begins otherwise."""
 
 _decode = decoder(Quorums)
 
@@ -42,14 +42,14 @@ def encode_quorums(quorums: Quorums) -> bytes:
 
 def decode_quorums(value: bytes) -> Quorums | None:
     """Read the quorums from a value. Return None if it is a command or a no-op. Raises `Corrupt`."""
-    if value[:1] != MARK:
+    if not value.startswith(MARK):
         return None
-    quorums: Quorums = decoded(_decode, value[1:], "a slot does not name acceptors as it should")
+    quorums: Quorums = decoded(_decode, value.removeprefix(MARK), "a slot does not name acceptors as it should")
     return quorums
 
 
 class Configs:
-    """All known configs in order. The first one applies from the first slot on."""
+    """The known configurations, in the order of their first slots."""
 
     def __init__(self, known: Iterable[Config]) -> None:
         self._known = list(known)
@@ -59,7 +59,7 @@ class Configs:
         return next(each.quorums for each in reversed(self._known) if each.first_slot <= slot)
 
     def last_slot(self, slot: int) -> int | None:
-        """Return the last slot of the quorums that choose that slot; None: no later quorums are known."""
+        """Return the last slot with the same quorums as `slot`; None if no later quorums are known."""
         return next((each.first_slot - 1 for each in self._known if each.first_slot > slot), None)
 
     @property
@@ -74,7 +74,7 @@ class Configs:
             self._known.append(Config(slot + ALPHA, quorums))
 
     def as_of(self, slot: int) -> tuple[Config, ...]:
-        """Return the configs that follow from the values up to a slot, and still apply behind it."""
+        """Return the configurations for a snapshot up to `slot`: those chosen by then that apply to later slots."""
         known = [each for each in self._known if each.first_slot <= max(1, slot + ALPHA)]
         while len(known) > 1 and known[1].first_slot <= slot + 1:
             del known[0]

@@ -1,22 +1,25 @@
-"""Multi-Paxos as a pure state machine: it is told events and returns actions, without clock, disk, network or
-randomness.
+"""Multi-Paxos as a pure state machine. Read `decree.py` first, and this file beside "Paxos Made Simple", 3.
 
-Read it beside "Paxos Made Simple", 3. A peer has all roles: its `Slots` are the acceptor and the learner, a `Scout` is
-one attempt at phase 1 for all slots, and a `PaxosLeadership` does phase 2 from then on. The events are `step` (a
-message), `tick` (time has passed), `propose` (a value), `read_barrier` (a query that needs all chosen values) and
-`persisted` (a save is durable). After a turn, `ready` returns the actions, to be done in this order: send `send_now`;
-make `save` durable as one write in one stream, then call `persisted` and send `send_after`; apply `chosen`; answer
-`reads`.
+A log is a row of *slots*, and each slot is one instance of single-decree Paxos. To do both phases for each slot would
+cost two round trips and two syncs for each command, and proposers would preempt each other. But phase 1 does not
+mention a value. So one proposer does phase 1 once, for all slots to come, and is the *leader* from then on: each
+command needs only phase 2. Safety does not depend on there being one leader; the higher ballot shuts out the lower.
 
-The invariants: no promise and no acceptance is sent before it is durable. And all values of a ballot come from one
-proposer between two of its restarts, since a ballot begins with a durable promise to itself.
+A peer can have all roles. `Slots` is its acceptor and learner. A `Scout` is one attempt at phase 1, and after its
+success a `PaxosLeadership` does phase 2. This file routes the messages, and answers for the acceptor.
+
+No promise and no acceptance leaves before it is durable. A proposer durably promises its ballot to itself before it
+leads, so it never uses that ballot again for other values after a crash.
+
+The core has no clock, disk or network. Its actor reports events: `step` (a message), `tick` (the time), `propose` (a
+value), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Container, Iterable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
@@ -46,26 +49,32 @@ if TYPE_CHECKING:
     from random import Random
 
 Sent: TypeAlias = tuple[str, Message[None]]
-"""A message with its target."""
+"""The node of a peer, and a message for that peer."""
 
 
 def shown(ballot: Ballot) -> str:
-    """Format a ballot for people. They know a node by its name, whether it has forgotten its promises or not."""
+    """Format a ballot for people: with the proposer's node, and without the token of its identity."""
     return f"{ballot.number} of {node_of(ballot.proposer) or 'nobody'}"
 
 
 class PaxosSettings(msgspec.Struct, frozen=True):
-    """The limits of a peer. `election_timeout_ns`: the silence of a leader after which others run, at most doubled."""
+    """The times and limits of a peer.
+
+    A proposer begins a ballot after one to two `election_timeout_ns` without a message from a leader.
+    """
 
     heartbeat_ns: int = 30_000_000
     election_timeout_ns: int = 200_000_000
     accept_size_max: int = 1 << 20  # bytes of values in one message
     unchosen_size_max: int = 16 << 20  # bytes of values that are proposed and not chosen
-    promise_size_max: int = 32 << 20  # bytes of values in a promise: accepted, last and just chosen ones
+    promise_size_max: int = 32 << 20  # bytes of values in all parts of one promise
 
 
 class PaxosSave(msgspec.Struct, frozen=True):
-    """One write of an acceptor's state. `chosen` belongs to the learner, and may be older than what it knows."""
+    """One write to the disk. The actor passes `number` to `persisted` when the write is durable.
+
+    `accepted` has the values since the last save. `chosen` only rides along: a learner can learn again after a crash.
+    """
 
     number: int
     promised: Ballot
@@ -74,27 +83,32 @@ class PaxosSave(msgspec.Struct, frozen=True):
 
 
 class PaxosReady(msgspec.Struct):
-    """The actions after a turn. `chosen` continues the values handed over before; `snapshots`: peers that need one.
-
-    `reads` are to be answered when all slots up to theirs were applied; `refused_reads` get no answer here.
-    """
+    """The actions that the core asks of its actor, in the order in which the actor begins them."""
 
     send_now: list[Sent]
     save: PaxosSave | None
-    send_after: list[Sent]
-    chosen: tuple[PValue, ...]
-    reads: list[tuple[int, int]]
-    refused_reads: list[int]
-    snapshots: list[str]
+    send_after: list[Sent]  # these wait until `save` and all earlier saves are durable
+    chosen: tuple[PValue, ...]  # to be applied to the state machine
+    reads: list[tuple[int, int]]  # the token of each confirmed read, and the slot that its answer must include
+    refused_reads: list[int]  # the tokens of reads that fail, since this peer no longer leads
+    snapshots: list[str]  # the peers that need a snapshot
+
+
+class _PendingSave(msgspec.Struct, frozen=True):
+    """A save on its way to the disk, with the marks of `Slots` that are durable after its sync."""
+
+    number: int
+    promised: Ballot
+    arrived: int
+    chosen: int
 
 
 class MultiPaxos:
-    """One peer. `leader`: the peer that it follows, "" if none; `peers`: all learners, acceptors or not.
+    """The consensus state of the node `me`. `peers` are all nodes of the group, whatever their roles.
 
-    `me` is the name of its node. Ballots and acceptors have its `identity`, which changes when it has forgotten its
-    promises. `is_acceptor`: it promises and accepts, which counts if it is among `quorums`. `is_proposer`: it may lead.
-    `is_replica`: it has a state machine. `kept`: the slot up to which all is durably known to be chosen here;
-    `covered`: the slot up to which that is so at most replicas.
+    Ballots and quorums name the peer by its `identity`, which changes when the node loses its disk. An acceptor
+    (`is_acceptor`) promises and accepts, but counts only while `quorums` names it. A proposer (`is_proposer`) may lead.
+    A replica (`is_replica`) applies the chosen values to a state machine.
     """
 
     def __init__(
@@ -123,32 +137,44 @@ class MultiPaxos:
         self.is_acceptor = is_acceptor
         self.is_proposer = is_proposer
         self.is_replica = is_replica
-        self.kept = slots.chosen
-        self.covered = slots.collected
-        self.leaving: Container[str] = ()  # replicas that are about to go, so that what they keep does not count
-        self.leader = ""
+
+        # The proposer, and the election of a leader.
+        self.leader = ""  # "" while no leader is known
         self.scout: Scout | None = None
         self.leadership: PaxosLeadership | None = None
-        self.notes: list[tuple[str, dict[str, Any]]] = []  # events for the log, until they are taken
-        self._highest = slots.promised  # the highest ballot that was seen
+        self._highest = slots.promised  # the highest ballot that was seen, promised or not
         self._heard_ns = now_ns - 2 * settings.election_timeout_ns  # when the leader was last heard
-        self._resigned: tuple[Ballot, int] = ZERO, 0  # the leader of this ballot resigned; ignore it until then
-        self._stand_ns = self._turn_ns = 0
-        self._handed_over = self._looked_to = slots.collected
+        self._stand_ns = 0  # when the election timeout ends
+        self._turn_ns = 0  # see `_find_turn`
+        self._resigned = ZERO  # the ballot of a leader that wants to be replaced
+        self._resigned_until_ns = 0
+
+        # The learner, and garbage collection.
+        self._last_applied = slots.collected  # the last slot that `ready` has given to the actor
+        self._looked_to = slots.collected  # the last slot that was searched for new acceptors
+        self.kept = slots.chosen  # this peer knows all slots up to here as chosen, even after a crash
+        self.covered = slots.collected  # a majority of the replicas keeps all slots up to here
+        self.leaving: Container[str] = ()  # replicas that are about to stop, and do not count for `covered`
+
+        # The disk lags behind `slots`.
+        self._saved_promise = slots.promised
+        self._number = 0  # of the last save
+        self._saves: deque[_PendingSave] = deque()
+        self._durable = (slots.promised, slots.arrived)
+
+        # Output, which the actor takes at the end of its turn.
+        self.notes: list[tuple[str, dict[str, object]]] = []  # log events with their fields
         self._send_now: list[Sent] = []
         self._send_after: list[Sent] = []
-        self._saved_promise = slots.promised
-        self._number = 0
-        self._saves: deque[tuple[int, Ballot, int, int]] = deque()  # in progress: the state that each makes durable
-        self._durable = (slots.promised, slots.arrived)
         self._reads: list[tuple[int, int]] = []
         self._refused_reads: list[int] = []
+
         self.wait_for_leader()
 
-    # --- who one is
+    # --- roles
     @property
     def role(self) -> str:
-        """The present role of this peer."""
+        """One word for the present role of this peer, for its status."""
         if self.leadership is not None:
             return "leader"
         if self.scout is not None:
@@ -159,7 +185,7 @@ class MultiPaxos:
 
     @property
     def quorums(self) -> Quorums:
-        """The quorums of the next slot whose chosen value is not known."""
+        """The quorums of the first slot that is not known to be chosen."""
         self._look_for_configs()
         return self.configs.at(self.slots.chosen + 1)
 
@@ -170,11 +196,11 @@ class MultiPaxos:
 
     @property
     def leader_heard_ns(self) -> int:
-        """The time when another peer that leads was last heard."""
+        """The time of the last message from a leader."""
         return self._heard_ns
 
-    def note(self, event: str, **fields: Any) -> None:
-        """Add an event for the log."""
+    def note(self, event: str, **fields: object) -> None:
+        """Record an event for the actor's log."""
         self.notes.append((event, fields))
 
     def follow(self, leader: str, *, because: str, rule: str) -> None:
@@ -184,15 +210,16 @@ class MultiPaxos:
         if self.leadership is not None or self.scout is not None or leader != self.leader:
             ballot = shown(self.slots.promised)
             self.note("became_follower", ballot=ballot, leader=leader, because=because, rule=rule)
-        self.leadership = self.scout = None
+        self.leadership = None
+        self.scout = None
         self.leader = leader
         self._turn_ns = self._find_turn()
         self.wait_for_leader()
 
     def wait_for_leader(self) -> None:
-        """Set the election timeout at random, so that proposers seldom duel (Made Simple, 2.4).
+        """Restart the election timeout. Proposers must time out at different moments, or they duel (Made Simple 2.4).
 
-        Peers that lose the same leader run in turn, a heartbeat apart. If there was no leader, only randomness decides.
+        The followers of one leader take turns, a heartbeat apart. Chance alone decides when no leader is known.
         """
         timeout_ns = self.settings.election_timeout_ns
         heartbeat_ns = self.settings.heartbeat_ns
@@ -202,7 +229,7 @@ class MultiPaxos:
             self._stand_ns = self.now_ns + timeout_ns + self.rng.randrange(timeout_ns)
 
     def _find_turn(self) -> int:
-        """Return how long after the first of these peers this one runs."""
+        """Return this peer's delay among the peers of its role, which run for leader in the order of their names."""
         acceptors = {node_of(name) for name in self.quorums.acceptors}
         alike = [name for name in self.peers if (name in acceptors) == (self.me in acceptors)]
         before_me = [name for name in alike if name < self.me and name != self.leader]
@@ -211,16 +238,16 @@ class MultiPaxos:
         return min(len(before_me) * heartbeat_ns, timeout_ns - heartbeat_ns)
 
     def lead(self, ballot: Ballot, adopted: dict[int, PValue]) -> None:
-        """Become leader: phase 1 is done, for all slots to come."""
+        """Begin phase 2 as the leader of `ballot`. `adopted` has the values that phase 1 has found, by slot."""
         self.scout = None
         self.leader = self.me
         self.leadership = PaxosLeadership(self, ballot)
         self.note("became_leader", ballot=shown(ballot), because="a quorum promised", rule="Made Simple 3")
         self.leadership.begin(adopted)
 
-    # --- what is told
+    # --- events from the actor
     def tick(self, now_ns: int) -> None:
-        """Note the time, and act on what is due."""
+        """Act on the time: a leader sends heartbeats, and any other proposer begins a ballot after its timeout."""
         self.now_ns = now_ns
         if self.leadership is not None:
             self.leadership.tick()
@@ -238,17 +265,19 @@ class MultiPaxos:
         return self.slots.chosen > self.durable_slot
 
     def _stand(self, *, because: str) -> None:
+        """Run for leader: send a scout with a ballot above all that were seen."""
         self.wait_for_leader()
         if not self.is_proposer:
             return
         self.leader = ""
-        self._highest = ballot = max(self._highest, self.slots.promised).next_for(self.identity)
+        ballot = max(self._highest, self.slots.promised).next_for(self.identity)
+        self._highest = ballot
         self.note("became_scout", ballot=shown(ballot), because=because, rule="Made Simple 2.2, phase 1")
         self.scout = Scout(self, ballot)
         self.scout.begin()
 
     def leader_lost(self, now_ns: int) -> None:
-        """Note that the leader's process has ended or is unreachable, so that no election timeout is needed."""
+        """Skip the election timeout: the leader has ended, has resigned, or cannot be reached."""
         self.now_ns = now_ns
         if self.leadership is not None or not self.leader:
             return
@@ -257,79 +286,87 @@ class MultiPaxos:
         self._stand_ns = min(self._stand_ns, now_ns + turn_ns)
 
     def resign(self, *, helps: bool) -> None:
-        """Let another peer lead, if one can. `helps`: this acceptor is able to promise that one something."""
+        """Ask the other proposers to take over. `helps`: this peer's disk can save a promise to the successor."""
         if self.leadership is not None:
             self.leadership.resign(helps=helps)
 
     def reconfigure(self, quorums: Quorums) -> str:
-        """Change the acceptors. Return "" or why that cannot be done now."""
+        """Propose other acceptors (`configs.py`). Return "", or the reason for a refusal."""
         return "this peer does not lead" if self.leadership is None else self.leadership.reconfigure(quorums)
 
     def change_peers(self, peers: tuple[str, ...]) -> None:
-        """Take these as all learners."""
+        """Take the nodes of a changed topology. They all learn; only `reconfigure` changes who counts in quorums."""
         self.peers = peers
         if self.leadership is not None:
             self.leadership.follow_peers()
 
     def choose_all(self) -> None:
-        """Take the values here for chosen up to the first gap, and no-ops behind it: the other acceptors are given up.
+        """Declare this peer's values chosen up to their first gap, and no-ops from there on, without asking a quorum.
 
-        Whatever they have chosen that is not here is lost.
+        This is an operator's last resort, and no part of Paxos: chosen values that only other acceptors have are lost.
         """
         slots = self.slots
         complete = slots.complete
         slots.accept(slots.promised, complete + 1, [NO_OP] * (max(slots.last, complete) - complete + 1))
-        slots.chosen = slots.arrived = slots.last
+        slots.chosen = slots.last
+        slots.arrived = slots.last
 
     def stand_alone(self) -> None:
-        """Be the only acceptor of all slots that are not chosen yet."""
+        """After `choose_all`: make this peer the only acceptor of all further slots."""
         self._look_for_configs()
         self.configs = Configs([Config(self.slots.chosen + 1, Quorums((self.identity,), 1, 1))])
 
     def follow_config(self) -> None:
-        """Go on with the next acceptors: all slots of the present ones are chosen."""
+        """Do phase 1 again with the next acceptors, since all slots of the present acceptors are chosen."""
         acceptors = ", ".join(map(node_of, self.quorums.acceptors))
         self.note("acceptors_changed", slot=self.slots.chosen + 1, acceptors=acceptors, rule="Made Simple 3")
         self.follow("", because="other acceptors follow", rule="Made Simple 3")
         self._stand(because="other acceptors have promised it nothing yet")
 
     def step(self, source: str, message: Message[None], now_ns: int) -> None:
-        """Handle a message."""
+        """Give a message from the node `source` to the role that it is for."""
         self.now_ns = now_ns
         if isinstance(message, PrepareSlots):
             self._on_prepare(source, message)
         elif isinstance(message, PromiseSlots):
             if self.scout is not None:
                 self.scout.on_promise(message)
-        elif isinstance(message, AcceptSlots | Heartbeat):
+        elif isinstance(message, AcceptSlots):
             if self._heed(source, message.ballot):
-                self._on_leader(source, message)
+                self._on_accept(source, message)
+        elif isinstance(message, Heartbeat):
+            if self._heed(source, message.ballot):
+                self._on_heartbeat(source, message)
         elif isinstance(message, SlotsAccepted | HeartbeatReply):
             if self.leadership is not None and message.ballot == self.leadership.ballot:
                 self.leadership.step(source, message)
         elif isinstance(message, BallotPreempted):
             self._on_preempted(source, message.promised)
         elif isinstance(message, Resigned) and source == self.leader:
-            self._resigned = message.ballot, now_ns + self.settings.election_timeout_ns
+            self._resigned = message.ballot
+            self._resigned_until_ns = now_ns + self.settings.election_timeout_ns
             self.leader_lost(now_ns)
 
     def propose(self, value: bytes) -> int | None:
-        """Propose a value. Return its slot, or None if this peer does not lead, or accepts no value now."""
+        """Propose a value, and return its slot. Return None if this peer does not lead, or takes no value now."""
         return None if self.leadership is None else self.leadership.propose(value)
 
     def read_barrier(self, token: int) -> bool:
-        """Find the slot up to which all is surely chosen now. Return False if nobody leads."""
+        """Begin a linearizable read. Return False if this peer does not lead.
+
+        `token` comes back in a later `ready`, among `reads` or `refused_reads`.
+        """
         if self.leadership is None:
             return False
         self.leadership.read_barrier(token)
         return True
 
     def persisted(self, number: int) -> None:
-        """Note that this save, and all before it, are durable."""
-        while self._saves and self._saves[0][0] <= number:
-            _, ballot, slot, chosen = self._saves.popleft()
-            self._durable = (ballot, slot)
-            self.kept = max(self.kept, chosen)
+        """Note that the save `number` and all earlier saves are durable. This peer's own acceptor may count now."""
+        while self._saves and self._saves[0].number <= number:
+            save = self._saves.popleft()
+            self._durable = (save.promised, save.arrived)
+            self.kept = max(self.kept, save.chosen)
         if self.scout is not None:
             self.scout.on_persisted(number)
         if self.leadership is not None:
@@ -337,36 +374,40 @@ class MultiPaxos:
 
     # --- snapshots
     def collect(self, slot: int) -> None:
-        """Delete the slots up to there: a durable snapshot holds all that was applied."""
-        assert slot <= self._handed_over, "a snapshot holds what was applied"
+        """Discard the values up to `slot`, which a durable snapshot replaces."""
+        assert slot <= self._last_applied, "a snapshot holds what was applied"
         self.slots.collect(slot)
         self.kept = max(self.kept, slot)
 
     def hear_snapshot(self, source: str, ballot: Ballot, now_ns: int) -> bool:
-        """Note a part of a snapshot. Return whether its sender is the leader to follow."""
+        """Take a chunk of a snapshot as a sign of life. Return False if a higher ballot was promised."""
         self.now_ns = now_ns
         return self._heed(source, ballot)
 
     def install(self, slot: int, configs: Iterable[Config] = ()) -> None:
-        """Go on behind a snapshot that is durable and loaded by the state machine. `configs`: as of its last slot."""
+        """Go on from the leader's snapshot, which is durable here and ends at `slot`. `configs` are as of that slot."""
         if configs:
             self.configs = Configs(configs)
             self._looked_to = slot
         self.slots.install(slot)
         self.kept = max(self.kept, slot)
-        self._handed_over = max(self._handed_over, slot)
+        self._last_applied = max(self._last_applied, slot)
 
     def ready(self) -> PaxosReady:
-        """Return the actions to do now; see the module."""
+        """Return the actions that have collected since the last call. The actor must carry out all of them."""
         if self.leadership is not None:
             self.leadership.send_values()
-        save = self._save()
         self._look_for_configs()
-        chosen = self.slots.range(self._handed_over + 1, self.slots.chosen)
-        self._handed_over = self.slots.chosen
-        ready = PaxosReady(self._send_now, save, self._send_after, chosen, self._reads, self._refused_reads, [])
-        if self.leadership is not None:
-            ready.snapshots = self.leadership.take_snapshots()
+        ready = PaxosReady(
+            send_now=self._send_now,
+            save=self._save(),
+            send_after=self._send_after,
+            chosen=self.slots.range(self._last_applied + 1, self.slots.chosen),
+            reads=self._reads,
+            refused_reads=self._refused_reads,
+            snapshots=self.leadership.take_snapshots() if self.leadership is not None else [],
+        )
+        self._last_applied = self.slots.chosen
         self._send_now = []
         self._send_after = []
         self._reads = []
@@ -374,12 +415,12 @@ class MultiPaxos:
         return ready
 
     def take_send_now(self) -> list[Sent]:
-        """Return only the `send_now` of the next `ready`, for a host that cannot save at the moment."""
+        """Return only the `send_now` of the next `ready`, for an actor that cannot save at the moment."""
         taken = self._send_now
         self._send_now = []
         return taken
 
-    # --- for its parts
+    # --- for `Scout` and `PaxosLeadership`
     def send_now(self, target: str, message: Message[None]) -> None:
         """Send a message that promises nothing, so that it need not wait for a save."""
         self._send_now.append((target, message))
@@ -391,32 +432,35 @@ class MultiPaxos:
 
     @property
     def durable_slot(self) -> int:
-        """The slot up to which all were durably accepted in the promised ballot, or are known to be chosen."""
+        """The durable part of `slots.arrived`. Only so far may this acceptor be counted in the promised ballot."""
         ballot, slot = self._durable
         return slot if ballot == self.slots.promised else 0
 
-    def answer_reads(self, tokens: list[int], slot: int) -> None:
+    def answer_reads(self, tokens: Iterable[int], slot: int) -> None:
         """Answer these reads from a state in which all slots up to `slot` are applied."""
         self._reads += [(token, slot) for token in tokens]
 
-    # --- an acceptor
+    # --- the acceptor's answers
     def _has_lease(self, source: str) -> bool:
-        """Return whether to ignore a candidate: a leader is heard (Chandra and others, "Paxos Made Live", 5.2)."""
+        """Return whether to ignore a scout because the present leader is alive ("Paxos Made Live", 5.2).
+
+        This master lease only prevents needless changes of the leader. No read relies on it, so clocks may be wrong.
+        """
         if self.leadership is not None:
             return not self.leadership.helps  # a leader steps down by itself when no quorum hears it
         is_heard = self.now_ns - self._heard_ns < self.settings.election_timeout_ns
         return bool(self.leader) and source != self.leader and is_heard
 
     def _on_prepare(self, source: str, message: PrepareSlots) -> None:
-        """Do phase 1 (b)."""
+        """Phase 1 (b): promise the ballot, and report the accepted values. To stay silent is always safe."""
         slots = self.slots
         self._highest = max(self._highest, message.ballot)
-        # The acceptor no longer knows what it accepted in collected slots. Whoever lacks those must learn them first.
+        # A promise without the collected slots would say that they are free, and the scout would fill them anew.
         if not self.is_acceptor or self._has_lease(source) or message.first_slot <= slots.collected:
             return
         accepted = slots.range(message.first_slot, slots.last)
         if sum([len(each.value) for each in accepted]) > self.settings.promise_size_max:
-            return  # a candidate that lacks so much is behind another peer, which will run, too
+            return  # the scout is far behind, and a better informed proposer will run, too
         highest = slots.promised if self.scout is None else max(slots.promised, self.scout.ballot)
         if message.ballot < highest:
             self.send_now(source, BallotPreempted(promised=highest))
@@ -438,6 +482,7 @@ class MultiPaxos:
             self._send_after.append((source, promise))
 
     def _parts(self, accepted: tuple[PValue, ...]) -> list[tuple[PValue, ...]]:
+        """Split the values of a promise into messages. Even a promise without values has one part."""
         parts: list[list[PValue]] = [[]]
         size = 0
         for each in accepted:
@@ -449,14 +494,16 @@ class MultiPaxos:
         return [tuple(part) for part in parts]
 
     def _heed(self, source: str, ballot: Ballot) -> bool:
-        """Return whether to follow the leader of a ballot. If not, tell it why."""
+        """Follow the leader of `ballot`, unless a higher ballot was promised (P1a).
+
+        Return whether the ballot counts.
+        """
         self._highest = max(self._highest, ballot)
         if ballot < self.slots.promised:
             self.send_now(source, BallotPreempted(promised=self.slots.promised))
             return False
-        resigned, until_ns = self._resigned
-        if ballot == resigned and self.now_ns < until_ns:
-            return True  # its values count, but its silence is not waited for
+        if ballot == self._resigned and self.now_ns < self._resigned_until_ns:
+            return True  # the values of a leader that has resigned count, but do not put off the election
         self.slots.promise(ballot)
         if self.leader != source or self.scout is not None:
             self.follow(source, because=f"{source} leads in ballot {shown(ballot)}", rule="Made Simple 3")
@@ -464,20 +511,22 @@ class MultiPaxos:
         self.wait_for_leader()
         return True
 
-    def _on_leader(self, source: str, message: AcceptSlots | Heartbeat) -> None:
-        """Do phase 2 (b), and note that the leader was heard."""
+    def _on_accept(self, source: str, message: AcceptSlots) -> None:
+        """Phase 2 (b): accept the values, and say so when they are durable. A mere learner stores them silently."""
         slots = self.slots
-        if isinstance(message, AcceptSlots):
-            slots.accept(message.ballot, message.first_slot, message.values)
-            slots.learn(message.ballot, message.chosen)
-            if self.is_acceptor:
-                accepted = SlotsAccepted(ballot=message.ballot, acceptor=self.identity, slot=slots.arrived)
-                self._send_after.append((source, accepted))
-            return
+        slots.accept(message.ballot, message.first_slot, message.values)
+        slots.learn(message.ballot, message.chosen)
+        if self.is_acceptor:
+            accepted = SlotsAccepted(ballot=message.ballot, acceptor=self.identity, slot=slots.arrived)
+            self._send_after.append((source, accepted))
+
+    def _on_heartbeat(self, source: str, message: Heartbeat) -> None:
+        """Learn which slots are chosen, and report this peer's progress, from which the leader sees lost messages."""
+        slots = self.slots
         slots.learn(message.ballot, message.chosen)
         self.covered = max(self.covered, message.covered)
         if not self.is_replica and message.covered > slots.collected:
-            self.install(message.covered)
+            self.install(message.covered)  # this acceptor has no state machine, so the replicas are its snapshot
         reply = HeartbeatReply(
             ballot=message.ballot,
             acceptor=self.identity,
@@ -490,7 +539,7 @@ class MultiPaxos:
         self.send_now(source, reply)
 
     def _on_preempted(self, source: str, promised: Ballot) -> None:
-        """Wait before the next, higher ballot, so that two candidates do not duel for ever (Made Complex, scouts)."""
+        """Give up a ballot that is outbid. To outbid the rival at once would begin a duel (Made Simple 2.4)."""
         self._highest = max(self._highest, promised)
         current = self.leadership or self.scout
         if current is None or promised <= current.ballot:
@@ -499,21 +548,22 @@ class MultiPaxos:
         self.note("preempted", ballot=shown(current.ballot), by=source, promised=shown(promised))
         self.follow("", because=f"{source} promised ballot {shown(promised)}", rule="Made Complex: preempted")
         if was_leading:
-            # By then another leader is heard. After a lone attempt this peer runs again soon.
+            # A rival that has won is heard within two heartbeats. If it has not won, the group needs a leader soon.
             beat_ns = self.settings.heartbeat_ns
             self._stand_ns = self.now_ns + 2 * beat_ns + self.rng.randrange(2 * beat_ns)
 
-    # --- what is saved
+    # --- saves
     def _save(self) -> PaxosSave | None:
+        """Return all changes since the last save as one write, or None if there are none."""
         accepted = self.slots.take_unsaved()
         if not accepted and self.slots.promised == self._saved_promise:
             if not self._saves:  # a snapshot may have filled a gap below an earlier save
                 self._durable = (self.slots.promised, self.slots.arrived)
             return None
-        # An acceptor alone may lack chosen values, and need not know after a restart which ones were chosen.
+        # An acceptor that is no replica skips covered slots, so its journal must not claim to have them.
         chosen = self.slots.chosen if self.is_replica else 0
         save = PaxosSave(self.next_number, self.slots.promised, chosen, accepted)
         self._number = save.number
-        self._saves.append((save.number, self.slots.promised, self.slots.arrived, chosen))
+        self._saves.append(_PendingSave(save.number, self.slots.promised, self.slots.arrived, chosen))
         self._saved_promise = self.slots.promised
         return save

@@ -1,6 +1,8 @@
-"""Identity of a member: one that has forgotten its promises is no longer an acceptor, until it is made one again.
+"""How a Paxos member with an empty folder comes into its group ("Paxos Made Live", 5.1).
 
-Else a quorum of phase 1 and one of phase 2 might share no acceptor that remembers. See `zactor.replication.identity`.
+The member may be an acceptor that has lost its disk. If it took part as before, two quorums could share only that
+acceptor, which remembers nothing, and two values could be chosen. So the member takes a new identity, which no quorum
+names. It only learns, until `regrouping.py` makes the new identity an acceptor.
 """
 
 from __future__ import annotations
@@ -8,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zactor.replication import bootstrap
-from zactor.replication.identity import PeerIdentity, PeerMemory, genesis, has_formed, new_identity
+from zactor.replication.identity import Heard, PeerMemory, genesis, has_formed, new_identity
 
 from .ballots import ZERO
 from .messages import Hello
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class PaxosFounding(bootstrap.Founding["PaxosMember", PaxosDiskState]):
-    """Founding of one member: it forms its group, or joins one that exists."""
+    """Forms the group of one member, or joins the group that exists."""
 
     hello = Hello()
 
@@ -27,8 +29,8 @@ class PaxosFounding(bootstrap.Founding["PaxosMember", PaxosDiskState]):
         super().__init__(actor)
         self._storage = storage
 
-    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
-        """Form the group, or join one that exists."""
+    async def meet(self, heard: Heard) -> None:
+        """Form the group together with the peers that were `heard`, or join their group."""
         actor = self._actor
         first = genesis(actor.ref.name, self._known.token, heard)
         if first is not None and not has_formed(heard):
@@ -37,7 +39,7 @@ class PaxosFounding(bootstrap.Founding["PaxosMember", PaxosDiskState]):
         if first is not None:
             await self.begin(self.identity, first, self._write)
         elif has_formed(heard):
-            first = next(here.genesis for here in heard.values() if here and here.genesis)
+            first = next(peer.genesis for peer in heard.values() if peer and peer.genesis)
             await self.begin(self.identity, first, self._write)
             if actor.is_acceptor:
                 because = "it is new, or has forgotten what it promised"

@@ -1,7 +1,7 @@
-"""Invariants of Paxos: those that hold at every moment (Made Simple, 2.1), and those when a group is at rest.
+"""The safety requirements of Made Simple, 2.1, as checks for the simulator (`zactor.judges.invariants`).
 
-See `zactor.judges.invariants`. The chosen values are found from what acceptors have durably accepted, whether a learner
-knows them or not: a quorum of phase 2, for one slot in one ballot.
+To compare the learners would not be enough: a value can be chosen, and wrongly replaced, before anybody learns it. So
+the checks remember each durable acceptance, and count the quorums themselves.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from zactor.replication.judging import EachLineage, groups
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos
 from .member import PaxosMember
+from .messages import PValue
 from .quorums import Quorums
 
 Actors = Mapping[str, Actor]
@@ -25,7 +26,8 @@ class _Look:
     def __init__(self, paxos: MultiPaxos) -> None:
         self.paxos = paxos
         self.ballot: Ballot = ZERO
-        self.accepted = self.chosen = paxos.slots.collected
+        self.accepted = paxos.slots.collected
+        self.chosen = paxos.slots.collected
         self.applied = -1
 
 
@@ -38,7 +40,7 @@ class PaxosIsSafe:
         self._logs = EachLineage(_Safety)
 
     def __call__(self, actors: Actors) -> str | None:
-        """Describe a violation."""
+        """Describe the first violation, or return None."""
         for name, peer in _members(actors):
             if peer.has_group and (problem := self._logs.of(peer).check(name, peer)) is not None:
                 return problem
@@ -46,13 +48,13 @@ class PaxosIsSafe:
 
 
 class _Safety:
-    """All that was seen of one log."""
+    """The history of one replicated log."""
 
     def __init__(self) -> None:
         self._looks: dict[str, _Look] = {}
-        self._accepted: dict[tuple[int, Ballot], tuple[bytes, set[str]]] = {}
-        self._chosen: dict[int, tuple[bytes, Ballot]] = {}
-        self._digests: dict[int, tuple[int, str]] = {}
+        self._accepted: dict[tuple[int, Ballot], tuple[bytes, set[str]]] = {}  # the value, and its acceptors
+        self._chosen: dict[int, PValue] = {}  # by slot
+        self._digests: dict[int, tuple[int, str]] = {}  # by count of commands: a digest, and its peer
         self._quorums: dict[int, Quorums] = {}  # by their first slot
 
     def check(self, name: str, peer: PaxosMember) -> str | None:
@@ -61,7 +63,8 @@ class _Safety:
         self._quorums.update([(each.first_slot, each.quorums) for each in paxos.configs.known])
         look = self._looks.get(name)
         if look is None or look.paxos is not paxos:
-            look = self._looks[name] = _Look(paxos)
+            look = _Look(paxos)
+            self._looks[name] = look
         return self._acceptor(look) or self._learner(look) or self._machine(look, peer)
 
     def _acceptor(self, look: _Look) -> str | None:
@@ -80,9 +83,9 @@ class _Safety:
             names.add(paxos.identity)
             first = max([first for first in self._quorums if first <= each.slot], default=0)
             if first and self._quorums[first].has_phase2(names):
-                known, ballot = self._chosen.setdefault(each.slot, (value, each.ballot))
-                if known != value:
-                    return f"two values are chosen for slot {each.slot}: in ballot {ballot}, and in {each.ballot}"
+                known = self._chosen.setdefault(each.slot, each)
+                if known.value != value:
+                    return f"two values are chosen for slot {each.slot}: in ballot {known.ballot}, and in {each.ballot}"
         look.accepted = paxos.durable_slot
         return None
 
@@ -91,8 +94,8 @@ class _Safety:
         slots = look.paxos.slots
         for each in slots.range(look.chosen + 1, slots.chosen):
             known = self._chosen.get(each.slot)
-            if known is not None and known[0] != each.value:
-                return f"{look.paxos.me} learned another value for slot {each.slot} than ballot {known[1]} chose"
+            if known is not None and known.value != each.value:
+                return f"{look.paxos.me} learned another value for slot {each.slot} than ballot {known.ballot} chose"
         look.chosen = slots.chosen
         return None
 
@@ -118,10 +121,11 @@ def _agree(group: Mapping[str, PaxosMember]) -> str | None:
     leaders = [name for name, peer in peers.items() if peer.is_serving]
     if len(leaders) != 1:
         return f"{len(leaders)} peers lead, of {len(peers)} that are there"
-    leader = peers[leaders[0]]
+    [leader_name] = leaders
+    leader = peers[leader_name]
     for name, peer in peers.items():
         if (peer.applied, peer.hosted.digest()) != (leader.applied, leader.hosted.digest()):
-            return f"{name} has applied {peer.applied} commands, {leaders[0]}, who leads, {leader.applied}"
+            return f"{name} has applied {peer.applied} commands, {leader_name}, who leads, {leader.applied}"
     return None
 
 

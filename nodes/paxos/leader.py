@@ -1,7 +1,15 @@
-"""The leader's part of Multi-Paxos: phase 2 for one slot after the other, without waiting (Made Simple, 3).
+"""The leader of Multi-Paxos: phase 2 for one slot after another, without waiting for each (Made Simple, 3).
 
-A peer has it while it leads. Values are sent when `ready` is called, so that those of one turn are sent together. They
-are sent before they are durable here: the leader's own acceptor is one among others when a quorum is counted.
+A new leader cannot tell which values of earlier ballots are chosen. So it first proposes all adopted values again, in
+its own ballot. Between them may be slots for which no promise has a value. Left open, such a gap would block all later
+commands, which are applied in order, so the leader fills it with a no-op (`begin`).
+
+A leader may have been preempted without knowing. So a read waits until a quorum of phase 2 has answered a heartbeat
+that was sent after the read came. The quorum of a rival's phase 1 would share an acceptor with that quorum, and that
+acceptor would have refused the heartbeat (`read_barrier`).
+
+Values are sent before they are durable at the leader, so that all disks sync at the same time. That is safe, because
+the leader counts its own acceptor only as far as it is durable (`count`).
 """
 
 from __future__ import annotations
@@ -11,8 +19,6 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
-
-from zactor.message import Message
 
 from .ballots import Ballot
 from .configs import ALPHA, decode_quorums, encode_quorums
@@ -29,27 +35,46 @@ INFLIGHT_SIZE_MAX = 8 << 20
 """Most bytes of values that are in flight to one peer, unless a single message is larger."""
 
 
-class AcceptorProgress(msgspec.Struct, eq=False):
-    """The leader's knowledge of another peer. `accepted`: its last accepted slot; `next_slot`: the one to send next."""
+class _SentValues(msgspec.Struct, frozen=True):
+    """An `AcceptSlots` that is not acknowledged yet: its last slot, and the bytes of its values."""
 
-    next_slot: int
-    first_sent: int
-    acceptor: str = ""  # the identity under which it answers
-    accepted: int = 0
-    kept: int = 0
-    is_replica: bool = True  # until it says otherwise
-    heard_ns: int = 0
-    round: int = 0  # the last heartbeat that it answered
-    snapshot_slot: int = 0  # the last slot of a snapshot that is being sent to it
-    is_waiting: bool = False  # a snapshot could not be sent, and it has answered no heartbeat since
-    inflight: deque[tuple[int, int]] = msgspec.field(default_factory=deque)  # last slot and bytes of each message
-    inflight_size: int = 0
+    last_slot: int
+    size: int
+
+
+class _LossCheck(msgspec.Struct, frozen=True):
+    """A peer's progress when the leader last looked for lost messages."""
+
+    time_ns: int = 0
     arrived: int = 0
-    looked: tuple[int, int, int] = (
-        0,
-        0,
-        0,
-    )  # last check for losses: time, arrived, next to send
+    next_slot: int = 0
+
+
+class _ReadBarrier(msgspec.Struct, frozen=True):
+    """Reads that wait until a quorum has answered the heartbeat `round`. They must see the slots up to `chosen`."""
+
+    round: int
+    chosen: int
+    tokens: list[int]
+
+
+class AcceptorProgress(msgspec.Struct, eq=False):
+    """The leader's knowledge of another peer, with the window of messages in flight to that peer."""
+
+    next_slot: int  # the next slot to send
+    first_sent: int  # the lowest slot that this leader has sent
+    acceptor: str = ""  # the identity under which the peer answers
+    accepted: int = 0  # the peer has durably accepted all slots up to here; only this counts for a choice
+    kept: int = 0  # the peer's `MultiPaxos.kept`
+    is_replica: bool = True  # until the peer says otherwise
+    heard_ns: int = 0
+    round: int = 0  # the last heartbeat that the peer answered
+    snapshot_slot: int = 0  # the last slot of a snapshot that is being sent
+    is_waiting: bool = False  # a snapshot could not be sent, and the peer has answered no heartbeat since
+    inflight: deque[_SentValues] = msgspec.field(default_factory=deque)
+    inflight_size: int = 0
+    arrived: int = 0  # the peer's `Slots.arrived`
+    looked: _LossCheck = _LossCheck()
 
     @property
     def may_send(self) -> bool:
@@ -60,17 +85,17 @@ class AcceptorProgress(msgspec.Struct, eq=False):
     def sent(self, last_slot: int, size: int) -> None:
         """Note that values up to a slot were sent."""
         self.next_slot = last_slot + 1
-        self.inflight.append((last_slot, size))
+        self.inflight.append(_SentValues(last_slot, size))
         self.inflight_size += size
 
     def took(self, slot: int) -> None:
         """Note that all values up to a slot have arrived."""
-        while self.inflight and self.inflight[0][0] <= slot:
-            self.inflight_size -= self.inflight.popleft()[1]
+        while self.inflight and self.inflight[0].last_slot <= slot:
+            self.inflight_size -= self.inflight.popleft().size
         self.next_slot = max(self.next_slot, slot + 1)
 
     def go_back(self, slot: int) -> None:
-        """Send again all values behind a slot, which did not arrive."""
+        """Go on sending after `slot`: the later values have not arrived."""
         self.next_slot = slot + 1
         self.first_sent = min(self.first_sent, slot + 1)
         self.inflight.clear()
@@ -78,34 +103,31 @@ class AcceptorProgress(msgspec.Struct, eq=False):
 
 
 class PaxosLeadership:
-    """The time in which a peer leads, in one ballot. `last_adopted`: the slot up to which older values may be chosen.
-
-    `last`: the highest slot that it has filled. `end`: the last slot of its acceptors, if others follow.
-    """
+    """The state of a leader, for one ballot and one set of acceptors. `progress` has each other peer, by node."""
 
     def __init__(self, paxos: MultiPaxos, ballot: Ballot) -> None:
         self._paxos = paxos
         self.ballot = ballot
-        next_slot = paxos.slots.chosen + 1
         self.quorums = paxos.quorums
-        self.last = self.last_adopted = paxos.slots.chosen
-        self.end = paxos.configs.last_slot(next_slot)
-        self._named_at = 0  # the slot of the value that names the next acceptors
+        self.last = paxos.slots.chosen  # the last slot for which a value is proposed
+        self.last_adopted = paxos.slots.chosen  # earlier ballots may have chosen values up to this slot
+        self.end = paxos.configs.last_slot(self.last + 1)  # the last slot of these acceptors, if others follow
+        self._named_at = 0  # the slot in which this leader has proposed the next acceptors
         self.progress: dict[str, AcceptorProgress] = {}
         self.follow_peers()
-        self._heartbeat_ns = 0
-        self._check_ns = paxos.now_ns + paxos.settings.election_timeout_ns
-        self._round = 0
-        self._asked: list[int] = []  # reads for the next round of heartbeats
-        self._barriers: list[tuple[int, int, list[int]]] = []  # round, the chosen slot when the read was asked, reads
+        self._heartbeat_ns = 0  # when the next heartbeat is due
+        self._check_ns = paxos.now_ns + paxos.settings.election_timeout_ns  # when to check for a quorum
+        self._round = 0  # the number of the last heartbeat
+        self._asked: list[int] = []  # the tokens of reads that wait for the next heartbeat
+        self._barriers: list[_ReadBarrier] = []
         self._unchosen_size = 0
-        self._snapshots: list[str] = []  # peers that need one, until they are taken
+        self._snapshots: list[str] = []  # peers that need a snapshot, for the next `ready`
         self._helps_until_ns = 0
 
     def follow_peers(self) -> None:
-        """Work with the peers that there are now."""
+        """Keep an `AcceptorProgress` for exactly the other peers."""
         paxos = self._paxos
-        next_slot = self._paxos.slots.chosen + 1
+        next_slot = paxos.slots.chosen + 1
         self.progress = {
             name: self.progress.get(name) or AcceptorProgress(next_slot, next_slot, heard_ns=paxos.now_ns)
             for name in paxos.peers
@@ -119,7 +141,7 @@ class PaxosLeadership:
         for slot in sorted(adopted):
             if self.end is None and decode_quorums(adopted[slot].value) is not None:
                 self.end = slot + ALPHA - 1
-        # Later slots belong to other acceptors, which were not asked: their values may be chosen and not known here.
+        # Slots after `end` belong to the next acceptors, which have promised nothing to this leader.
         last = max(adopted, default=paxos.slots.chosen) if self.end is None else self.end
         gaps = [slot for slot in range(first, last + 1) if slot not in adopted]
         values = [adopted[slot].value if slot in adopted else NO_OP for slot in range(first, last + 1)]
@@ -133,20 +155,23 @@ class PaxosLeadership:
 
     @property
     def is_passing(self) -> bool:
-        """Whether it only finishes the slots of old acceptors, while others may have chosen values in later slots."""
+        """Whether this leader only finishes a change of acceptors that an earlier leader has begun.
+
+        The next acceptors may have chosen values already, so this leader must not answer clients.
+        """
         return self.end is not None and not self._named_at
 
     def give_up(self) -> list[int]:
-        """End leading. Return the reads that get no answer."""
-        return self._asked + [token for _, _, tokens in self._barriers for token in tokens]
+        """Return the tokens of the reads that fail because the leadership ends."""
+        return self._asked + [token for barrier in self._barriers for token in barrier.tokens]
 
     @property
     def helps(self) -> bool:
-        """Whether it gives a promise to a candidate that wants to take its place."""
+        """Whether this leader has resigned, and would give its promise to a successor."""
         return self._paxos.now_ns < self._helps_until_ns
 
     def resign(self, *, helps: bool) -> None:
-        """Tell all peers that another should lead, and go on until one does: perhaps none can."""
+        """Ask the peers for a successor, and go on leading until there is one: perhaps no other peer can lead."""
         if helps:
             self._helps_until_ns = self._paxos.now_ns + self._paxos.settings.election_timeout_ns
         for name in self.progress:
@@ -160,7 +185,7 @@ class PaxosLeadership:
     def tick(self) -> None:
         """Send heartbeats when they are due, and check whether a quorum still answers."""
         paxos = self._paxos
-        now_ns = self._paxos.now_ns
+        now_ns = paxos.now_ns
         if now_ns >= self._check_ns:
             timeout_ns = paxos.settings.election_timeout_ns
             self._check_ns = now_ns + timeout_ns
@@ -171,30 +196,30 @@ class PaxosLeadership:
         if now_ns >= self._heartbeat_ns:
             self._beat()
 
-    def step(self, source: str, message: Message[None]) -> None:
-        """Handle an answer."""
+    def step(self, source: str, message: SlotsAccepted | HeartbeatReply) -> None:
+        """Handle a peer's answer. `MultiPaxos.step` has checked that the answer is for this ballot."""
         progress = self.progress.get(source)
         if progress is None:
             return
-        if isinstance(message, SlotsAccepted | HeartbeatReply):
-            if progress.acceptor != message.acceptor:
-                progress.acceptor = message.acceptor
-                progress.accepted = 0
-                progress.round = 0
-            progress.heard_ns = self._paxos.now_ns
+        if progress.acceptor != message.acceptor:  # a new identity inherits nothing from a lost disk
+            progress.acceptor = message.acceptor
+            progress.accepted = 0
+            progress.round = 0
+        progress.heard_ns = self._paxos.now_ns
         if isinstance(message, SlotsAccepted):
             progress.took(message.slot)
             self._on_accepted(progress, message.slot)
-        elif isinstance(message, HeartbeatReply):
+        else:
             self._on_reply(progress, message)
 
     # --- heartbeats
     def _beat(self) -> None:
+        """Send a round of heartbeats. The reads that have come since the last round wait for this round."""
         paxos = self._paxos
         self._heartbeat_ns = paxos.now_ns + paxos.settings.heartbeat_ns
         self._round += 1
         if self._asked:
-            self._barriers.append((self._round, paxos.slots.chosen, self._asked))
+            self._barriers.append(_ReadBarrier(self._round, paxos.slots.chosen, self._asked))
             self._asked = []
         paxos.covered = max(paxos.covered, self._covered)
         heartbeat = Heartbeat(ballot=self.ballot, chosen=paxos.slots.chosen, round=self._round, covered=paxos.covered)
@@ -204,7 +229,7 @@ class PaxosLeadership:
 
     @property
     def _covered(self) -> int:
-        """Made Complex, garbage collection: acceptors may forget the slots that most replicas keep."""
+        """The last slot that a majority of the replicas keeps. Acceptors may forget so far (Made Complex)."""
         paxos = self._paxos
         kept = [each.kept for name, each in self.progress.items() if each.is_replica and name not in paxos.leaving]
         if paxos.me not in paxos.leaving or not kept:
@@ -214,14 +239,14 @@ class PaxosLeadership:
     def _on_reply(self, progress: AcceptorProgress, message: HeartbeatReply) -> None:
         progress.is_replica = message.is_replica
         progress.kept = message.kept
-        progress.accepted = min(progress.accepted, message.arrived)  # its folder may be an older copy
+        progress.accepted = min(progress.accepted, message.arrived)  # the peer may be back with an older folder
         self._look_for_losses(progress, message.arrived)
         progress.round = max(progress.round, message.round)
         self._on_accepted(progress, message.accepted)
         self._confirm()
 
     def _look_for_losses(self, progress: AcceptorProgress, arrived: int) -> None:
-        """Resend values that were sent a heartbeat ago and did not arrive. Send at once those that were never sent."""
+        """Go back to the peer's first gap, if this leader never sent that slot, or sent it a heartbeat ago in vain."""
         now_ns = self._paxos.now_ns
         progress.arrived = arrived
         progress.is_waiting = False
@@ -230,45 +255,49 @@ class PaxosLeadership:
             if arrived < progress.snapshot_slot:
                 return
             progress.snapshot_slot = 0
-        looked_ns, had_arrived, was_next = progress.looked
+        looked = progress.looked
         if arrived + 1 < progress.first_sent:
             progress.go_back(arrived)
-        elif now_ns - looked_ns < self._paxos.settings.heartbeat_ns:
+        elif now_ns - looked.time_ns < self._paxos.settings.heartbeat_ns:
             return
-        elif arrived == had_arrived and arrived + 1 < was_next:
+        elif arrived == looked.arrived and arrived + 1 < looked.next_slot:
             progress.go_back(arrived)
-        progress.looked = (now_ns, arrived, progress.next_slot)
+        progress.looked = _LossCheck(now_ns, arrived, progress.next_slot)
 
-    # --- reads: a higher ballot needs promises of a quorum, and one of those acceptors would have reported it
+    # --- reads
     def read_barrier(self, token: int) -> None:
         """Answer the read (`MultiPaxos.answer_reads`) when a quorum has confirmed, after now, that this peer leads."""
         self._asked.append(token)
 
     def _confirm(self) -> None:
+        """Release the reads whose round of heartbeats a quorum has answered."""
         paxos = self._paxos
         if paxos.slots.chosen < self.last_adopted or self.is_passing:
-            return  # older values that may be chosen are not known yet
+            return  # earlier ballots may have chosen values that this leader has not learnt yet
         confirmed = self._reached(self._round, lambda progress: progress.round)
-        while self._barriers and self._barriers[0][0] <= confirmed:
-            _, slot, tokens = self._barriers.pop(0)
-            paxos.answer_reads(tokens, max(slot, self.last_adopted))
+        while self._barriers and self._barriers[0].round <= confirmed:
+            barrier = self._barriers.pop(0)
+            paxos.answer_reads(barrier.tokens, max(barrier.chosen, self.last_adopted))
 
     def _reached(self, own: int, value: Callable[[AcceptorProgress], int]) -> int:
-        """Return the highest number that a quorum of phase 2 has reached."""
+        """Return the highest number that a quorum of phase 2 has reached. `own` is the number of the leader itself."""
         found = {each.acceptor: value(each) for each in self.progress.values()}
         found[self._paxos.identity] = own
         return sorted([found.get(name, 0) for name in self.quorums.acceptors])[-self.quorums.phase2]
 
     # --- phase 2
     def propose(self, value: bytes) -> int | None:
-        """Propose a value for the next slot. Return None if too many are not chosen yet, or other acceptors follow."""
+        """Propose a value, and return its slot.
+
+        Return None if too many bytes are open, or the slots up to `end` are used.
+        """
         if self._unchosen_size > self._paxos.settings.unchosen_size_max or self.last == self.end:
             return None
         self._accept([value])
         return self.last
 
     def reconfigure(self, quorums: Quorums) -> str:
-        """Propose other acceptors, which begin `ALPHA` slots later. Return "" or why that cannot be done now."""
+        """Propose other acceptors, which begin `ALPHA` slots later. Return "", or the reason for a refusal."""
         if self.end is not None or self._paxos.slots.chosen < self.last_adopted:
             return "it has just begun to lead, or others are about to follow already"
         self._accept([encode_quorums(quorums)])
@@ -277,12 +306,16 @@ class PaxosLeadership:
         return ""
 
     def _accept(self, values: list[bytes]) -> None:
+        """Put values into the next slots of the leader's own acceptor, from where `send_values` takes them."""
         self._unchosen_size += sum(map(len, values))
         self._paxos.slots.accept(self.ballot, self.last + 1, values)
         self.last += len(values)
 
     def send_values(self) -> None:
-        """Phase 2 (a): send each peer the values that it lacks, as its window allows, and the heartbeat for reads."""
+        """Phase 2 (a): send each peer the values that it lacks, as far as its window allows.
+
+        `MultiPaxos.ready` calls this, so the values of one turn share a message, and the reads share their heartbeats.
+        """
         if self._asked:
             self._beat()
         last = self.last
@@ -292,9 +325,9 @@ class PaxosLeadership:
 
     def _send_to(self, name: str, progress: AcceptorProgress) -> None:
         paxos = self._paxos
-        slots = self._paxos.slots
+        slots = paxos.slots
         if progress.next_slot <= slots.collected and not progress.is_replica:
-            progress.next_slot = slots.collected + 1  # a heartbeat tells it that it may skip those before
+            progress.next_slot = slots.collected + 1  # `covered` in a heartbeat lets it skip the earlier slots
             return
         if progress.next_slot <= slots.collected:
             progress.snapshot_slot = slots.collected
@@ -321,7 +354,7 @@ class PaxosLeadership:
             self.count()
 
     def count(self) -> None:
-        """Made Simple 2.2: a value is chosen when a quorum has accepted it in one ballot."""
+        """Learn the slots that a quorum has durably accepted in this ballot: they are chosen (Made Simple 2.3)."""
         paxos = self._paxos
         before = paxos.slots.chosen
         paxos.slots.learn(self.ballot, self._reached(paxos.durable_slot, lambda progress: progress.accepted))
@@ -332,10 +365,9 @@ class PaxosLeadership:
             self._look_for_the_end()
 
     def _look_for_the_end(self) -> None:
-        """Go on with the next acceptors when the present ones have chosen all their slots.
+        """Carry a change of acceptors on: fill the slots up to `end`, and switch when they are all chosen.
 
-        Until then no peer was told of the change. So a leader that works with the next acceptors has asked a quorum of
-        the present ones, too.
+        The no-ops are proposed only after the change itself is chosen. Until then clients can use those slots.
         """
         chosen = self._paxos.slots.chosen
         if self.end is None:
@@ -356,7 +388,7 @@ class PaxosLeadership:
         """Note that a peer has loaded the snapshot, or could not be sent it. Its next answer says what it lacks."""
         progress = self.progress.get(name)
         if progress is None:
-            return  # it has left the topology
+            return  # the peer has left the topology
         if is_sent:
             progress.took(progress.snapshot_slot)
         progress.snapshot_slot = 0

@@ -1,6 +1,8 @@
-"""A learner: it finds out which value is chosen, and tells others ("Paxos Made Simple", 2.3).
+"""A learner, which finds out which value is chosen ("Paxos Made Simple", 2.3).
 
-A value is chosen when a quorum of acceptors has accepted it in one ballot, even if no one knows it yet.
+A value is chosen when a quorum has accepted it *in one ballot*, even if nobody knows that yet. It is not enough that a
+quorum has the same value from different ballots: a ballot between those may have another value, and the next proposer
+may find that ballot to be the highest. So the learner counts proposals, and not values.
 """
 
 from __future__ import annotations
@@ -20,14 +22,14 @@ class Learner:
         self.quorums = quorums
         self.others = others
         self.chosen: Proposal | None = None
-        self._accepted: dict[str, Proposal] = {}  # by acceptor, its last one
+        self._accepted: dict[str, Proposal] = {}  # the last proposal of each acceptor
 
     def on_start(self) -> list[Effect]:
         """Ask for proposals that were accepted while the learner was not running."""
         return [Send(acceptor, WhatAccepted()) for acceptor in self.quorums.acceptors]
 
     def on_accepted(self, source: str, message: Accepted) -> list[Effect]:
-        """Count the acceptors of that proposal. Report it each time that it is chosen: a proposer waits for that."""
+        """Count an acceptance. Report each ballot that reaches a quorum, since its proposer waits for the report."""
         proposal = message.proposal
         known = self._accepted.get(source)
         if known is not None and proposal.ballot <= known.ballot:

@@ -1,7 +1,11 @@
-"""A member of a Paxos group as an actor, whatever its roles: see `actor` for the kinds.
+"""A member of a Paxos group as an actor: the pure core of `core.py`, with real messages and a disk.
 
-`zactor.replication.member` connects the pure core with messages, disk and time. This file defines the messages, and how
-chosen values are applied. `PaxosFounding` checks whether this member still remembers its promises.
+Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` calls the hooks
+`order`, `note`, `send_to`, `save` and `apply`, which carry out the core's actions. `actor.py` has the kinds that a
+topology can name.
+
+A new leader's state machine may lack values that earlier ballots have chosen, so an answer could be stale. The leader
+therefore serves clients only after it has applied all adopted slots (`_look_whether_to_serve`).
 """
 
 from __future__ import annotations
@@ -54,7 +58,7 @@ from .snapshots import PaxosSnapshots
 from .storage import PaxosDiskState, PaxosStorage
 
 NO_LEASE_NS = 3600 * 10**9
-"""The lease of sessions at an acceptor alone, which has no clients."""
+"""Any long lease will do for an acceptor that is no replica: it has no clients."""
 
 _decode_values = decoder(tuple[bytes, ...])
 
@@ -78,7 +82,7 @@ Said: TypeAlias = (
 
 
 class PaxosMember(member.Member[MultiPaxos]):
-    """One member of a group. The kinds say which roles it has, and which queries of clients it answers."""
+    """One member of a group. Each subclass says which roles the member has."""
 
     is_acceptor: ClassVar[bool] = True
     is_replica: ClassVar[bool] = True
@@ -105,14 +109,14 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
-        """Say that it needs a quorum of the acceptors for each phase."""
+        """Require a quorum of the acceptors for each phase."""
         role = "acceptors" if "acceptors" in placed.links else "peers"
         acceptors = (*([placed.instances[0]] if cls.is_acceptor else []), *placed.links[role])
         quorums = flexible(acceptors, placed.settings["phase1"], placed.settings["phase2"])
         yield Need(acceptors, max(quorums.phase1, quorums.phase2), role, "stops the store")
 
     async def on_start(self) -> None:
-        """Recover the state from the disk, or join again. Raises `Corrupt`, `UserError`."""
+        """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""
         name = self.machine_name
         self._storage = PaxosStorage(self.disk, name, (self.phase1, self.phase2))
         self._reconfiguring = Reconfiguring(self)
@@ -120,12 +124,11 @@ class PaxosMember(member.Member[MultiPaxos]):
         others = (*self.peers, *self.other_acceptors)
         self._storage.is_alone = not others
         self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
-        self.quorums_of(name for name in (self.ref.name, *self.roster.refs) if self.may_accept(name))
+        self.quorums_of(filter(self.may_accept, self.roster.nodes))  # refuses sizes that do not fit
         with self._storage.advising():
             await finish_setting_aside(self.disk)
-            await self.find_group(
-                PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore)
-            )
+            found = await self._storage.recover(self.sessions.restore)
+            await self.find_group(PaxosFounding(self, self._storage), found)
 
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
@@ -136,16 +139,16 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     @property
     def machine_name(self) -> str:
-        """The name of its state machine. An acceptor alone has none."""
+        """The name of the state machine; "" for an acceptor that is no replica."""
         return ""
 
     def service(self) -> Service:
-        """Return the service that hosts the state machine."""
+        """Return a service without a state. A replica overrides this."""
         return Service(self, EmptyMachine(), lease_ns=NO_LEASE_NS)
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
-        """The acceptors to which it has a link of their own."""
+        """The link `acceptors`, which only a group with separate roles has."""
         return ()
 
     def quorums_of(self, acceptors: Iterable[str]) -> Quorums:
@@ -154,18 +157,20 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     def may_accept(self, node: str) -> bool:
         """Return whether a node can be an acceptor."""
-        separate = [peer.name for peer in self.other_acceptors]
         if node == self.own_name:
             return self.is_acceptor
-        return node in (separate if separate or not self.is_replica else self.roster.refs)
+        separate = [peer.name for peer in self.other_acceptors]
+        if separate or not self.is_replica:
+            return node in separate
+        return node in self.roster.refs  # each peer has all roles
 
     def begin(self, found: PaxosDiskState, identity: str, first: Iterable[str]) -> None:
-        """Start the core with that identity and the state from the disk. `first`: the group's first acceptors."""
+        """Start the core with the state that was `found` on the disk. `first` are the group's first acceptors."""
         head = found.head
-        peers = tuple(sorted([self.ref.name, *self.roster.refs]))
+        peers = tuple(sorted(self.roster.nodes))
         slots = Slots(found.promised, found.chosen, head.index, found.accepted)
         settings = PaxosSettings(self.heartbeat, self.election_timeout)
-        self._core = paxos = MultiPaxos(
+        paxos = MultiPaxos(
             self.ref.name,
             identity,
             peers,
@@ -179,6 +184,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             is_replica=self.is_replica,
         )
         paxos.leaving = self.regrouping.leaving
+        self._core = paxos
         self.log_service.start(head.index, head.applied, head.time_ns)
         if found.torn_size:
             self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
@@ -194,9 +200,9 @@ class PaxosMember(member.Member[MultiPaxos]):
         )
         self.core_driver.go_on()
 
-    # --- what others may see
+    # --- state, for reading
     def status(self) -> str:
-        """Show its role, and how far it has come."""
+        """Show the role, the promised ballot and the last chosen slot."""
         if self._core is None:
             return f"joining: it {self.founding.lack}"
         paxos = self._core
@@ -206,7 +212,7 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     @property
     def progress(self) -> tuple[int, int]:
-        """The slot up to which it has values, and the number of the ballot that it has promised."""
+        """The last slot before the first gap, and the number of the promised ballot."""
         return self.core.slots.complete, self.core.slots.promised.number
 
     # --- peers
@@ -225,14 +231,14 @@ class PaxosMember(member.Member[MultiPaxos]):
         ),
         envelope: Envelope,
     ) -> None:
-        """Handle a message of a peer in some ballot."""
+        """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
         if message.lineage != self.lineage_guard.current:
             self.lineage_guard.meet_other(message.lineage, envelope.sender)
             return
         if self._core is None or envelope.sender is None or self.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, PrepareSlots):
-            return  # it could not make the promise durable, and would accept nothing meanwhile
+            return  # the promise could not be saved, and the acceptor would refuse the present leader meanwhile
         if (
             self.founding.doubt
             and isinstance(message, PrepareSlots)
@@ -266,7 +272,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         if ref is not None:  # else the node is no longer in this topology, which is as if it were down
             self.tell(ref, self.roster.stamped(message) if self.lineage_guard.floor else message)
 
-    # --- what the core says
+    # --- the actions of the core
     def order(self, body: bytes) -> tuple[int, Ballot] | None:
         """Propose a batch for the next slot. Return the slot and the ballot."""
         slot = self.core.propose(body)
@@ -319,19 +325,19 @@ class PaxosMember(member.Member[MultiPaxos]):
     def _acceptors_without(self, nodes: Container[str]) -> list[str]:
         return [name for name in self.core.quorums.acceptors if self.roster.node_of(name) not in nodes]
 
-    # --- the leader
+    # --- leadership, reads and snapshots
     def let_another_lead(self) -> None:
-        """Hand over to another leader, if one can lead: the disk of this one is full or slow."""
+        """Resign, if the other acceptors with free space are a quorum of phase 1."""
         if self.core.quorums.has_phase1(self._acceptors_without({*self.disk_space.full_nodes, self.own_name})):
             self.core.resign(helps=False)
 
     def index_question(self) -> ReadIndex:
-        """Return the query to a leader for the slot up to which all is chosen."""
+        """Return the message by which a follower asks the leader for the last chosen slot."""
         return ReadIndex()
 
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
-        """Tell a follower the slot up to which all is chosen. Raises `NotLeader`."""
+        """Tell a follower the last chosen slot, once a quorum has confirmed this leader. Raises `NotLeader`."""
         self.lineage_guard.check(message.lineage, envelope.sender)
         return self.log_service.reads.read_index()
 
@@ -345,7 +351,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             raise self.not_leader()
         return await self.snapshotter.take_chunk(message, envelope.sender.name)
 
-    # --- who takes part
+    # --- membership
     @on
     def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""

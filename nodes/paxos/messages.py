@@ -1,8 +1,8 @@
-"""Messages of Multi-Paxos between peers: both phases for many slots at once, heartbeats, snapshots.
+"""The messages of Multi-Paxos: those of `decree.py` for many slots at once, with heartbeats and snapshots.
 
-*Paxos Made Simple* (Lamport 2001) is "Made Simple", *Paxos Made Moderately Complex* (van Renesse and Altinbuken 2015)
-is "Made Complex". The messages for a single value are in `decree`. Slots count from 1. A peer has the name of its node.
-Each message between peers carries the lineage of their group.
+In this package, *Made Simple* is Lamport, "Paxos Made Simple" (2001), and *Made Complex* is van Renesse and Altinbuken,
+"Paxos Made Moderately Complex" (2015). Slots count from 1. `acceptor` is the identity of a message's sender. `lineage`
+is in neither paper: see `zactor.replication.lineage`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Round = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Value = Annotated[bytes, msgspec.Meta(max_length=VALUE_SIZE_MAX)]
 
 NO_OP = b""
-"""The value of a slot for which no proposed value is known (Made Simple, 3). Commands are never empty."""
+"""The value that fills a gap, and changes no state (Made Simple, 3). A batch of commands is never empty."""
 
 
 class PValue(msgspec.Struct, frozen=True, array_like=True):
@@ -37,7 +37,7 @@ class PValue(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PrepareSlots(Message[None]):
-    """Phase 1 (a), for all slots from `first_slot` on. Those before are known to be chosen (Made Simple, 3)."""
+    """Phase 1 (a), for all slots from `first_slot` on. The scout knows the earlier slots to be chosen."""
 
     ballot: Ballot
     first_slot: Slot
@@ -45,10 +45,9 @@ class PrepareSlots(Message[None]):
 
 
 class PromiseSlots(Message[None]):
-    """Phase 1 (b): `acceptor` accepts no lower ballot any more. `accepted`: the values that it accepted, from
-    `first_slot` on.
+    """Phase 1 (b): `acceptor` accepts no lower ballot any more, and has `accepted` these values from `first_slot` on.
 
-    These may be large, and come in so many `parts`.
+    A large promise is split into `parts` messages, which `part` numbers from 0.
     """
 
     ballot: Ballot
@@ -61,7 +60,7 @@ class PromiseSlots(Message[None]):
 
 
 class AcceptSlots(Message[None]):
-    """Phase 2 (a): values for consecutive slots. As far as their leader knows, all slots up to `chosen` are chosen."""
+    """Phase 2 (a): values for consecutive slots. The leader adds that all slots up to `chosen` are chosen."""
 
     ballot: Ballot
     first_slot: Slot
@@ -97,10 +96,10 @@ class BallotPreempted(Message[None]):
 
 
 class Heartbeat(Message[None]):
-    """A heartbeat of the leader of that ballot. `round` counts them.
+    """The sign of life of the leader of `ballot`. `round` numbers the heartbeats, for reads.
 
-    Most replicas keep all slots up to `covered`, so that an acceptor alone may forget those (Made Complex: garbage
-    collection).
+    All slots up to `chosen` are chosen. A majority of the replicas keeps the slots up to `covered`, so an acceptor that
+    is no replica may forget those slots (Made Complex: garbage collection).
     """
 
     ballot: Ballot
@@ -111,11 +110,10 @@ class Heartbeat(Message[None]):
 
 
 class HeartbeatReply(Message[None]):
-    """Answers a heartbeat: in that round `acceptor` had promised no higher ballot.
+    """Confirms that `acceptor` had promised no higher ballot when the heartbeat `round` came.
 
-    As in `SlotsAccepted`, it has accepted all slots up to `accepted`; those up to `arrived` have come, but may not be
-    durable yet. `kept`: the slot up to which all is known to be chosen, also after a crash. `is_replica`: it has a
-    state machine.
+    The values up to `arrived` have come, and the values up to `accepted` are durable. The sender knows the slots up to
+    `kept` as chosen, even after a crash. `is_replica`: the sender has a state machine.
     """
 
     ballot: Ballot
@@ -129,17 +127,17 @@ class HeartbeatReply(Message[None]):
 
 
 class Resigned(Message[None]):
-    """Says that the leader of that ballot wants another to lead, so that no peer waits for the election timeout."""
+    """Asks the other proposers to replace the leader of `ballot`, without an election timeout."""
 
     ballot: Ballot
     lineage: Lineage = ()
 
 
 class SnapshotChunk(Message[int]):
-    """Bytes of the leader's snapshot `number` from `offset` on; `size` is of the whole.
+    """Bytes from `offset` on of the leader's snapshot `number`, which has `size` bytes.
 
-    The answer, when these are stored, is the offset of the next bytes to send. Raises `NotLeader` if the receiver has
-    promised a higher ballot, `Refused`, `DiskFull`.
+    The answer is the offset that the receiver wants next. Raises `NotLeader` if the receiver has promised a higher
+    ballot, `Refused`, `DiskFull`.
     """
 
     ballot: Ballot
@@ -151,19 +149,19 @@ class SnapshotChunk(Message[int]):
 
 
 class ReadIndex(Message[int]):
-    """Asks for a slot up to which all was surely chosen at some moment after this query. Raises `NotLeader`."""
+    """Asks the leader for its last chosen slot, confirmed by a quorum, for a read elsewhere. Raises `NotLeader`."""
 
     lineage: Lineage = ()
 
 
 class Hello(Message[PeerIdentity]):
-    """Asks a peer for its identity, on behalf of one without a journal."""
+    """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
 
 class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
-    """The status of a peer. `applied`: commands, of which slots have many; `digest`: of its state at that place.
+    """The status of a peer. `applied` counts commands, and `digest` stands for the state after them.
 
-    `trouble`: why it has no leader, or promises nothing.
+    `trouble` says why the peer has no leader, or promises nothing.
     """
 
     name: str
@@ -184,7 +182,7 @@ class Status(Message[PaxosStatus]):
 
 
 class Reconfigure(Message[tuple[str, ...]]):
-    """Makes these nodes the acceptors. The answer names them when they are, so that the others may be stopped.
+    """Makes these nodes the acceptors. The answer comes when the former acceptors are no longer needed.
 
     Raises `NotLeader`, `Refused`, `Unavailable`.
     """
@@ -197,4 +195,4 @@ class Resign(Message[None]):
 
 
 class TakeSnapshotNow(Message[int]):
-    """Writes a snapshot here, and deletes the slots that it replaces. The answer is the last of those."""
+    """Makes a peer write a snapshot and discard the slots in it. The answer is the snapshot's last slot."""

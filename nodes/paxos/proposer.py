@@ -1,9 +1,12 @@
-"""A proposer: it gets a value chosen. This is its own one, unless another may be chosen already: then it is that one.
+"""A proposer, which gets a value chosen. Read it beside "Paxos Made Simple", 2.2, phases 1 (a) and 2 (a).
 
-Read it beside "Paxos Made Simple", 2.2, phases 1 (a) and 2 (a). The most important part is `_free_or_bound`: the
-promises of a quorum tell which value may have been chosen in lower ballots, and that value is proposed again. Two
-proposers can preempt each other for ever (2.4). So a preempted proposer waits for a random time, which grows with each
-failure, until one of them is alone for long enough.
+A proposer that always proposed its own value could overturn a choice of which nobody has learnt yet. So it proposes the
+value of the highest ballot that the promises report (P2c; `_free_or_bound`). Suppose that a value was chosen in ballot
+5. The quorum that promises shares an acceptor with the quorum that chose, so ballot 5 or a higher ballot is reported.
+And each ballot above 5 has followed the same rule, so it has the same value.
+
+Two proposers can preempt each other for ever (2.4). That is safe, but nothing is chosen. So a preempted proposer waits
+for a random time, which grows with each failure, until one proposer is alone for long enough.
 """
 
 from __future__ import annotations
@@ -20,14 +23,17 @@ if TYPE_CHECKING:
     from random import Random
 
 AGAIN = "again"
-"""The name of the timer for the next attempt, after a ballot has failed or another proposer had its time."""
+"""The name of the timer that begins the next ballot."""
 
 DOUBLINGS_MAX = 3
-"""How often the wait doubles at most: it grows to eight times the first one while ballots fail."""
+"""While ballots fail, the wait grows to eight times `patience_ns` at most."""
 
 
 class Proposer:
-    """One proposer. `ballot`: its last one, or a higher one that it heard of. `patience_ns`: the limit for a ballot."""
+    """One proposer. `ballot` is the highest ballot that it has begun or heard of.
+
+    `patience_ns` is the time that the first ballot may take.
+    """
 
     def __init__(self, me: str, quorums: Quorums, patience_ns: int, rng: Random, ballot: Ballot = ZERO) -> None:
         self.me = me
@@ -35,26 +41,26 @@ class Proposer:
         self.patience_ns = patience_ns
         self.rng = rng
         self.ballot = ballot
-        self.value: str | None = None  # its own value, until one is chosen
-        self._promises: dict[str, Proposal | None] | None = None  # None: it does not wait for promises
+        self.value: str | None = None  # the proposer's own value, until any value is chosen
+        self._promises: dict[str, Proposal | None] | None = None  # by acceptor; None outside of phase 1
         self._failures = 0  # ballots that failed since a value was chosen
 
     def propose(self, value: str) -> list[Effect]:
-        """Get a value chosen: this one, if none is yet. While an earlier proposal is in progress, that one goes on."""
+        """Begin a ballot for `value`, unless this proposer is already at work for an earlier value."""
         if self.value is not None:
             return []
         self.value = value
         return self._prepare("it was asked to propose")
 
     def on_timer(self) -> list[Effect]:
-        """Try again."""
+        """Begin another ballot: the last ballot has timed out, or a rival has had its time."""
         if self.ballot.proposer != self.me:
             return self._prepare(f"ballot {self.ballot} has had its chance")
         self._failures += 1
         return self._prepare(f"it has not learnt in time of a choice in ballot {self.ballot}")
 
     def _prepare(self, because: str) -> list[Effect]:
-        """Phase 1 (a): ask for promises in an own ballot that is higher than all known ones."""
+        """Phase 1 (a): ask for promises, in a new ballot above all known ballots."""
         self.ballot = self.ballot.next_for(self.me)
         self._promises = {}
         assert self.value is not None, "there is something to propose"
@@ -76,7 +82,7 @@ class Proposer:
         return [why, *(Send(acceptor, request) for acceptor in self.quorums.acceptors)]
 
     def _free_or_bound(self, promises: dict[str, Proposal | None]) -> tuple[str, Note]:
-        """P2c: return the value that was accepted in the highest ballot; if none was accepted, the own one."""
+        """P2c: return the value of the highest ballot that was accepted, or else the proposer's own value."""
         accepted = [(proposal.ballot, source, proposal.value) for source, proposal in promises.items() if proposal]
         if not accepted:
             assert self.value is not None, "it has asked for promises"
@@ -87,13 +93,13 @@ class Proposer:
         return value, _note("value_is_bound", self.ballot, value, because, "2.2, P2c (b)")
 
     def on_preempted(self, source: str, message: Preempted) -> list[Effect]:
-        """Give up a ballot that is lower than another's (2.2, at its end). Let the other proposer go first (2.4)."""
+        """Give up a ballot that cannot win (end of 2.2), and let the rival go first (2.4)."""
         if message.promised <= self.ballot or self.value is None:
             return []
         given_up = self.ballot
         self.ballot = message.promised
         if given_up.proposer != self.me:
-            return []  # it waits for its next attempt already
+            return []  # the timer for the next ballot is set already
         self._promises = None
         delay_ns = self.rng.randrange(self._patience_ns)
         self._failures += 1
@@ -107,7 +113,8 @@ class Proposer:
 
     def on_chosen(self, message: Chosen) -> list[Effect]:  # noqa: ARG002 - whatever it is, there is nothing left to do
         """Stop proposing: a value is chosen."""
-        self.value = self._promises = None
+        self.value = None
+        self._promises = None
         self._failures = 0
         return [CancelTimer(AGAIN)]
 

@@ -1,8 +1,8 @@
-"""Quorums: the sets of acceptors that are enough to go on.
+"""Quorums: the sets of acceptors that are enough for a phase.
 
-*Paxos Made Simple* uses majorities, since any two of them have an acceptor in common. Howard, Malkhi and Spiegelman,
-"Flexible Paxos: Quorum Intersection Revisited" (2016), have shown that less is enough: each quorum of phase 1 must
-intersect each quorum of phase 2. Two quorums of the same phase need not intersect. All quorums here satisfy this.
+A proposer must hear of each value that was chosen, so "Paxos Made Simple" uses majorities: any two share an acceptor.
+But the argument needs only that each quorum of phase 1 intersects each quorum of phase 2 (Howard, Malkhi and
+Spiegelman, "Flexible Paxos", 2016). So any sizes will do whose sum exceeds the number of acceptors.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
             )
 
     def has_phase1(self, names: Iterable[str]) -> bool:
-        """Return whether these are a quorum of phase 1: they have an acceptor in common with each quorum of phase 2."""
+        """Return whether the promises of these acceptors are enough to propose."""
         return self._count(names) >= self.phase1
 
     def has_phase2(self, names: Iterable[str]) -> bool:
-        """Return whether these are a quorum of phase 2: a value is chosen when they have accepted it."""
+        """Return whether a value is chosen when these acceptors have accepted it in one ballot."""
         return self._count(names) >= self.phase2
 
     def _count(self, names: Iterable[str]) -> int:
@@ -49,7 +49,7 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
 
 
 def flexible(acceptors: Iterable[str], phase1: int = 0, phase2: int = 0) -> Quorums:
-    """Return quorums of those sizes; 0 is a majority. Small ones in phase 2 make values cheap, ballots expensive."""
+    """Return quorums of these sizes, where 0 is a majority. A small `phase2` makes values cheap, and ballots dear."""
     names = tuple(acceptors)
-    most = len(names) // 2 + 1
-    return Quorums(names, phase1 or most, phase2 or most)
+    majority = len(names) // 2 + 1
+    return Quorums(names, phase1 or majority, phase2 or majority)

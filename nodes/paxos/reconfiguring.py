@@ -1,4 +1,8 @@
-"""Reconfiguration: an operator names new acceptors, which are agreed on when they have caught up."""
+"""An operator's change of the acceptors: `zactor paxos reconfigure`. `configs.py` has the algorithm.
+
+Once the change is chosen, only the new acceptors can choose anything, and that includes undoing the change. So each new
+acceptor must first answer, and be nearly up to date.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,11 @@ if TYPE_CHECKING:
 
 ASK_S = 1.0
 BEHIND_MAX = 64
-"""The most slots that a new acceptor may lack. It counts as an acceptor only when it has them all."""
+"""The most slots that a node may lack when it is proposed as an acceptor."""
 
 LOOK_S = 0.01
 PATIENCE_NS = 4 * 10**9
-"""How long a request waits for the new acceptors. Then it is answered that they may follow later."""
+"""The time for which a request waits for the new acceptors. The change goes on after a timeout."""
 
 
 class Reconfiguring:
@@ -36,7 +40,7 @@ class Reconfiguring:
         until_ns = actor.now_ns() + PATIENCE_NS
         self._check(nodes)
         quorums = await self._quorums(nodes)
-        self._check(nodes)
+        self._check(nodes)  # again: the leadership may have ended during the await
         if actor.core.quorums != quorums:
             because = actor.core.reconfigure(quorums)
             if because:
@@ -49,7 +53,7 @@ class Reconfiguring:
         return tuple(map(actor.roster.node_of, quorums.acceptors))
 
     def _are_there(self, quorums: Quorums) -> bool:
-        """Return whether a leader has the promises of the new acceptors. Before that it still needs the old ones."""
+        """Return whether a leader has the promises of the new acceptors, so that the former acceptors can stop."""
         core = self._actor.core
         return core.quorums == quorums and core.leader != "" and core.scout is None
 
@@ -65,24 +69,25 @@ class Reconfiguring:
                 raise Refused(f"{node} has not caught up yet: it has slots up to {progress.arrived}")
 
     async def _quorums(self, nodes: Sequence[str]) -> Quorums:
-        """Ask each node for its identity."""
-        actor = self._actor
-        names = []
-        for node in nodes:
-            if node == actor.ref.name:
-                names.append(actor.core.identity)
-                continue
-            try:
-                here = await actor.ask(actor.roster.ref_of(node), Hello(), timeout_s=ASK_S)
-            except Failure as error:
-                raise Refused(f"{node} does not say who it is: {error}") from error
-            if here.lineage != actor.lineage:
-                raise Refused(f"{node} is not in this group yet")
-            progress = actor.core.leadership.progress.get(node) if actor.core.leadership else None
-            # After a node was renamed, only its answers to the leader have its identity.
-            is_known = progress is not None and progress.acceptor.endswith(new_identity("", here.token))
-            names.append(progress.acceptor if progress and is_known else new_identity(node, here.token))
+        identities = [await self._identity_of(node) for node in nodes]
         try:
-            return actor.quorums_of(names)
+            return self._actor.quorums_of(identities)
         except UserError as error:
             raise Refused(str(error)) from error
+
+    async def _identity_of(self, node: str) -> str:
+        """Ask a node for its identity. Raises `Refused`."""
+        actor = self._actor
+        if node == actor.own_name:
+            return actor.core.identity
+        try:
+            peer = await actor.ask(actor.roster.ref_of(node), Hello(), timeout_s=ASK_S)
+        except Failure as error:
+            raise Refused(f"{node} does not say who it is: {error}") from error
+        if peer.lineage != actor.lineage:
+            raise Refused(f"{node} is not in this group yet")
+        # The identity of a renamed node begins with its former name, which only its answers to the leader show.
+        progress = actor.core.leadership.progress.get(node) if actor.core.leadership else None
+        if progress is not None and progress.acceptor.endswith(new_identity("", peer.token)):
+            return progress.acceptor
+        return new_identity(node, peer.token)

@@ -1,7 +1,10 @@
-"""Changes of the acceptors that follow from the topology, and from lost disks. See `zactor.replication.regrouping`.
+"""Paxos's way to follow the topology. `zactor.replication.regrouping` decides who comes and goes.
 
-An acceptor that has lost its disk answers under a new identity. That takes the place of the old one when it has caught
-up ("Paxos Made Live", 5.1).
+An acceptor that has lost its disk answers under a new identity. The leader puts the new identity in the place of the
+old when the acceptor has caught up ("Paxos Made Live", 5.1).
+
+Former acceptors cannot be stopped as soon as the change is chosen. A replica that restarts without knowing their slots
+as chosen would need their promises to lead. So the leader waits until the replicas have saved that knowledge.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from zactor.errors import UserError
-from zactor.replication.regrouping import Regrouping
+from zactor.replication.regrouping import Contact, Regrouping
 
 from .leader import AcceptorProgress
 from .messages import NO_OP
@@ -30,6 +33,7 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
 
     @property
     def _acceptors(self) -> dict[str, str]:
+        """The identity of each present acceptor, by node."""
         return {self._actor.roster.node_of(name): name for name in self._actor.core.quorums.acceptors}
 
     @property
@@ -40,7 +44,8 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         return paxos.configs.last_slot(paxos.slots.chosen + 1) is None
 
     @property
-    def _known(self) -> dict[str, AcceptorProgress]:
+    def _followers(self) -> dict[str, AcceptorProgress]:
+        """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership
         return {} if leadership is None else leadership.progress
 
@@ -48,10 +53,10 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         """Return the identity under which a node answers; "" if it has not answered."""
         if node == self._actor.own_name:
             return self._actor.core.identity
-        return self._known[node].acceptor if node in self._known else ""
+        return self._followers[node].acceptor if node in self._followers else ""
 
-    def _heard(self) -> list[tuple[str, int, bool]]:
-        return [(node, each.heard_ns, bool(each.acceptor)) for node, each in self._known.items()]
+    def _heard(self) -> list[Contact]:
+        return [Contact(node, each.heard_ns, bool(each.acceptor)) for node, each in self._followers.items()]
 
     def _is_quorum(self, voters: set[str], alive: set[str]) -> bool:
         try:
@@ -61,32 +66,34 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         return quorums.has_phase1(alive) and quorums.has_phase2(alive)
 
     def _has_caught_up(self, node: str) -> bool:
-        progress = self._known.get(node)
+        progress = self._followers.get(node)
         return progress is None or progress.arrived + BEHIND_MAX >= self._actor.core.slots.chosen
 
     def _lack(self, node: str) -> str:
         if not self._identity(node):
             return "does not answer"
         if not self._has_caught_up(node):
-            return f"has slots up to {self._known[node].arrived} of {self._actor.core.slots.chosen}"
+            return f"has slots up to {self._followers[node].arrived} of {self._actor.core.slots.chosen}"
         if self._acceptors.get(node) != self._identity(node):
             return "is not an acceptor yet"
         return "" if self._knows_acceptors(node) else "does not know the new acceptors yet"
 
     def _is_behind(self, node: str) -> bool:
-        return bool(self._identity(node)) and (
-            self._identity(node) != self._acceptors[node] or not self._knows_acceptors(node)
-        )
+        identity = self._identity(node)
+        if not identity:
+            return False
+        return identity != self._acceptors[node] or not self._knows_acceptors(node)
 
     def _knows_acceptors(self, node: str) -> bool:
-        """Return whether a replica knows for good that all slots of earlier acceptors are chosen.
+        """Return whether a node has saved that all slots of former acceptors are chosen, or need not know that."""
+        progress = self._followers.get(node)
+        if progress is None:
+            return self._actor.core.kept >= self._last_former_slot
+        return not progress.is_replica or progress.kept >= self._last_former_slot
 
-        Else it would need a quorum of those to lead.
-        """
-        paxos = self._actor.core
-        progress = self._known.get(node)
-        kept = paxos.kept if progress is None else progress.kept
-        return kept >= paxos.configs.known[-1].first_slot - 1 or (progress is not None and not progress.is_replica)
+    @property
+    def _last_former_slot(self) -> int:
+        return self._actor.core.configs.known[-1].first_slot - 1
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
         actor = self._actor
@@ -98,18 +105,20 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         if after != before and self._is_quorum(set(after), counting):
             actor.core.reconfigure(actor.quorums_of(after.values()))
         elif self._is_settled and not all(map(self._knows_acceptors, able)):
-            actor.core.propose(NO_OP)  # a learner saves what is chosen together with the next value
+            actor.core.propose(NO_OP)  # a replica saves its `chosen` only together with a new value
 
     def _rest_of_leaving(self, going: set[str]) -> str:
         actor = self._actor
         paxos = self._actor.core
         if self.voters & going or not self._is_settled:
             return "the acceptors are being changed"
-        # The others must know for good what the old acceptors chose, and all that acceptors alone have forgotten.
-        needed = max(paxos.configs.known[-1].first_slot - 1, paxos.covered)
-        kept = {node: each.kept for node, each in self._known.items() if each.is_replica} | {actor.own_name: paxos.kept}
+        # Acceptors have forgotten the slots up to `covered`, so the replicas that stay must keep those, too.
+        needed = max(self._last_former_slot, paxos.covered)
+        kept = {node: each.kept for node, each in self._followers.items() if each.is_replica}
+        kept[actor.own_name] = paxos.kept
         staying = {node: slot for node, slot in kept.items() if node not in going}
-        if 2 * sum([slot >= needed for slot in staying.values()]) > len(staying):
+        informed = [node for node, slot in staying.items() if slot >= needed]
+        if 2 * len(informed) > len(staying):
             return ""
         paxos.propose(NO_OP)
         return f"the replicas that stay keep slots up to {max(staying.values(), default=0)} of {needed}"

@@ -1,7 +1,11 @@
-"""Scouts: one attempt to become leader by phase 1 for all slots at once (Made Simple, 3; Made Complex: scouts).
+"""A scout: one attempt to become leader, by phase 1 for all open slots at once (Made Simple, 3).
 
-The candidate's own acceptor is asked last, when its promise completes a quorum. So a peer that is cut off, and runs
-again and again, follows the leader as soon as it hears it.
+The name is from "Paxos Made Moderately Complex". Unlike in Raft, a peer may win without having all chosen values: the
+promises bring it the values that it lacks (`_adopt`).
+
+The obvious order is to promise one's own ballot first. But a peer that is cut off would then promise ever higher
+ballots, and preempt a healthy leader when it is back. So the scout asks its own acceptor last, when that promise
+completes a quorum.
 """
 
 from __future__ import annotations
@@ -18,16 +22,16 @@ if TYPE_CHECKING:
 
 
 class Scout:
-    """One attempt of a peer to become leader."""
+    """Collects the promises for one ballot."""
 
     def __init__(self, paxos: MultiPaxos, ballot: Ballot) -> None:
         self._paxos = paxos
         self.ballot = ballot
         self._first_slot = paxos.slots.chosen + 1
         self._quorums = paxos.quorums
-        self._parts: dict[str, dict[int, tuple[PValue, ...]]] = {}
+        self._parts: dict[str, dict[int, tuple[PValue, ...]]] = {}  # by acceptor and part
         self._promised: set[str] = set()  # the acceptors all of whose parts came
-        self._own_number = 0  # the number of the save with its own promise
+        self._own_number = 0  # the save that makes this peer's own promise durable
 
     def begin(self) -> None:
         """Phase 1 (a): ask all acceptors."""
@@ -39,9 +43,9 @@ class Scout:
         self._promise_too()
 
     def on_promise(self, message: PromiseSlots) -> None:
-        """Handle a part of an acceptor's promise."""
+        """Collect a part of a promise. The promise counts only when it is whole: any part may have a chosen value."""
         if message.ballot != self.ballot or message.first_slot != self._first_slot:
-            return  # of another attempt
+            return  # a late answer to an earlier scout
         parts = self._parts.setdefault(message.acceptor, {})
         parts[message.part] = message.accepted
         if len(parts) == message.parts:
@@ -49,6 +53,7 @@ class Scout:
             self._promise_too()
 
     def _promise_too(self) -> None:
+        """Let this peer promise, if no other promise is missing for a quorum."""
         paxos = self._paxos
         if self._own_number or not self._quorums.has_phase1({*self._promised, paxos.identity}):
             return
@@ -56,12 +61,12 @@ class Scout:
         self._own_number = paxos.next_number
 
     def on_persisted(self, number: int) -> None:
-        """Lead if its own promise is durable now: then no value can be chosen in a lower ballot any more."""
+        """Lead, once this peer's own promise is durable. No lower ballot can choose anything new from then on."""
         if self._own_number and number >= self._own_number:
             self._paxos.lead(self.ballot, self._adopt())
 
     def _adopt(self) -> dict[int, PValue]:
-        """Return for each slot the value that was accepted in the highest ballot, if any was (Made Simple 2.2, P2c)."""
+        """P2c: return for each open slot the value of the highest ballot among the promises (Made Complex: pmax)."""
         slots = self._paxos.slots
         adopted = {each.slot: each for each in slots.after(slots.chosen)}
         for name in self._promised:

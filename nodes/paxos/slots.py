@@ -1,8 +1,15 @@
-"""An acceptor for many slots: one promise for all of them, and the accepted value of each (Made Simple, 2.2 and 3).
+"""The acceptor and learner of all slots: one promise, and an accepted value for each slot (Made Simple, 3).
 
-Pure. It serves a learner, too: a leader says up to which slot all is chosen. So the values up to there that were
-accepted in that leader's ballot are known to be chosen. Slots up to `chosen` are never accepted again. Their values are
-decided, so any later ballot proposes the same ones.
+A leader does not send a value again when it is chosen. It only says "all slots up to 7 are chosen". A learner must not
+simply apply what it has in slot 7: that may be a value of an earlier ballot, which lost. So the learner believes the
+leader only for values that were accepted in that leader's ballot (`learn`).
+
+Four marks divide the slots, with `collected <= chosen <= arrived <= last`:
+
+- Up to `collected`, the values are in a snapshot, and discarded here.
+- Up to `chosen`, the values are known to be chosen. Later ballots can only repeat them.
+- Up to `arrived`, the further values were accepted in the promised ballot, without a gap.
+- Up to `last`, there may be gaps, and values of earlier ballots.
 """
 
 from __future__ import annotations
@@ -14,26 +21,22 @@ from .messages import PValue
 
 
 class Slots:
-    """The accepted values. `promised`: the highest ballot. Slots up to `chosen` are known to be chosen; those up to
-    `collected` are in a snapshot.
-
-    `arrived`: each slot up to there was accepted in the promised ballot, or is known to be chosen.
-    """
+    """The accepted values of one peer, durable or not. `promised` is the highest ballot that the peer has promised."""
 
     def __init__(
         self, promised: Ballot = ZERO, chosen: int = 0, collected: int = 0, accepted: Iterable[PValue] = ()
     ) -> None:
         self.promised = promised
         self.collected = collected
-        self.chosen = self.arrived = max(chosen, collected)
+        self.chosen = max(chosen, collected)
+        self.arrived = self.chosen
         self._accepted = {each.slot: each for each in accepted if each.slot > collected}
         self.last = max(self._accepted, default=collected)
-        """The highest slot that has a value here."""
-        self._unsaved: dict[int, None] = {}
+        self._unsaved: dict[int, None] = {}  # a set of slots that keeps their order
         self._advance()
 
     def get(self, slot: int) -> PValue:
-        """Return the accepted value of a slot that has one."""
+        """Return the accepted value of `slot`, which must have a value."""
         return self._accepted[slot]
 
     def range(self, first: int, last: int) -> tuple[PValue, ...]:
@@ -42,12 +45,12 @@ class Slots:
         return tuple([accepted[slot] for slot in range(first, last + 1) if slot in accepted])
 
     def after(self, slot: int) -> tuple[PValue, ...]:
-        """Return all accepted values behind a slot."""
+        """Return the accepted values of all slots after `slot`."""
         return self.range(slot + 1, self.last)
 
     @property
     def complete(self) -> int:
-        """The slot up to which each has a value here, of whatever ballot."""
+        """The last slot before the first gap, whatever the ballots of the values."""
         slot = self.arrived
         while slot + 1 in self._accepted:
             slot += 1
@@ -74,21 +77,20 @@ class Slots:
         self._advance()
 
     def _advance(self) -> None:
+        """Move `arrived` over all values of the promised ballot that follow it."""
         accepted = self._accepted
         slot = self.arrived + 1
         while slot in accepted and accepted[slot].ballot == self.promised:
             slot += 1
         self.arrived = slot - 1
 
-    # --- what is chosen (2.3)
+    # --- the learner (2.3)
     def learn(self, ballot: Ballot, chosen: int) -> None:
-        """Note that the leader of a ballot knows all slots up to `chosen` as chosen. This counts for values of that
-        ballot.
-        """
+        """Learn from the leader of `ballot` that all slots up to `chosen` are chosen, as far as its values are here."""
         if ballot == self.promised:
             self.chosen = max(self.chosen, min(chosen, self.arrived))
 
-    # --- what is kept
+    # --- saves and snapshots
     def take_unsaved(self) -> tuple[PValue, ...]:
         """Return the values that were accepted since the last call."""
         if not self._unsaved:
@@ -98,13 +100,13 @@ class Slots:
         return tuple([self._accepted[slot] for slot in unsaved if slot in self._accepted])
 
     def collect(self, slot: int) -> None:
-        """Delete all slots up to this one: they are chosen, and a durable snapshot holds them."""
+        """Discard the values up to `slot`: they are chosen, and a durable snapshot has them."""
         for each in [each for each in self._accepted if each <= slot]:
             del self._accepted[each]
         self.collected = max(self.collected, slot)
 
     def install(self, slot: int) -> None:
-        """Go on behind a snapshot from another peer, which holds all slots up to this one. Keep the slots behind it."""
+        """Go on from another peer's snapshot, which ends at `slot`. The values of later slots stay accepted."""
         self.collect(slot)
         self.last = max(self.last, slot)
         self.chosen = max(self.chosen, slot)

@@ -1,6 +1,6 @@
-"""Snapshots of Multi-Paxos: they replace slots that are chosen, at acceptors and learners alike.
+"""Snapshots in Multi-Paxos: the state of the machine replaces the slots that it has applied ("Paxos Made Live", 5.5).
 
-`zactor.replication.snapshot_transfer` takes and sends them.
+`zactor.replication.snapshot_transfer` writes, sends and receives the file, and calls this class for Paxos's part.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class PaxosSnapshots:
-    """Links the snapshots of one peer with its slots."""
+    """The `Cutting` of Paxos: it connects one peer's snapshots with its slots."""
 
     rule = "Paxos Made Live 5.5"
 
@@ -32,7 +32,7 @@ class PaxosSnapshots:
     def _slots(self) -> Slots:
         return self._actor.core.slots
 
-    # --- taken
+    # --- taking
     def head(self) -> PaxosHead:
         """Return the head of a snapshot of the state machine as it is now."""
         actor = self._actor
@@ -42,14 +42,14 @@ class PaxosSnapshots:
         return self._storage.head(index, actor.applied, actor.log_service.time_ns, actor.core.configs.as_of(index))
 
     async def switch(self, head: PaxosHead) -> None:
-        """Go on in the next journal, with the slots behind that snapshot. Raises `DiskFull`."""
+        """Go on in the next journal, with the slots after the snapshot `head`. Raises `DiskFull`."""
         slots = self._slots
         await self._storage.switch(head, PaxosSave(0, slots.promised, slots.chosen, slots.after(head.index)))
 
     def compact(self, index: int) -> None:
-        """Delete slots that are in the snapshot, except for some for peers that lag a little.
+        """Discard the slots up to `index`, but keep `keep_bytes` of them, to spare a slow peer the snapshot.
 
-        A replica that is no acceptor keeps those that acceptors may still need, since these have no snapshots.
+        With separate roles, a replica also keeps all slots that are not covered: an acceptor cannot load a snapshot.
         """
         slots = self._slots
         kept = 0
@@ -60,7 +60,7 @@ class PaxosSnapshots:
             index -= 1
         self._actor.core.collect(index)
 
-    # --- sent
+    # --- sending
     def chunk(self, number: int, offset: int, size: int, data: bytes) -> SnapshotChunk | None:
         """Return the message for a chunk, or None if this peer no longer leads."""
         leadership = self._actor.core.leadership
@@ -69,7 +69,7 @@ class PaxosSnapshots:
         return SnapshotChunk(ballot=leadership.ballot, number=number, offset=offset, size=size, data=data)
 
     def target(self, name: str) -> Ref[Any]:
-        """Return the peer of that name."""
+        """Return the ref of the node `name`. Raises `Refused`."""
         return self._actor.roster.ref_of(name)
 
     def ended(self, name: str, *, is_sent: bool) -> None:
@@ -78,9 +78,12 @@ class PaxosSnapshots:
         if leadership is not None:
             leadership.snapshot_ended(name, is_sent=is_sent)
 
-    # --- taken over
+    # --- installing
     async def install(self, source: str) -> None:
-        """Load a complete snapshot. Messages of peers were ignored meanwhile, so the slots have not changed."""
+        """Load the leader's snapshot after its last chunk.
+
+        The peer ignores all other peers meanwhile, so the slots do not change during the awaits.
+        """
         actor = self._actor
         storage = self._storage
         try:

@@ -1,12 +1,11 @@
-"""The files of a Paxos member. `journal.N` is one ordered stream of its acceptor's state; `snapshot.N` replaces the
-beginning of that stream.
+"""The files of a Paxos member: its acceptor's "stable storage" in `journal.N`, and its snapshot in `snapshot.N`.
 
-A record has the promised ballot, and the values that were accepted since the record before; the last one for a slot
-counts. It also has the slot up to which all is known to be chosen, for the learner: after a start it need not ask
-others for those. The rest is in `zactor.replication.logfiles`.
+Each record has the promised ballot, and the values that were accepted since the record before. For each slot the last
+value counts. `zactor.replication.logfiles` creates, switches and removes the files.
 
-An acceptor that has lost a part in the middle of its journal may not go on: that is `Corrupt`. One that has lost the
-end promises a ballot above the last one that it had, and helps no proposer until it has caught up.
+An acceptor must not skip a damaged record and go on: its next promise would omit a value that may be chosen. So damage
+in the middle of a journal is `Corrupt`. If only the end is lost, the file `length` still has the number of the last
+promise. The acceptor then promises a higher ballot, and helps no proposer until it has caught up.
 """
 
 from __future__ import annotations
@@ -30,6 +29,11 @@ from .messages import PValue
 
 FORMAT = 1
 ACCEPTED_OVERHEAD = 64
+"""About the bytes that an encoded `PValue` has beside its value."""
+
+
+_UNUSED_FACTS = (0, 0, 0)
+"""The file `length` has room for four numbers. An acceptor needs only the number of its promise."""
 
 
 class PaxosJournalHead(msgspec.Struct, frozen=True, array_like=True):
@@ -42,10 +46,9 @@ class PaxosJournalHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PaxosHead(msgspec.Struct, frozen=True, array_like=True):
-    """The head of a snapshot, which replaces all slots up to `index`.
+    """The head of a snapshot, which replaces all slots up to `index`. `configs` has the acceptors of later slots.
 
-    `applied` and `time_ns` belong to the replica: its count of commands, and the time of the last one. `configs`: the
-    acceptors of later slots.
+    `applied` is the state machine's count of commands, and `time_ns` is the time of the last command.
     """
 
     format: int
@@ -57,7 +60,7 @@ class PaxosHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PaxosRecord(msgspec.Struct, frozen=True, array_like=True):
-    """One record. `chosen`: all slots up to there are chosen, and were written before the end of this record."""
+    """One record of a journal. The slots up to `chosen` are chosen, and this record or earlier files have them."""
 
     promised: Ballot
     chosen: int
@@ -65,7 +68,10 @@ class PaxosRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PaxosDiskState(msgspec.Struct, frozen=True):
-    """The state found on the disk: the snapshot's head (`index` 0: there is none), and the values behind it."""
+    """The state that a start has found. `accepted` follows the snapshot; without a snapshot, `head.index` is 0.
+
+    `torn_size` counts the bytes of writes that a crash has cut short. `lost_end` describes a loss of synced records.
+    """
 
     head: PaxosHead
     promised: Ballot
@@ -75,9 +81,9 @@ class PaxosDiskState(msgspec.Struct, frozen=True):
     lost_end: str = ""
 
 
-_decode_begin = decoder(PaxosJournalHead)
+_decode_journal_head = decoder(PaxosJournalHead)
 _decode_head = decoder(PaxosHead)
-_decode_written = decoder(PaxosRecord)
+_decode_record = decoder(PaxosRecord)
 
 
 class PaxosStorage(LogFiles[PaxosHead]):
@@ -100,9 +106,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
 
     # --- after a start
     async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> PaxosDiskState | None:
-        """Give the newest snapshot to `restore`, and return the state behind it; None if there is no journal.
+        """Give the newest snapshot to `restore`, and return the rest of the state; None for an empty folder.
 
-        All of it is durable then. Raises `Corrupt`, and says what to do.
+        The returned state is durable. Raises `Corrupt`, with advice, if the acceptor cannot know what it has accepted.
         """
         await self._length.read()
         names = await self._disk.list()
@@ -130,20 +136,21 @@ class PaxosStorage(LogFiles[PaxosHead]):
         if lost_end and self.is_alone:
             raise Corrupt(f"{lost_end}; {choices_when_alone()}")
         if lost_end:
-            # This is above each ballot with the number that it had promised, whoever proposed that.
-            promised = max(promised, Ballot(self._length.known.facts[0] + 1, ""))
+            # Only the number of the lost promise is known. The next number is above it, whoever the proposer was.
+            promised_number, *_ = self._length.known.facts
+            promised = max(promised, Ballot(promised_number + 1, ""))
         missing = [slot for slot in range(head.index + 1, chosen + 1) if slot not in accepted]
         if missing:
             cause = f": {SNAPSHOT}{self.snapshot_number} may be an older one" if self.snapshot_number else ""
             raise UnusableLog(f"slot {missing[0]} was chosen, and is in no journal{cause}")
-        behind = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
-        self._facts = promised.number, 0, 0, 0
+        tail = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
+        self._facts = (promised.number, *_UNUSED_FACTS)
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
         # Older journals may be deleted, and only the length of the newest one is known from now on.
         if journals[0] < self.snapshot_number or not records or lost_end:
-            await self._carry(self._journal, _records(PaxosSave(0, promised, chosen, behind)))
+            await self._carry(self._journal, _records(PaxosSave(0, promised, chosen, tail)))
         await self._settle()
-        return PaxosDiskState(head, promised, chosen, behind, torn_size, lost_end)
+        return PaxosDiskState(head, promised, chosen, tail, torn_size, lost_end)
 
     async def _restore(self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None]) -> PaxosHead:
         if not snapshots:
@@ -167,40 +174,41 @@ class PaxosStorage(LogFiles[PaxosHead]):
         except DamagedRecord as error:
             raise UnusableLog(str(error)) from None
         self._sizes[number] = self._journal.size
-        if not payloads:  # a crash came after its name was durable, and before its first record
+        if not payloads:  # a crash came between the file's creation and its first record
             await self._append_first(self._journal, number)
             return []
-        begin: PaxosJournalHead = self._decoded(_decode_begin, payloads[0], self._journal.file)
+        begin: PaxosJournalHead = self._decoded(_decode_journal_head, payloads[0], self._journal.file)
         self._check_origin(self._journal.file, begin.format, begin.machine)
         if begin.number != number:
             raise UnusableLog(f"{self._journal.file} was written as number {begin.number}")
         if begin.phases != self._phases:
             phase1, phase2 = begin.phases
+            found1, found2 = self._phases
             raise UserError(
                 f"phase1, phase2: this group began with {phase1} and {phase2}, and others might overlook what was "
-                f"chosen; expected those, found {self._phases[0]} and {self._phases[1]}"
+                f"chosen; expected those, found {found1} and {found2}"
             )
-        return [self._decoded(_decode_written, payload, self._journal.file) for payload in payloads[1:]]
+        return [self._decoded(_decode_record, payload, self._journal.file) for payload in payloads[1:]]
 
-    # --- what was promised and accepted
+    # --- promises and accepted values
     async def begin(self) -> None:
         """Create the first journal of an empty folder, durably. Raises `DiskFull`."""
         await self._begin(_records(PaxosSave(0, ZERO, 0, ())))
 
     def save(self, save: PaxosSave) -> None:
-        """Write a save to the page cache. A commit makes it durable; see `cut`."""
+        """Write a save to the page cache. `Saving` then syncs it."""
         self._journal.append(*map(encode, _records(save)))
-        self._facts = save.promised.number, 0, 0, 0
+        self._facts = (save.promised.number, *_UNUSED_FACTS)
 
-    # --- a snapshot of one's own
+    # --- snapshots
     def head(self, index: int = 0, applied: int = 0, time_ns: int = 0, configs: tuple[Config, ...] = ()) -> PaxosHead:
         """Return the head of a snapshot of this machine."""
         return PaxosHead(FORMAT, self._machine, index, applied, time_ns, configs)
 
     async def switch(self, head: PaxosHead, tail: PaxosSave) -> None:
-        """Go on in the next journal, which was prepared. `tail`: the acceptor's whole state behind the snapshot.
+        """Go on in the prepared journal, and carry `tail` into it: the acceptor's state after the snapshot `head`.
 
-        Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
+        After `adopt`, the new journal is durable when this returns. Raises `DiskFull`; then nothing has changed.
         """
         await self._switch(head.index, _records(tail))
 

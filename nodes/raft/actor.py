@@ -1,8 +1,11 @@
-"""A Raft peer as an actor: it hosts any state machine.
+"""A Raft peer as an actor: the pure core of `core.py`, with real messages, a disk and a state machine.
 
-`zactor.replication.member` connects the pure core with messages, disk and time. This file defines the messages, and how
-entries are applied. `Joining` finds the group. Only a peer that leads, and has applied an entry of its own term,
-answers clients (thesis 6.4): before that it does not know what is committed.
+Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` calls the hooks
+`order`, `note`, `send_to`, `save` and `apply`, which carry out the core's actions.
+
+A peer that has just won an election has all committed entries, but does not know yet which they are. An answer from its
+state machine could be stale. So the peer serves clients only after it has applied the empty entry of its own term
+(thesis 6.4; `apply`).
 """
 
 from __future__ import annotations
@@ -98,8 +101,8 @@ class RaftPeer(ServingMember[Raft]):
     """Whether a node with an empty folder is added even if an operator has removed it."""
 
     _storage: RaftStorage
-    _identities: dict[str, str]
-    _members: Members | None
+    _identities: dict[str, str]  # by node
+    _members: Members | None  # the configuration from which `_identities` was made
     if TYPE_CHECKING:  # at run time, an annotation would declare a setting
         founding: Joining
         saved_index: int
@@ -107,12 +110,12 @@ class RaftPeer(ServingMember[Raft]):
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
-        """Say that it needs a majority of the peers."""
+        """Require a majority of the peers."""
         peers = (placed.instances[0], *placed.links["peers"])
         yield Need(peers, len(peers) // 2 + 1, "peers", "stops the store")
 
     async def on_start(self) -> None:
-        """Recover the state from the disk, or join again. Raises `Corrupt`, `UserError`."""
+        """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""
         self._storage = RaftStorage(self.disk, self.machine)
         self._storage.is_alone = not self.peers
         self.founding = Joining(self, self._storage)
@@ -123,7 +126,7 @@ class RaftPeer(ServingMember[Raft]):
             await self.find_group(self.founding, await self._storage.recover(self.sessions.restore))
 
     def service(self) -> Service:
-        """Return a service that hosts a new, empty state machine. Raises `UserError`."""
+        """Return a service with a new, empty state machine. Raises `UserError`."""
         return self.hosting(machine(self.machine)())
 
     @on
@@ -133,21 +136,20 @@ class RaftPeer(ServingMember[Raft]):
         self._members = None
 
     def begin(self, me: str, found: RaftDiskState) -> None:
-        """Start the core with that name and the state from the disk."""
+        """Start the core under the identity `me`, with the state that was `found` on the disk."""
         head = found.head
         self._identities = {}
         self._members = None
         self.saved_index = 0
         log = RaftLog(head.members, head.index, head.term, found.entries)
-        if f"{me}/0" == self.ref.name:
-            me = self.ref.name  # its node had no replicas when it began
-        elif f"{me}/0" in log.members.all:
-            me = f"{me}/0"  # and it has had replicas since
+        # A node `kv` without replicas becomes `kv/0` when it gets some, and its folder still says `kv`.
+        if f"{me}/0" in (self.own_name, *log.members.all):
+            me = f"{me}/0"
         settings = RaftSettings(self.heartbeat, self.election_timeout)
         self._core = Raft(me, log, found.hard_state, settings, self.rng, self.now_ns())
         self.log_service.start(head.index, head.applied, head.time_ns)
         if [f"{name}/0" for name in log.members.all] == [me]:
-            self._core.stand_alone(self.now_ns())
+            self._core.stand_alone(self.now_ns())  # to put the new name into the log
         if found.torn_size:
             self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
         for text in found.damaged:
@@ -162,9 +164,9 @@ class RaftPeer(ServingMember[Raft]):
         )
         self.core_driver.go_on()
 
-    # --- what others may see
+    # --- state, for reading
     def status(self) -> str:
-        """Show its role, and how far it has come."""
+        """Show the role, the term and the commit index."""
         if self._core is None:
             return f"joining: it {self.founding.lack}"
         raft = self._core
@@ -172,7 +174,7 @@ class RaftPeer(ServingMember[Raft]):
         return f"{line}; {self.group_health.trouble}" if self.group_health.trouble else line
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
-        """Warn also while its log lacks entries that it has acknowledged."""
+        """Warn as any member does, and while the log lacks entries that this peer has acknowledged."""
         found = super().early_warnings(down)
         if self._core is not None and not self._core.is_whole:
             alone = "and no other peer has them; restore a save, or go on without them: zactor raft recover"
@@ -182,25 +184,25 @@ class RaftPeer(ServingMember[Raft]):
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Term and index of its last entry (paper 5.4.1)."""
+        """The term and index of the last entry, by which logs are compared (paper 5.4.1)."""
         return self.core.log.last_term, self.core.log.last_index
 
     @property
     def raft(self) -> Raft | None:
-        """The core, for reading only; None while it has no group."""
+        """The core, for reading only; None while the peer has no group."""
         return self._core
 
     # --- peers
     @on
     def rpc(self, message: RaftRpc, envelope: Envelope) -> None:
-        """Handle a message of a peer in its term."""
+        """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
         if message.lineage != self.lineage_guard.current:
             self.lineage_guard.meet_other(message.lineage, envelope.sender)
             return
         if self._core is None or envelope.sender is None or self.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, TimeoutNow | RequestVote):
-            return  # its vote would not be durable, and meanwhile it would heed no leader
+            return  # the new term could not be saved, and the peer would refuse the present leader meanwhile
         if (
             self.founding.doubt
             and isinstance(message, RequestVote)
@@ -232,18 +234,18 @@ class RaftPeer(ServingMember[Raft]):
         self.tell(ref, self.roster.stamped(message) if self.lineage_guard.floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:
-        meant = explain(message)
-        if meant is not None:
-            self.log.info(meant[0], to=target, **meant[1])
+        if (explanation := explain(message)) is not None:
+            event, fields = explanation
+            self.log.info(event, to=target, **fields)
 
-    # --- what the core says
+    # --- the actions of the core
     def order(self, body: bytes) -> tuple[int, int] | None:
-        """Put a batch into the log, as one entry. Returns its index and term."""
+        """Propose a batch of commands as one entry. Return the entry's index and term, or None."""
         index = self.core.propose(body)
         return None if index is None else (index, self.core.term)
 
     def note(self) -> None:
-        """Log its new roles, and tell waiting clients if it no longer leads."""
+        """Log each change of role. If this peer no longer leads, fail the requests that wait."""
         raft = self.core
         if not raft.roles:
             return
@@ -278,7 +280,7 @@ class RaftPeer(ServingMember[Raft]):
             elif entry.kind is EntryType.MEMBERS:
                 members = raft.log.members_at(index)
                 self.log.info("members_changed", index=index, voters=members.voters, learners=members.learners)
-            elif entry.term == raft.term and raft.leadership is not None:
+            elif entry.term == raft.term and raft.leadership is not None:  # this leader's own empty entry
                 self.serve()
                 self.log.info("serving", term=raft.term, commands=self.applied, rule="Raft thesis 6.4")
         last = ready.committed_index + len(ready.committed) - 1
@@ -290,36 +292,36 @@ class RaftPeer(ServingMember[Raft]):
         return True
 
     def look_around(self) -> None:
-        """Answer requests for other members, and make a learner that has caught up a voter."""
+        """Answer the changes of members that are committed, and promote a learner that has caught up."""
         self.founding.look(self.core)
 
     def look_at_the_group(self, now_ns: int) -> None:
-        """Follow the topology, and see to it that the group knows this node by its name."""
+        """Follow the topology, and check that the group knows this node by the identity in its folder."""
         super().look_at_the_group(now_ns)
         self.founding.check_name(self.core)
 
     @on(interleave=True)
     async def claim_name(self, message: ClaimName) -> None:  # noqa: ARG002
-        """Ask the leader for the name that the folder has."""
+        """Ask the leader to know this node by the identity in its folder."""
         await self.founding.claim_name()
 
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether a majority is left without these nodes."""
         return not self.core.members.refuse(lambda name: self.roster.node_of(name) in nodes)
 
-    # --- the leader
+    # --- leadership, reads and snapshots
     def let_another_lead(self) -> None:
-        """Hand over to another leader, if one can lead: the disk of this one is full or slow."""
+        """Transfer leadership to the best voter, if a majority has free space."""
         if self.can_commit_without(self.disk_space.full_nodes):
             self.core.transfer(self.best_voter(self.roster.nodes))
 
     def index_question(self) -> ReadIndex:
-        """Return the query to a leader for the index up to which the log is committed."""
+        """Return the message by which a follower asks the leader for the commit index."""
         return ReadIndex()
 
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
-        """Tell a follower the committed index. Raises `NotLeader`."""
+        """Tell a follower the commit index, once a majority has confirmed this leader. Raises `NotLeader`."""
         self.lineage_guard.check(message.lineage, envelope.sender)
         return self.log_service.reads.read_index()
 
@@ -334,7 +336,7 @@ class RaftPeer(ServingMember[Raft]):
             raise self.not_leader()
         return await self.snapshotter.take_chunk(message, source)
 
-    # --- who takes part
+    # --- membership
     @on
     def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
@@ -342,7 +344,7 @@ class RaftPeer(ServingMember[Raft]):
 
     @on
     def join(self, message: Join) -> Later[Joined]:
-        """Add a node without a state. Raises `NotLeader`, `NotInvited`."""
+        """Add a node with an empty folder. Raises `NotLeader`, `NotInvited`."""
         self.leading()
         self.lineage_guard.check(message.lineage, None)
         return self.founding.join(message)
@@ -373,7 +375,7 @@ class RaftPeer(ServingMember[Raft]):
         return self.roster.node_of(to)
 
     def best_voter(self, nodes: set[str]) -> str:
-        """Return the other voter with the longest log, of these nodes that have free space on their disks; else ""."""
+        """Return the other voter with the longest log, among the `nodes` that have free space; "" if there is none."""
         raft = self.core
         nodes = nodes.difference(self.disk_space.full_nodes)
         assert raft.leadership is not None, "it leads"
@@ -396,12 +398,10 @@ class RaftPeer(ServingMember[Raft]):
         """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
         await self.founding.recover(self.become_only_member)
         log = self.core.log
-        commands = [
-            entry.body for entry in log.slice(log.first_index, log.last_index) if entry.kind is EntryType.COMMAND
-        ]
-        return Survived(
-            log.last_index - 1, decode_batch(commands[-1]).time_ns if commands else self.log_service.time_ns
-        )
+        entries = log.slice(log.first_index, log.last_index)
+        commands = [entry.body for entry in entries if entry.kind is EntryType.COMMAND]
+        time_ns = decode_batch(commands[-1]).time_ns if commands else self.log_service.time_ns
+        return Survived(log.last_index - 1, time_ns)  # the last entry is the new configuration
 
     async def become_only_member(self) -> None:
         """Append the entry that names this peer as the only voter, and wait until the entry is durable."""

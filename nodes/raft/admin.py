@@ -20,28 +20,27 @@ SNAPSHOT_S = 600.0
 
 
 class RaftAdmin(GroupAdmin[RaftStatus]):
-    """An operator of one group of Raft."""
+    """An operator's client for one Raft group. While nobody leads, its changes fail as those of any client do."""
 
     status_query = Status()
     recovery = StandAlone()
 
     async def transfer(self, to: str = "") -> str:
-        """Hand leadership over. Return the new leader. Raises `Refused`, and the errors that a client gets when nobody
-        leads.
-        """
+        """Begin to hand leadership over, and return the successor. Raises `Refused`."""
         return await self._client.ask(Transfer(to=to), attempt_s=CHANGE_S)
 
     async def leader(self) -> str:
-        """Return the node that leads, as far as the peers say so themselves; "" if none does."""
+        """Return the node that claims to lead in the latest term; "" if no node does."""
         found = [
             (each.term, name)
             for name, each in await self.status()
             if isinstance(each, RaftStatus) and each.role == "leader"
         ]
-        return max(found, default=(0, ""))[1]
+        _, leader = max(found, default=(0, ""))
+        return leader
 
     async def hand_over(self, to: str = "") -> str:
-        """Hand leadership over, and wait until that peer leads. Return it. Raises as `transfer` does."""
+        """Hand leadership over, wait until the successor leads, and return the successor. Raises `Refused`."""
         backoff = RetryBudget(self._caller, self._give_up_s)
         to = await self.transfer(to)
         while await self.leader() != to:
@@ -54,11 +53,11 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
         return to
 
     async def add(self, node: str) -> Members:
-        """Add a node, first as a learner. Raises `Refused`, and the errors that a client gets when nobody leads."""
+        """Add a node, first as a learner. Raises `Refused`, also while another change is in progress."""
         return await self._client.ask(AddPeer(node=node), attempt_s=CHANGE_S)
 
     async def add_in_turn(self, node: str) -> Members:
-        """Add a node after the change that is in progress: the node before it may be joining, or becoming a voter."""
+        """Add a node, as soon as no other change is in progress. Raises `Refused`."""
         return await self._in_turn(lambda: self.add(node))
 
     async def _in_turn(self, change: Callable[[], Awaitable[Members]]) -> Members:
@@ -72,7 +71,7 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
                 await backoff.pause(refusal)
 
     async def remove(self, node: str) -> Members:
-        """Remove a node, in its turn. Raises `Refused`, and the errors that a client gets when nobody leads."""
+        """Remove a node, as soon as no other change is in progress. Raises `Refused`."""
         return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), attempt_s=CHANGE_S))
 
     async def snapshot(self, peer: Ref[Any]) -> int:

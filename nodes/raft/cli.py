@@ -74,7 +74,11 @@ def _dict(peer: RaftStatus) -> dict[str, Any]:
 
 def _row(peer: RaftStatus, leader: RaftStatus | None) -> tuple[object, ...]:
     members = (leader or peer).members  # a peer that was removed is not told so
-    member = "voter" if members.is_voter(peer.name) else "learner" if peer.name in members.learners else "no"
+    member = "no"
+    if members.is_voter(peer.name):
+        member = "voter"
+    elif peer.name in members.learners:
+        member = "learner"
     log = f"{peer.first_index}..{peer.last_index}"
     follows = peer.nodes.get(peer.leader) or node_of(peer.leader) or "-"
     return (peer.role, peer.term, follows, peer.commit_index, log, peer.applied, member)

@@ -1,26 +1,25 @@
-"""Raft as a pure state machine: it is told events and returns actions, without clock, disk, network or randomness.
+"""Raft's rules for every peer, as a pure state machine. Read this file beside Figure 2 of the paper.
 
-Read it beside Figure 2 of the paper. The events are `step` (a message), `tick` (time has passed), `propose` (a
-command), `read_barrier` (a query for the commit index) and `persisted` (a save is durable). After a turn, `ready`
-returns the actions, to be done in this order: send `send_now`; make `save` durable as one write in one stream, then
-call `persisted` and send `send_after`; apply `committed`; answer `reads`.
+All peers must apply the same commands in the same order, although peers crash and messages are lost. One fixed leader
+could decide the order, but nobody can tell a dead leader from a slow one, so two peers may both believe that they lead.
+Raft makes that harmless with three rules:
 
-The rules for all servers are here, those for leaders in `leader`, and elections in `election`. The invariants: no
-promise (a vote, an acknowledgement of entries) is sent before it is durable, and the term never decreases.
+1. Time is divided into *terms*, and a peer votes once in a term. So a term has at most one leader, and a message from
+   an earlier term is refused (paper 5.1, 5.2; `step`, `_on_request_vote`).
+2. A follower takes entries only if it has the entry before them. So two logs that have an entry with the same index and
+   term are equal up to there: *log matching* (5.3; `_on_append_entries`).
+3. A peer votes only for a log that is at least as up to date as its own. The majority that elects a leader overlaps
+   each majority that has committed an entry, so the leader has that entry: *leader completeness* (5.4.1). This needs a
+   careful meaning of "committed", which `leader.py` explains.
 
-A peer whose disk has lost entries that it acknowledged *owes* them, until a leader has brought its log to at least the
-term and index at which it once ended. Meanwhile it does not stand for election, and votes as if it had them: for whose
-log is at least as up to date as its own was (5.4.1), and so has them. To wait with votes until they are back would not
-do, since the only one who has them may need that vote to lead.
+The rules survive a crash because no vote and no acknowledgement leaves a peer before it is durable.
 
-What was lost is back as soon as this log, as far as it agrees with a leader's, ends no earlier: an entry that was
-committed with this peer's acknowledgement was in the log that ended so. If it ends in a later term, its last entry is
-of a leader that had the committed one (leader completeness); if in the same term at no lower index, it is the log of
-the same leader (log matching). Until then it believes no heartbeat about what is committed: what a leader knows of its
-log is old.
+The core has no clock, disk or network. Its actor reports events: `step` (a message), `tick` (the time), `propose` (a
+command), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions. A candidate also
+holds a `VoteTally` (`election.py`), and a leader a `RaftLeadership` (`leader.py`).
 
-A peer whose folder is an older copy finds that out by a heartbeat, which names an entry that it has acknowledged. It
-owes that entry then.
+The paper assumes that a disk forgets nothing. Here a peer may *owe* entries that it has acknowledged and then lost.
+Skip `_owed`, `is_whole` and `has_lost` at a first reading; `recovery.py` explains them.
 """
 
 from __future__ import annotations
@@ -53,15 +52,19 @@ if TYPE_CHECKING:
     from random import Random
 
 Sent: TypeAlias = tuple[str, Message[None]]
-"""A message with its target."""
+"""The identity of a peer, and a message for that peer."""
 
 
 NO_LEADER = "this peer does not lead"
 
 
+NOTHING_OWED = (0, 0)
+
+
 class RaftSettings(msgspec.Struct, frozen=True):
-    """The limits of a peer. `election_timeout_ns`: the silence of a leader after which another is elected, at most
-    doubled.
+    """The times and limits of a peer.
+
+    A follower begins an election after one to two `election_timeout_ns` without a message from a leader.
     """
 
     heartbeat_ns: int = 30_000_000
@@ -71,9 +74,9 @@ class RaftSettings(msgspec.Struct, frozen=True):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """The state that a peer must never forget (Figure 2, persistent state). `voted_for` is "" for nobody.
+    """The "persistent state" of Figure 2, without the log: currentTerm and votedFor ("" for nobody).
 
-    `owed_term` and `owed_index`: how its log once ended, if it has lost entries since; 0 when it is whole.
+    `owed_term` and `owed_index` name the last entry of the log before a loss. Both are 0 while the log is whole.
     """
 
     term: int = 0
@@ -83,9 +86,10 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RaftSave(msgspec.Struct, frozen=True):
-    """One write: the hard state if it changed, then the entries from `first_index` on, in the place of all there.
+    """One write to the disk. The actor passes `number` to `persisted` when the write is durable.
 
-    `previous_term` is of the entry before them.
+    `entries` replace the stored log from `first_index` on, and `previous_term` is the term of the entry before them.
+    `hard_state` is None if the hard state has not changed.
     """
 
     number: int
@@ -96,23 +100,27 @@ class RaftSave(msgspec.Struct, frozen=True):
 
 
 class RaftReady(msgspec.Struct):
-    """The actions after a turn. `committed` begins at `committed_index`; `snapshots`: peers that need one.
-
-    `reads` are answered when what is committed up to their index was applied; `refused_reads` have no answer here.
-    """
+    """The actions that the core asks of its actor, in the order in which the actor begins them."""
 
     send_now: list[Sent]
     save: RaftSave | None
-    send_after: list[Sent]
-    committed_index: int
-    committed: tuple[LogEntry, ...]
-    reads: list[tuple[int, int]]
-    refused_reads: list[int]
-    snapshots: list[str]
+    send_after: list[Sent]  # these wait until `save` and all earlier saves are durable
+    committed_index: int  # the index of the first entry in `committed`
+    committed: tuple[LogEntry, ...]  # to be applied to the state machine
+    reads: list[tuple[int, int]]  # the token of each confirmed read, and the index that its answer must include
+    refused_reads: list[int]  # the tokens of reads that fail, since this peer no longer leads
+    snapshots: list[str]  # the followers that need a snapshot
+
+
+class PendingSave(msgspec.Struct, frozen=True):
+    """A save on its way to the disk. After its sync the log is durable up to `last_index`."""
+
+    number: int
+    last_index: int
 
 
 class Role(msgspec.Struct, frozen=True):
-    """The role of a peer in a term, and the reason: for the log."""
+    """A change of a peer's role, with its reason. The actor logs the change as an event."""
 
     name: str
     term: int
@@ -122,7 +130,11 @@ class Role(msgspec.Struct, frozen=True):
 
 
 class Raft:
-    """One peer. `leader`: the peer that it follows in `term`, "" if none."""
+    """The consensus state of the peer `me`.
+
+    The peer is a leader while `leadership` is set, a candidate while `election` is set, and else a follower (Figure 4).
+    `leader` is the leader of `term` as far as the peer knows, or "".
+    """
 
     def __init__(
         self,
@@ -135,35 +147,44 @@ class Raft:
         commit_index: int = 0,
     ) -> None:
         self.me = me
-        self.log = log
         self.settings = settings
         self.rng = rng
+        self.now_ns = now_ns
+
+        # Figure 2: persistent state.
         self.term = hard_state.term
         self.voted_for = hard_state.voted_for
+        self.log = log
         self._owed = (hard_state.owed_term, hard_state.owed_index)
-        self.leader = ""
+
+        # Figure 2: volatile state. After a start, only the entries of the snapshot are known to be committed.
         self.commit_index = max(commit_index, log.first_index - 1)
-        self.now_ns = now_ns
+        self._last_applied = self.commit_index  # the last entry that `ready` has given to the actor
+        self.leader = ""
         self.election: VoteTally | None = None
         self.leadership: RaftLeadership | None = None
-        self.roles: list[Role] = []  # since they were last taken
-        self._leader_heard_ns = now_ns - 2 * settings.election_timeout_ns
-        self._election_ns = 0
-        self._handed_over = self.commit_index  # to be applied
+        self.leader_heard_ns = now_ns - 2 * settings.election_timeout_ns  # the last message from a leader
+        self._election_ns = 0  # when the election timeout ends
+
+        # The disk lags behind the state above.
+        self.durable_index = log.last_index
+        self._saved_state = hard_state
+        self._unsaved: int | None = None  # the first index that has changed since the last save
+        self._number = 0  # of the last save
+        self._saves: deque[PendingSave] = deque()
+
+        # Output, which the actor takes at the end of its turn.
+        self.roles: list[Role] = []
         self._send_now: list[Sent] = []
         self._send_after: list[Sent] = []
-        self._saved_state = hard_state
-        self._unsaved: int | None = None  # the first index that changed since the last save
-        self._number = 0
-        self._saves: deque[tuple[int, int]] = deque()  # in progress: number, and the last index that it makes durable
-        self.durable_index = log.last_index
         self._reads: list[tuple[int, int]] = []
         self._refused_reads: list[int] = []
+
         self.follow("", because="it has just started", rule="Raft 5.2")
         if self.members.all == (me,):
-            self._election_ns = now_ns  # nobody else can lead
+            self._election_ns = now_ns  # nobody else can lead, so there is nobody to wait for
 
-    # --- who one is
+    # --- terms and roles (paper 5.1, Figure 4)
     @property
     def hard_state(self) -> HardState:
         """The hard state as of now, saved or not."""
@@ -171,72 +192,70 @@ class Raft:
 
     @property
     def is_whole(self) -> bool:
-        """Whether its log has all entries that it ever acknowledged; see the module."""
-        return self._owed == (0, 0)
-
-    @property
-    def leader_heard_ns(self) -> int:
-        """The time when another peer that leads was last heard."""
-        return self._leader_heard_ns
+        """Whether the log has every entry that this peer has acknowledged. False only after damage to the disk."""
+        return self._owed == NOTHING_OWED
 
     @property
     def members(self) -> Members:
-        """The members by this peer's log."""
+        """The latest configuration in this peer's log, committed or not (thesis 4.1)."""
         return self.log.members
 
     def follow(self, leader: str, *, because: str, rule: str) -> None:
-        """Become a follower of that leader, or of none yet."""
+        """Become a follower of `leader`; with "", of a leader that is not known yet."""
+        was_follower = self.leadership is None and self.election is None
         if self.leadership is not None:
             self._refused_reads += self.leadership.give_up()
-        if self.leadership is not None or self.election is not None or leader != self.leader or not self.roles:
+        if not was_follower or leader != self.leader or not self.roles:
             self.roles.append(Role("follower", self.term, leader, because, rule))
-        if self.leadership is not None or self.election is not None or not self._election_ns:
-            self.wait_for_leader()  # who followed waits on: only a vote or a leader makes it wait again
-        self.election = self.leadership = None
+        # A follower's timeout runs on. If each new term reset it, a hopeless candidate could hold off all others.
+        if not was_follower or not self._election_ns:
+            self.wait_for_leader()
+        self.election = None
+        self.leadership = None
         self.leader = leader
 
     def wait_for_leader(self) -> None:
-        """Set the election timeout at random (paper 5.2: so that votes are seldom split).
+        """Restart the election timeout. Peers must time out at different moments, or they split the vote (paper 5.2).
 
-        Peers that lose the same leader begin elections in turn, a heartbeat apart. If there was no leader, only chance
-        decides.
+        The paper draws the timeout at random. Here the followers of one leader take turns, a heartbeat apart, which
+        elects the next leader sooner. Chance decides only when no leader is known.
         """
         timeout_ns = self.settings.election_timeout_ns
         if self.leader and self.election is None:
-            # A moment later, so that those who are asked miss it, too, and listen (thesis 4.2.3).
+            # The eighth of a heartbeat lets the voters miss the leader, too. Else they would not listen (thesis 4.2.3).
             self._election_ns = self.now_ns + timeout_ns + self.settings.heartbeat_ns // 8 + self._turn_ns()
         else:
             self._election_ns = self.now_ns + timeout_ns + self.rng.randrange(timeout_ns)
 
     def _turn_ns(self) -> int:
-        """Return how long after the first of these peers this one begins an election."""
+        """Return this peer's delay among the followers, which stand for election in the order of their names."""
         before_me = [name for name in self.members.voters if name < self.me and name != self.leader]
         timeout_ns = self.settings.election_timeout_ns
         heartbeat_ns = self.settings.heartbeat_ns
         return min(len(before_me) * heartbeat_ns, timeout_ns - heartbeat_ns)
 
     def advance_term(self, term: int, *, leader: str = "", because: str) -> None:
-        """Go to a later term that was seen (Figure 2, all servers), without a vote in it yet."""
+        """Adopt a later term, as a follower that has not voted in it (Figure 2, "All Servers")."""
         self.term = term
         self.voted_for = ""
         self.leader = ""
         self.follow(leader, because=because, rule="Raft 5.1")
 
     def note_candidate(self, *, is_pre: bool, because: str, rule: str) -> None:
-        """Note that an election begins."""
+        """Record the beginning of an election for the actor's log."""
         self.roles.append(Role("pre_candidate" if is_pre else "candidate", self.term, "", because, rule))
 
     def lead(self) -> None:
-        """Become leader: the election is won."""
+        """Become the leader of this term, with the votes of a majority."""
         self.election = None
         self.leader = self.me
         self.leadership = RaftLeadership(self)
         self.roles.append(Role("leader", self.term, self.me, "a majority voted for it", "Raft 5.2"))
         self.leadership.begin()
 
-    # --- what is told
+    # --- events from the actor
     def tick(self, now_ns: int) -> None:
-        """Note the time, and act on what is due."""
+        """Act on the time: a leader sends heartbeats, and any other peer begins an election after its timeout."""
         self.now_ns = now_ns
         if self.leadership is not None:
             self.leadership.tick()
@@ -244,10 +263,9 @@ class Raft:
             self.campaign(because="nobody leads" if not self.leader else f"{self.leader} is silent")
 
     def leader_lost(self, now_ns: int) -> None:
-        """Note that the leader's process has ended or is unreachable, so that no election timeout is needed (5.2).
+        """Skip the election timeout: the kernel reports that the leader has ended, or cannot be reached.
 
-        A peer that is told so by mistake finds no majority: the others hear the leader, and do not vote (thesis 4.2.3,
-        9.6).
+        A false report does no harm. The other peers still hear the leader, and ignore the pre-vote (thesis 4.2.3, 9.6).
         """
         self.now_ns = now_ns
         if self.leadership is not None or not self.leader:
@@ -268,10 +286,10 @@ class Raft:
 
     @property
     def _may_stand(self) -> bool:
-        """Return whether it may run for leader. So may a removed voter, if the entry that removed it may not be
-        committed (thesis 4.2.2).
+        """Whether this peer may run for leader: it is a voter, or its removal is not committed (thesis 4.2.2).
 
-        It may be that nobody else has that entry, and that all others need the vote of one who has.
+        A leader that has removed itself may be the only peer with that entry. It then refuses its vote to all shorter
+        logs, so if it did not stand, perhaps nobody could win.
         """
         log = self.log
         if self.members.is_voter(self.me):
@@ -279,7 +297,7 @@ class Raft:
         return log.members_index > self.commit_index and log.members_at(log.members_index - 1).is_voter(self.me)
 
     def campaign(self, *, because: str, is_transfer: bool = False) -> None:
-        """Run for leader: first ask who would vote, unless the leader wants this (thesis 9.6, 3.10)."""
+        """Run for leader. A pre-vote comes first (thesis 9.6), unless the leader has asked for the election (3.10)."""
         self.wait_for_leader()
         if not self._may_stand or not self.is_whole:
             return
@@ -288,14 +306,12 @@ class Raft:
         self.election.begin()
 
     def step(self, source: str, message: Message[None], now_ns: int) -> None:
-        """Handle a message. A later term is adopted first; the sender of an earlier one is told this one."""
+        """Handle a message from the peer `source`. The terms are compared before anything else (paper 5.1)."""
         self.now_ns = now_ns
         term: int = message.term  # type: ignore[attr-defined]
         if isinstance(message, RequestVote) and self._is_disruptive(message):
-            return  # not even its term is looked at
-        is_granted_pre = isinstance(message, Vote) and message.is_pre and message.is_granted
-        is_pre = isinstance(message, RequestVote) and message.is_pre
-        if term > self.term and not is_pre and not is_granted_pre:
+            return  # before the terms are compared: the candidate's term would depose the leader
+        if term > self.term and not _has_future_term(message):
             is_leader = isinstance(message, AppendEntries | Heartbeat)
             self.advance_term(term, leader=source if is_leader else "", because=f"{source} is in term {term}")
         if term < self.term:
@@ -317,53 +333,57 @@ class Raft:
             self.leadership.step(source, message)
 
     def propose(self, body: bytes) -> int | None:
-        """Put a command into the log. Return its index, or None if this peer does not lead, or accepts none now."""
+        """Append a command, and return its index. Return None if this peer does not lead, or takes no command now."""
         return None if self.leadership is None else self.leadership.propose(body)
 
     def read_barrier(self, token: int) -> bool:
-        """Find the index up to which the log is surely committed now (thesis 6.4). Return False if nobody leads."""
+        """Begin a linearizable read (thesis 6.4). Return False if this peer does not lead.
+
+        `token` comes back in a later `ready`, among `reads` or `refused_reads`.
+        """
         if self.leadership is None:
             return False
         self.leadership.read_barrier(token)
         return True
 
     def transfer(self, name: str) -> str:
-        """Hand leadership over to a voter (thesis 3.10). Returns "" or why that cannot be done."""
+        """Begin to hand leadership over to a voter (thesis 3.10). Return "", or the reason for a refusal."""
         return NO_LEADER if self.leadership is None else self.leadership.transfer(name)
 
     def change_members(self, voters: tuple[str, ...], learners: tuple[str, ...]) -> int | str:
-        """Begin to change the members (thesis 4). Returns the index of the entry, or why it cannot be done now."""
+        """Begin to change the members (thesis 4). Return the index of the entry, or the reason for a refusal."""
         return NO_LEADER if self.leadership is None else self.leadership.change_members(voters, learners)
 
     def stand_alone(self, now_ns: int, body: bytes = b"") -> None:
-        """Go on as the only member, with all of the log that is here, and this command behind it, if there is one.
+        """Make this peer the only member, without asking a majority. A `body` is appended as a command.
 
-        For a member whose others are gone for good, or never were: whatever they have that is not here is lost.
+        This is an operator's last resort, and no part of Raft: committed entries that only other peers have are lost.
         """
         self.advance_term(self.term + 1, because="it goes on without the others")
         self.append(members_entry(self.term, Members((self.me,))))
         if body:
             self.append(LogEntry(self.term, EntryType.COMMAND, body))
-        self._owed = (0, 0)
-        self.now_ns = self._election_ns = now_ns
+        self._owed = NOTHING_OWED
+        self.now_ns = now_ns
+        self._election_ns = now_ns
 
     def persisted(self, number: int) -> None:
-        """Note that this save, and all before it, are durable."""
-        while self._saves and self._saves[0][0] <= number:
-            self.durable_index = self._saves.popleft()[1]
+        """Note that the save `number` and all earlier saves are durable. A vote or an entry may count now."""
+        while self._saves and self._saves[0].number <= number:
+            self.durable_index = self._saves.popleft().last_index
         if self.election is not None:
             self.election.on_persisted(number)
         if self.leadership is not None:
             self.leadership.on_persisted()
 
     def compact(self, index: int) -> None:
-        """Delete the entries up to there: a durable snapshot holds all that was applied (paper 7)."""
-        assert index <= self._handed_over, "a snapshot holds what was applied"
+        """Discard the entries up to `index`, which a durable snapshot replaces (paper 7)."""
+        assert index <= self._last_applied, "a snapshot holds what was applied"
         if index >= self.log.first_index:
             self.log.compact(index)
 
     def hear_snapshot(self, source: str, term: int, now_ns: int) -> bool:
-        """Note a part of a snapshot. Return whether its sender is the leader of this term."""
+        """Take a chunk of a snapshot as a sign of life. Return False if its sender's term is over (Figure 13)."""
         self.now_ns = now_ns
         if term > self.term:
             self.advance_term(term, leader=source, because=f"{source} is in term {term}")
@@ -372,37 +392,42 @@ class Raft:
         return term == self.term
 
     def install(self, members: Members, index: int, term: int) -> bool:
-        """Go on behind a durable snapshot. Returns whether it replaces the log; False: the log has all of it.
+        """Go on from the leader's snapshot, which ends at `index` and `term` (Figure 13, rules 6 and 7).
 
-        The host has made the state that of the snapshot, and its journal begins again, before it says so here.
+        Return True if the snapshot replaces the log. The snapshot must be durable then, and the actor loads it into the
+        state machine. Return False if the log has the snapshot's entries already.
         """
         if index <= self.commit_index:
             return False
         if self.log.term(index) == term:
-            self.commit(index)  # paper 7, step 6: what follows stays
+            self.commit(index)  # rule 6: the entries after the snapshot stay
             self._agree(index)
             return False
         self.log.restore(members, index, term)
         self._agree(index)
-        self.commit_index = self._handed_over = self.durable_index = index
+        self.commit_index = index
+        self._last_applied = index
+        self.durable_index = index
         self._unsaved = None
-        self._saves = deque([(number, index) for number, _ in self._saves])
+        self._saves = deque([PendingSave(save.number, index) for save in self._saves])
         return True
 
     def ready(self) -> RaftReady:
-        """Return the actions to do now; see the module."""
+        """Return the actions that have collected since the last call. The actor must carry out all of them."""
         if self.leadership is not None:
             self.leadership.send_entries()
-        save = self._save()
-        first = self._handed_over + 1
-        last = self.commit_index
-        committed = self.log.slice(first, last) if last >= first else ()
-        self._handed_over = last
+        first = self._last_applied + 1
         ready = RaftReady(
-            self._send_now, save, self._send_after, first, committed, self._reads, self._refused_reads, []
+            send_now=self._send_now,
+            save=self._save(),
+            send_after=self._send_after,
+            committed_index=first,
+            committed=self.log.slice(first, self.commit_index) if first <= self.commit_index else (),
+            reads=self._reads,
+            refused_reads=self._refused_reads,
+            snapshots=self.leadership.take_snapshots() if self.leadership is not None else [],
         )
-        if self.leadership is not None:
-            ready.snapshots = self.leadership.take_snapshots()
+        self._last_applied = self.commit_index
         self._send_now = []
         self._send_after = []
         self._reads = []
@@ -410,12 +435,12 @@ class Raft:
         return ready
 
     def take_send_now(self) -> list[Sent]:
-        """Return only the `send_now` of the next `ready`, for a host that cannot save at the moment."""
+        """Return only the `send_now` of the next `ready`, for an actor that cannot save at the moment."""
         taken = self._send_now
         self._send_now = []
         return taken
 
-    # --- for its parts
+    # --- for `VoteTally` and `RaftLeadership`
     def send_now(self, target: str, message: Message[None]) -> None:
         """Send a message that promises nothing, so that it need not wait for a save."""
         self._send_now.append((target, message))
@@ -425,7 +450,7 @@ class Raft:
         self._send_after.append((target, message))
 
     def vote_for(self, candidate: str) -> None:
-        """Vote for a candidate: one vote in a term (paper 5.2). It counts when it is durable."""
+        """Spend the one vote of this term (paper 5.2). Nobody may count the vote before it is durable."""
         self.voted_for = candidate
 
     @property
@@ -440,28 +465,32 @@ class Raft:
         self._changed(index)
         return index
 
-    def answer_reads(self, tokens: list[int], index: int) -> None:
+    def answer_reads(self, tokens: tuple[int, ...], index: int) -> None:
         """Answer these reads from a state in which all up to `index` is applied."""
         self._reads += [(token, index) for token in tokens]
 
-    # --- followers
+    # --- Figure 2: the receivers of RequestVote and AppendEntries
     def _heard(self, source: str) -> None:
-        """Note that the leader of this term was heard."""
+        """Follow `source`, the leader of this term, and restart the election timeout."""
         assert self.leadership is None, f"{source} and {self.me} lead the same term"
-        self._leader_heard_ns = self.now_ns
+        self.leader_heard_ns = self.now_ns
         if self.leader != source or self.election is not None:
             self.follow(source, because=f"{source} leads", rule="Raft 5.2")
         self.wait_for_leader()
 
     def _is_disruptive(self, message: RequestVote) -> bool:
-        """Return whether to ignore a candidate: a leader is heard (thesis 4.2.3)."""
+        """Return whether to ignore a candidate because the present leader is alive (thesis 4.2.3).
+
+        A peer that was removed gets no heartbeats, and would else depose one leader after another.
+        """
         if message.is_transfer or message.term <= self.term:
             return False
         if self.leadership is not None:
-            return True  # it steps down by itself when no majority hears it
-        return bool(self.leader) and self.now_ns - self._leader_heard_ns < self.settings.election_timeout_ns
+            return True  # a leader without a majority steps down by itself
+        return bool(self.leader) and self.now_ns - self.leader_heard_ns < self.settings.election_timeout_ns
 
     def _on_request_vote(self, source: str, message: RequestVote) -> None:
+        """Grant the vote if it is still free in this term, and the candidate's log is up to date (5.2, 5.4.1)."""
         is_free = message.term > self.term or self.voted_for in ("", source)
         is_granted = (
             is_free
@@ -469,7 +498,7 @@ class Raft:
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and (message.last_term, message.last_index) >= self._owed
         )
-        if message.is_pre:
+        if message.is_pre:  # a pre-vote binds nobody, so nothing is saved
             term = message.term if is_granted else self.term
             self.send_now(source, Vote(term=term, is_granted=is_granted, is_pre=True))
             return
@@ -479,13 +508,17 @@ class Raft:
         self.send_after(source, Vote(term=self.term, is_granted=is_granted))
 
     def _on_heartbeat(self, source: str, message: Heartbeat) -> None:
-        """Commit what the leader knows this peer to have. If the peer has it not, its folder is an older copy."""
+        """Answer a heartbeat, and take its commit index.
+
+        The leader names only an entry that this peer has acknowledged. If the log lacks that entry, somebody has put an
+        older folder back, and the peer owes the entry.
+        """
         index = message.commit_index
         if index > self.log.last_index and self.is_whole:
             self._owed = (self.term, index)
             because = f"it has acknowledged entry {index}, and its log ends at {self.log.last_index}: an older copy"
             self.roles.append(Role("follower", self.term, self.leader, because, "Raft 5.4.1"))
-        # An entry of the leader's own term shows that the logs agree up to there (5.3). An older copy may have others.
+        # An older folder may have another entry at that index. Only one of the leader's term surely matches (5.3).
         agrees = index <= self.commit_index or self.log.term(index) == self.term
         has_lost = not self.is_whole or (not agrees and self.log.last_term < self.term)
         self.send_now(source, HeartbeatReply(term=self.term, round=message.round, has_lost=has_lost))
@@ -493,69 +526,72 @@ class Raft:
             self.commit(index)
 
     def _on_append_entries(self, source: str, message: AppendEntries) -> None:
+        """Apply rules 2 to 5 of AppendEntries in Figure 2. Rule 1, on the term, is in `step`."""
         previous = message.previous_index
         term = message.previous_term
+        entries = message.entries
         if previous < self.commit_index:
-            # Committed entries equal the leader's (leader completeness), so they say nothing new.
+            # Committed entries may be compacted, and need no check: the leader has the same (leader completeness).
             skipped = self.commit_index - previous
-            if len(message.entries) < skipped:
-                self.send_after(source, Appended(term=self.term, index=previous + len(message.entries)))
+            if len(entries) < skipped:
+                self.send_after(source, Appended(term=self.term, index=previous + len(entries)))
                 return
-            entries = message.entries[skipped:]
+            entries = entries[skipped:]
             previous = self.commit_index
-        else:
-            entries = message.entries
-            if self.log.term(previous) != term:
-                hint_index, hint_term = self.log.agreement(previous, term)
-                self.send_now(
-                    source,
-                    Rejected(
-                        term=self.term,
-                        index=previous,
-                        hint_index=hint_index,
-                        hint_term=hint_term,
-                        has_lost=not self.is_whole,
-                    ),
-                )
-                return
-        first, new = self.log.merge(previous, entries)
+        elif self.log.term(previous) != term:  # rule 2, the consistency check
+            self._reject(source, previous, term)
+            return
+        first, new = self.log.merge(previous, entries)  # rules 3 and 4
         if new:
             self._changed(first)
+        # Only the entries up to `last` were compared. Later entries may be left from a deposed leader.
         last = previous + len(entries)
         self._agree(last)
         self.send_after(source, Appended(term=self.term, index=last))
         self.commit(min(message.commit_index, last))
 
+    def _reject(self, leader: str, index: int, term: int) -> None:
+        """Tell the leader that the log has no entry of `term` at `index`, and where the logs may still match."""
+        hint_index, hint_term = self.log.agreement(index, term)
+        refusal = Rejected(
+            term=self.term, index=index, hint_index=hint_index, hint_term=hint_term, has_lost=not self.is_whole
+        )
+        self.send_now(leader, refusal)
+
     def _agree(self, index: int) -> None:
-        """Note that the log agrees with the leader's up to there, and whether that is all it owes (see the module)."""
+        """Note that the log matches the leader's up to `index`. That may bring back all that this peer owes."""
         term = self.log.term(index)
         assert term is not None, "it was compared there"
         if not self.is_whole and (term, index) >= self._owed:
-            self._owed = (0, 0)
+            self._owed = NOTHING_OWED
             because = f"its log is at {index} of term {term} and has again what was lost"
             self.roles.append(Role("follower", self.term, self.leader, because, "Raft 5.4.1"))
 
     def _answer_older(self, source: str, message: Message[None]) -> None:
-        """Tell this term to peers in an earlier one, which would else never learn it (canonical/raft 279)."""
+        """Refuse a request from an earlier term, so that its sender learns the present term (paper 5.1).
+
+        Silence would not do: with pre-votes, the sender may never learn the term in another way (canonical/raft 279).
+        """
         if isinstance(message, RequestVote):
             self.send_now(source, Vote(term=self.term, is_granted=False, is_pre=message.is_pre))
         elif isinstance(message, AppendEntries | Heartbeat):
             self.send_now(source, HeartbeatReply(term=self.term, round=0))
 
     def commit(self, index: int) -> None:
-        """Note that a majority has all entries up to that index."""
+        """Advance the commit index, which never goes back."""
         if index > self.commit_index:
             self.commit_index = index
 
-    # --- what is saved
+    # --- saves
     def _changed(self, first_index: int) -> None:
-        """Note that the log has changed from that index on."""
+        """Mark the log from `first_index` on for the next save."""
         self._unsaved = first_index if self._unsaved is None else min(first_index, self._unsaved)
         # A pending write of truncated entries does not make their replacements durable.
         self.durable_index = min(self.durable_index, first_index - 1)
-        self._saves = deque([(number, min(last, first_index - 1)) for number, last in self._saves])
+        self._saves = deque([PendingSave(save.number, min(save.last_index, first_index - 1)) for save in self._saves])
 
     def _save(self) -> RaftSave | None:
+        """Return all changes since the last save as one write, or None if there are none."""
         hard_state = self.hard_state
         if self._unsaved is None and hard_state == self._saved_state:
             return None
@@ -566,7 +602,14 @@ class Raft:
         changed = hard_state if hard_state != self._saved_state else None
         save = RaftSave(self.next_number, changed, first, entries, previous_term)
         self._number = save.number
-        self._saves.append((save.number, self.log.last_index))
+        self._saves.append(PendingSave(save.number, self.log.last_index))
         self._saved_state = hard_state
         self._unsaved = None
         return save
+
+
+def _has_future_term(message: Message[None]) -> bool:
+    """Return whether a message names a term that nobody has begun: a pre-vote, or a yes to one (thesis 9.6)."""
+    if isinstance(message, RequestVote):
+        return message.is_pre
+    return isinstance(message, Vote) and message.is_pre and message.is_granted

@@ -1,7 +1,11 @@
-"""An election: one attempt of a peer to become leader (paper 5.2, 5.4.1; thesis 9.6, 3.10).
+"""An election: one attempt of a peer to become leader (paper 5.2; thesis 9.6, 3.10).
 
-First a pre-vote asks who would vote. It changes no terms, so that a peer that was cut off cannot disturb the others.
-Then the candidate advances its term and asks all for a vote. Its own vote counts when it is durable.
+In the paper, a candidate increments its term, votes for itself, and asks the others. But a peer that is cut off does so
+again and again, and when it is back, its high term deposes a healthy leader. So a *pre-vote* comes first: the peer asks
+who would vote, and no term changes. Only after a majority has said yes does the real election begin.
+
+The candidate's own vote counts only when it is durable. Else the candidate could win, crash, and vote for another peer
+in the same term. The voters' side is `Raft._on_request_vote`.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class VoteTally:
-    """The votes that were granted and refused. `is_pre`: this is the pre-vote."""
+    """The votes of one election, or with `is_pre` of one pre-vote."""
 
     def __init__(self, raft: Raft, *, is_pre: bool, is_transfer: bool, because: str) -> None:
         self._raft = raft
@@ -23,16 +27,17 @@ class VoteTally:
         self._is_transfer = is_transfer
         self._because = because
         self._votes: dict[str, bool] = {}
-        self._own_number = 0  # of the save that makes the own vote durable
+        self._own_number = 0  # the save that makes the candidate's own vote durable
 
     def begin(self) -> None:
-        """Ask all voters."""
+        """Send RequestVote to all voters (Figure 2, "Candidates")."""
         raft = self._raft
-        rule = "Raft thesis 3.10" if self._is_transfer else "Raft thesis 9.6" if self.is_pre else "Raft 5.2"
+        term = raft.term + 1
         if self.is_pre:
-            term = raft.term + 1
+            rule = "Raft thesis 9.6"
         else:
-            raft.term = term = raft.term + 1
+            rule = "Raft thesis 3.10" if self._is_transfer else "Raft 5.2"
+            raft.term = term
             raft.vote_for(raft.me)
             self._own_number = raft.next_number
         raft.note_candidate(is_pre=self.is_pre, because=self._because, rule=rule)
@@ -51,20 +56,21 @@ class VoteTally:
             self._count(raft.me, is_granted=True)
 
     def on_vote(self, source: str, message: Vote) -> None:
-        """Count a vote."""
+        """Count the answer of the voter `source`."""
         raft = self._raft
         expected = raft.term + 1 if self.is_pre else raft.term
         if message.is_pre != self.is_pre or (message.is_granted and message.term != expected):
-            return  # of another attempt
+            return  # a late answer to an earlier attempt
         self._count(source, is_granted=message.is_granted)
 
     def on_persisted(self, number: int) -> None:
-        """Count its own vote if it is durable now."""
+        """Count the candidate's own vote, if the save `number` has made it durable."""
         if self._own_number and number >= self._own_number:
             self._own_number = 0
             self._count(self._raft.me, is_granted=True)
 
     def _count(self, voter: str, *, is_granted: bool) -> None:
+        """Record an answer, and end the attempt once a majority is reached or has become impossible."""
         raft = self._raft
         votes = self._votes
         votes.setdefault(voter, is_granted)

@@ -1,8 +1,6 @@
-"""Explanations of messages for the log, with their section in the paper or the thesis, to learn from."""
+"""The log events of the setting `explain`: the meaning of each message, with its section in the paper or thesis."""
 
 from __future__ import annotations
-
-from typing import Any
 
 from zactor.message import Message
 
@@ -19,13 +17,13 @@ from .messages import (
 )
 
 
-def explain(message: Message[None]) -> tuple[str, dict[str, Any]] | None:
-    """Return the log event for a message that is sent, or None if it is no news."""
+def explain(message: Message[None]) -> tuple[str, dict[str, object]] | None:
+    """Return the name and fields of the event for a message that is sent; None for heartbeats and the like."""
     match message:
         case RequestVote(is_pre=True):
-            return "would_you_vote_asked", {**_log(message), "rule": "Raft thesis 9.6"}
+            return "would_you_vote_asked", {**_end_of_log(message), "rule": "Raft thesis 9.6"}
         case RequestVote():
-            return "vote_asked", {**_log(message), "rule": "Raft 5.2"}
+            return "vote_asked", {**_end_of_log(message), "rule": "Raft 5.2"}
         case Vote(is_granted=True):
             rule = "Raft thesis 9.6" if message.is_pre else "Raft 5.2: one vote in a term, for a log that is up to date"
             return "vote_granted", {"term": message.term, "rule": rule}
@@ -50,5 +48,5 @@ def explain(message: Message[None]) -> tuple[str, dict[str, Any]] | None:
     return None
 
 
-def _log(message: RequestVote) -> dict[str, Any]:
+def _end_of_log(message: RequestVote) -> dict[str, object]:
     return {"term": message.term, "last_index": message.last_index, "last_term": message.last_term}

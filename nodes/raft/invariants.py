@@ -1,12 +1,14 @@
-"""Invariants of Raft peers: those that hold at every moment (Figure 3), and those when a group is at rest.
+"""The safety properties of Figure 3, as checks for the simulator (`zactor.judges.invariants`).
 
-See `zactor.judges.invariants`. They use only public attributes of a peer: its core, its machine, and how much it
-applied. Each check covers only the changes since the last one.
+A look at the peers at the end of a simulation would miss a violation that was overwritten or compacted since. So the
+checks remember each leader, entry and commit that any peer has ever shown, and compare each change with that history.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+
+import msgspec
 
 from zactor.actor import Actor
 from zactor.replication.judging import EachLineage, groups, members
@@ -29,19 +31,24 @@ class _Look:
         self.applied = -1
 
 
-class _Committed:
-    """An index that some peer reported as committed: the entry's term, and the term of the first report."""
+class _Committed(msgspec.Struct, frozen=True):
+    """The first report of a commit: the peer `by`, while in `term`, called an entry of `entry_term` committed."""
 
-    __slots__ = ("by", "entry_term", "term")
+    entry_term: int
+    term: int
+    by: str
 
-    def __init__(self, entry_term: int, term: int, by: str) -> None:
-        self.entry_term = entry_term
-        self.term = term
-        self.by = by
+
+class _SeenEntry(msgspec.Struct, frozen=True):
+    """An entry as the peer `by` has first shown it, with the term of the entry before it."""
+
+    entry: LogEntry
+    previous_term: int | None
+    by: str
 
 
 class RaftIsSafe:
-    """Election safety, log matching, leader completeness and state-machine safety, over all of a run."""
+    """Election safety, log matching, leader completeness and state-machine safety, throughout a simulation."""
 
     is_local = True
 
@@ -49,7 +56,7 @@ class RaftIsSafe:
         self._logs = EachLineage(_Safety)
 
     def __call__(self, actors: Actors) -> str | None:
-        """Describe a violation."""
+        """Describe the first violation, or return None."""
         for name, peer in members(actors, RaftPeer):
             if peer.raft is not None and (problem := self._logs.of(peer).check(name, peer, peer.raft)) is not None:
                 return problem
@@ -57,21 +64,22 @@ class RaftIsSafe:
 
 
 class _Safety:
-    """All that was seen of one log."""
+    """The history of one replicated log."""
 
     def __init__(self) -> None:
         self._looks: dict[str, _Look] = {}
-        self._leaders: dict[int, str] = {}
-        self._entries: dict[tuple[int, int], tuple[LogEntry, int | None, str]] = {}  # with the term before it
-        self._committed: dict[int, _Committed] = {}
+        self._leaders: dict[int, str] = {}  # by term
+        self._entries: dict[tuple[int, int], _SeenEntry] = {}  # by index and term
+        self._committed: dict[int, _Committed] = {}  # by index
         self._last_committed = 0
-        self._digests: dict[int, tuple[int, str]] = {}
+        self._digests: dict[int, tuple[int, str]] = {}  # by count of commands: a digest, and its peer
 
     def check(self, name: str, peer: RaftPeer, raft: Raft) -> str | None:
         """Describe a violation by the changes of one peer."""
         look = self._looks.get(name)
         if look is None or look.raft is not raft:
-            look = self._looks[name] = _Look(raft)
+            look = _Look(raft)
+            self._looks[name] = look
         return self._elections(raft) or self._logs(look) or self._commits(look) or self._states(look, peer)
 
     def _elections(self, raft: Raft) -> str | None:
@@ -96,21 +104,19 @@ class _Safety:
         """Entries with equal index and term are equal everywhere, and so are all entries before them."""
         log = look.raft.log
         me = look.raft.me
-        if look.last_index >= log.first_index and look.last_index <= log.last_index:
-            is_new = log.entry(look.last_index) is not look.last
-        else:
-            is_new = True
-        if not is_new and look.last_index == log.last_index:
+        has_only_grown = (
+            log.first_index <= look.last_index <= log.last_index and log.entry(look.last_index) is look.last
+        )
+        if has_only_grown and look.last_index == log.last_index:
             return None
-        first = log.first_index if is_new else look.last_index + 1
+        first = look.last_index + 1 if has_only_grown else log.first_index
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
-            before = log.term(index - 1)
-            known, known_before, who = self._entries.setdefault((index, entry.term), (entry, before, me))
-            if known is not entry and (known != entry or known_before != before):
-                return (
-                    f"log matching (5.3): {who} and {me} have different logs up to entry {index} of term {entry.term}"
-                )
+            previous_term = log.term(index - 1)
+            seen = self._entries.setdefault((index, entry.term), _SeenEntry(entry, previous_term, me))
+            if seen.entry is not entry and (seen.entry != entry or seen.previous_term != previous_term):
+                where = f"entry {index} of term {entry.term}"
+                return f"log matching (5.3): {seen.by} and {me} have different logs up to {where}"
         look.last_index = log.last_index
         look.last = log.entry(log.last_index) if log.last_index >= log.first_index else None
         return None
@@ -126,7 +132,8 @@ class _Safety:
                 return f"{raft.me} calls entry {index} committed, and does not have it"
             known = self._committed.get(index)
             if known is None:
-                known = self._committed[index] = _Committed(term, raft.term, raft.me)
+                known = _Committed(term, raft.term, raft.me)
+                self._committed[index] = known
             if known.entry_term != term:
                 terms = f"of term {known.entry_term} at {known.by}, of term {term} at {raft.me}"
                 return f"state-machine safety (5.4.3): two entries are committed at {index}, {terms}"
@@ -156,12 +163,12 @@ def _agree(group: Mapping[str, RaftPeer]) -> str | None:
     leaders = [peer for peer in peers.values() if peer.is_serving]
     if len(leaders) != 1:
         return f"{len(leaders)} peers lead, of {len(peers)} that are there"
-    raft = leaders[0].raft
-    assert raft is not None, "it leads"
+    [leader] = leaders
+    raft = leader.core
     for name in raft.members.all:
         peer = peers.get(name)
         if peer is None:
             return f"{name} is a member, and is not there"
-        if (peer.applied, peer.hosted.digest()) != (leaders[0].applied, leaders[0].hosted.digest()):
-            return f"{name} has applied {peer.applied} commands, {raft.me}, who leads, {leaders[0].applied}"
+        if (peer.applied, peer.hosted.digest()) != (leader.applied, leader.hosted.digest()):
+            return f"{name} has applied {peer.applied} commands, {raft.me}, who leads, {leader.applied}"
     return None

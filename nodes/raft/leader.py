@@ -1,12 +1,28 @@
-"""The leader's part of Raft (Figure 2, leaders; thesis 3.10, 4, 6.4), which a peer has while it leads.
+"""Raft's rules for a leader: replication, commitment, reads, and changes of members (Figure 2, "Leaders").
 
-Entries are sent when `ready` is called, so that those of one turn are sent together. They are sent before they are
-durable here: the leader's own log is one among others when a majority is counted (thesis 10.2.1).
+When is an entry committed? "When a majority has it" is wrong, as Figure 8 of the paper shows with five peers:
+
+1. S1 leads term 2, gives entry A to S2, and crashes.
+2. S5 wins term 3 with the votes of S3 and S4, appends B at the same index, and crashes.
+3. S1 wins term 4, and gives A to S3. Now a majority has A.
+4. S1 crashes. S5 can still win, since its last term, 3, beats the last term of S2 and S3. It overwrites A with B.
+
+So a leader counts replicas only for an entry of its own term (paper 5.4.2; `_advance_commit`). Once a majority has an
+entry of term 4, S5 gets no majority of votes, and all earlier entries are committed with that entry. To get there
+without waiting for a client, a new leader appends an empty entry.
+
+A read has a similar trap: the leader may have been deposed without knowing. So a read waits until a majority has
+answered a heartbeat that was sent after the read came (thesis 6.4; `read_barrier`).
+
+Entries are sent before they are durable at the leader, so that all disks sync at the same time. That is safe, because
+the leader counts its own log only as far as it is durable (thesis 10.2.1; `_match_index`).
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from zactor.message import Message
 
@@ -29,43 +45,51 @@ if TYPE_CHECKING:
     from .core import Raft
 
 
+class ReadBarrier(msgspec.Struct, frozen=True):
+    """Reads that wait until a majority has answered the heartbeat `round`. `commit_index` is their readIndex."""
+
+    round: int
+    commit_index: int
+    tokens: tuple[int, ...]
+
+
 class RaftLeadership:
-    """The time in which a peer leads, in one term. `progress` has all other members."""
+    """The "volatile state on leaders" of Figure 2, for one term. `progress` has each other member."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self._first_index = raft.log.last_index + 1  # of this term
+        self._first_index = raft.log.last_index + 1  # of the first entry of this term
         self.progress: dict[str, Progress] = {}
-        self._heartbeat_ns = 0
-        self._check_ns = raft.now_ns + raft.settings.election_timeout_ns
-        self._round = 0
-        self._asked: list[int] = []  # reads for the next round
-        self._barriers: list[tuple[int, int, list[int]]] = []  # round, commit index when it was asked, reads
+        self._heartbeat_ns = 0  # when the next heartbeat is due
+        self._check_ns = raft.now_ns + raft.settings.election_timeout_ns  # when `_check_quorum` is due
+        self._round = 0  # the number of the last heartbeat
+        self._asked: list[int] = []  # the tokens of reads that wait for the next heartbeat
+        self._barriers: list[ReadBarrier] = []
         self._uncommitted_size = 0
-        self._snapshots: list[str] = []  # peers that need one, since they were last taken
-        self._transfer = ""
-        self._transfer_ns = 0
+        self._snapshots: list[str] = []  # followers that need a snapshot, for the next `ready`
+        self._transfer = ""  # the voter that is to lead next
+        self._transfer_ns = 0  # when that transfer is given up
 
     def begin(self) -> None:
-        """Append an entry of this term, which commits all before it, too (paper 5.4.2, 8)."""
+        """Announce the new leader, and append the empty entry that commits all earlier entries (paper 5.4.2, 8)."""
         self._follow_members()
         self._append(LogEntry(self._raft.term, EntryType.EMPTY, b""))
         self._beat()
 
     def give_up(self) -> list[int]:
-        """End leading. Return the reads that get no answer."""
-        return self._asked + [token for _, _, tokens in self._barriers for token in tokens]
+        """Return the tokens of the reads that fail because the leadership ends."""
+        return self._asked + [token for barrier in self._barriers for token in barrier.tokens]
 
     @property
     def deadline_ns(self) -> int:
         """The time when `tick` has something to do."""
-        due = [self._heartbeat_ns, self._check_ns]
-        return min([*due, self._transfer_ns] if self._transfer else due)
+        due_ns = min(self._heartbeat_ns, self._check_ns)
+        return min(due_ns, self._transfer_ns) if self._transfer else due_ns
 
     def tick(self) -> None:
         """Send heartbeats when due, check for a majority, and give up a transfer that takes too long."""
         raft = self._raft
-        now_ns = self._raft.now_ns
+        now_ns = raft.now_ns
         if now_ns >= self._check_ns:
             self._check_quorum()
             if raft.leadership is not self:
@@ -76,10 +100,10 @@ class RaftLeadership:
             self._beat()
 
     def step(self, source: str, message: Message[None]) -> None:
-        """Handle an answer."""
+        """Handle a follower's answer. `Raft.step` has checked that the answer is of this term."""
         progress = self.progress.get(source)
         if progress is None:
-            return  # it is no member any more
+            return  # the sender is no longer a member
         progress.heard_ns = self._raft.now_ns
         if isinstance(message, Appended):
             self._on_appended(source, progress, message.index)
@@ -88,7 +112,7 @@ class RaftLeadership:
         elif isinstance(message, HeartbeatReply):
             progress.round = max(progress.round, message.round)
             if message.has_lost and progress.match_index == self._raft.log.last_index:
-                progress.lost()  # nothing is in flight that it could refuse
+                progress.lost()  # no entries are in flight, so no `Rejected` would show the loss
             self._remind(source, progress)
             self._confirm()
         elif isinstance(message, SnapshotTaken):
@@ -96,21 +120,22 @@ class RaftLeadership:
 
     # --- heartbeats
     def _beat(self) -> None:
+        """Send a round of heartbeats. The reads that have come since the last round wait for this round."""
         raft = self._raft
         self._heartbeat_ns = raft.now_ns + raft.settings.heartbeat_ns
         self._round += 1
         if self._asked:
-            self._barriers.append((self._round, raft.commit_index, self._asked))
+            self._barriers.append(ReadBarrier(self._round, raft.commit_index, tuple(self._asked)))
             self._asked = []
         for name, progress in self.progress.items():
-            # Never more than it is known to have: the rest of its log may be another one.
+            # A heartbeat has no consistency check, and beyond `match_index` the follower may have other entries.
             commit_index = min(raft.commit_index, progress.match_index)
             raft.send_now(name, Heartbeat(term=raft.term, commit_index=commit_index, round=self._round))
         self._hand_over()
         self._confirm()
 
     def _check_quorum(self) -> None:
-        """Step down without answers from a majority for an election timeout: there may be a new leader (thesis 6.2)."""
+        """Step down if no majority has answered for an election timeout, so that clients go elsewhere (thesis 6.2)."""
         raft = self._raft
         timeout_ns = raft.settings.election_timeout_ns
         self._check_ns = raft.now_ns + timeout_ns
@@ -118,9 +143,9 @@ class RaftLeadership:
             raft.follow("", because="no majority answers it", rule="Raft thesis 6.2")
 
     def postpone_check(self, now_ns: int) -> None:
-        """Give the others a whole election timeout to answer: they, or this peer, were busy.
+        """Give the followers another election timeout to answer, because a process was busy.
 
-        That is safe, since reads have a round of heartbeats of their own.
+        Safety does not depend on the check: each read and each commit needs a majority of its own.
         """
         self._check_ns = now_ns + self._raft.settings.election_timeout_ns
 
@@ -135,20 +160,23 @@ class RaftLeadership:
 
     @property
     def _has_committed(self) -> bool:
-        """Whether an entry of this term is committed, so that all earlier ones are known to be."""
+        """Whether an entry of this term is committed. Until then the leader's commit index may be too low."""
         return self._raft.commit_index >= self._first_index
 
     def _confirm(self) -> None:
-        raft = self._raft
-        if not self._has_committed:
+        """Release the reads whose round of heartbeats a majority has answered."""
+        if not self._barriers or not self._has_committed:
             return
-        confirmed = raft.members.agreed(
-            lambda name: self._round if name == raft.me else self.progress[name].round if name in self.progress else 0
-        )
-        while self._barriers and self._barriers[0][0] <= confirmed:
-            _, index, tokens = self._barriers.pop(0)
-            # One that was asked before an entry of this term was committed did not know the commit index.
-            raft.answer_reads(tokens, max(index, self._first_index))
+        confirmed = self._raft.members.agreed(self._answered_round)
+        while self._barriers and self._barriers[0].round <= confirmed:
+            barrier = self._barriers.pop(0)
+            # A read from before this term's first commit has noted a commit index that may be too low.
+            self._raft.answer_reads(barrier.tokens, max(barrier.commit_index, self._first_index))
+
+    def _answered_round(self, name: str) -> int:
+        if name == self._raft.me:
+            return self._round
+        return self.progress[name].round if name in self.progress else 0
 
     # --- entries (paper 5.3)
     def propose(self, body: bytes) -> int | None:
@@ -162,7 +190,10 @@ class RaftLeadership:
         return self._raft.append(entry)
 
     def send_entries(self) -> None:
-        """Send each peer the entries that it lacks, as its window allows, and the heartbeat for reads."""
+        """Send each follower the entries that it lacks, as far as its window allows.
+
+        `Raft.ready` calls this, so the entries of one turn share a message, and the reads share a round of heartbeats.
+        """
         if self._asked:
             self._beat()
         last_index = self._raft.log.last_index
@@ -173,9 +204,9 @@ class RaftLeadership:
                 pass
 
     def _send_to(self, name: str, progress: Progress) -> bool:
-        """Send one message with entries. Return whether there were any to send."""
+        """Send a follower one AppendEntries. Return False if there is nothing that can be sent."""
         raft = self._raft
-        log = self._raft.log
+        log = raft.log
         if self._needs_snapshot(name, progress):
             return False
         if progress.next_index > log.last_index and progress.state is ProgressState.REPLICATE:
@@ -186,7 +217,7 @@ class RaftLeadership:
         return True
 
     def _needs_snapshot(self, name: str, progress: Progress) -> bool:
-        """Return whether the next entry for a peer is compacted (paper 7). Then it gets the snapshot instead."""
+        """Order the snapshot for a follower whose next entry is compacted (paper 7). Return whether that is so."""
         log = self._raft.log
         if log.term(progress.next_index - 1) is not None:
             return False
@@ -209,49 +240,53 @@ class RaftLeadership:
         raft.send_now(name, message)
 
     def _remind(self, name: str, progress: Progress) -> None:
-        """Send an empty append, since entries or their answer may have been lost. If the peer refuses it, they are sent
-        again.
+        """Recover from lost messages, each time that a follower answers a heartbeat. No other timer repeats entries.
+
+        A probe may be sent again. Entries in flight are followed by an empty AppendEntries: the follower acknowledges
+        it if they have come, and else rejects it, so that they are sent again.
         """
         progress.is_waiting = False
-        # A window that is full may have kept it so far behind that what comes next is compacted.
+        # A full window may have kept the follower so far behind that its next entry is compacted.
         if progress.state is ProgressState.REPLICATE and progress.inflight and not self._needs_snapshot(name, progress):
             self._send_append(name, progress, ())
 
     def _on_appended(self, name: str, progress: Progress, index: int) -> None:
         if index > self._raft.log.last_index:
-            return  # of another log: a peer of another group, or a liar
+            return  # this leader never sent that entry, so the sender belongs to another group
         if progress.appended(index):
             self._advance_commit()
         if name == self._transfer:
             self._hand_over()
 
     def _on_rejected(self, progress: Progress, message: Rejected) -> None:
+        """Move the follower's `next_index` back, past all entries that its hint rules out (end of paper 5.3)."""
         index, _ = self._raft.log.agreement(message.hint_index, message.hint_term)
         if message.has_lost or progress.contradicts(message.index, min(index, message.hint_index)):
-            progress.match_index = 0  # what it acknowledged before
+            progress.match_index = 0  # the follower's earlier acknowledgements are void
         progress.rejected(message.index, index + 1)
 
     def on_persisted(self) -> None:
-        """Note that more of its own log is durable."""
+        """Count again: more of the leader's own log is durable."""
         self._advance_commit()
 
     def _advance_commit(self) -> None:
-        """Commit all entries that a majority has, if the last of them is of this term (Figure 2; 5.4.2)."""
+        """Commit up to the last entry that a majority has, but only if that entry is of this term (paper 5.4.2)."""
         raft = self._raft
         reached = raft.members.agreed(self._match_index)
         if reached <= raft.commit_index or raft.log.term(reached) != raft.term:
             return
         before = raft.commit_index
         raft.commit(reached)
-        self._uncommitted_size -= sum(
-            len(each.body) for each in raft.log.slice(max(before + 1, self._first_index), reached)
-        )
+        own_entries = raft.log.slice(max(before + 1, self._first_index), reached)
+        self._uncommitted_size -= sum(len(each.body) for each in own_entries)
         self._confirm()
-        # Also what a leader before this one has begun, and did not come to end.
-        if before < max(raft.log.members_index, self._first_index) and raft.log.members_index <= reached:
+        # The first commit of a term also takes up a change of members that an earlier leader has left half done.
+        is_news = before < raft.log.members_index or before < self._first_index
+        if is_news and raft.log.members_index <= reached:
             self._members_committed()
 
     def _match_index(self, name: str) -> int:
+        """Return the index up to which a member durably has this leader's log."""
         if name == self._raft.me:
             return self._raft.durable_index
         progress = self.progress.get(name)
@@ -270,17 +305,19 @@ class RaftLeadership:
             progress.snapshot_sent()
 
     def snapshot_failed(self, name: str) -> None:
-        """Find out what a peer lacks, since the snapshot could not be sent."""
+        """Probe the follower again, since the snapshot could not be sent."""
         progress = self.progress.get(name)
         if progress is not None and progress.state is ProgressState.SNAPSHOT:
             progress.give_up_snapshot()
 
     # --- members (thesis 4)
     def change_members(self, voters: tuple[str, ...], learners: tuple[str, ...]) -> int | str:
-        """Begin to change the members. Return the index of the entry, or why it cannot be done now."""
+        """Append a new configuration, one change at a time. Return its index, or the reason for a refusal."""
         raft = self._raft
         if not self._has_committed:
-            return "no entry of this leader's term is committed yet"  # Ongaro 2015: or two changes may not overlap
+            # Another log may have an uncommitted change of an earlier leader, and the majorities of the two changes
+            # need not overlap. A commit in this term rules that log out (Ongaro's correction of the thesis, 2015).
+            return "no entry of this leader's term is committed yet"
         if raft.log.members_index > raft.commit_index or raft.members.is_joint:
             return "another change of the members is in progress"
         if not voters:
@@ -295,6 +332,7 @@ class RaftLeadership:
         return index
 
     def _follow_members(self) -> None:
+        """Keep a `Progress` for exactly the other members. A new member is probed from the end of the log."""
         raft = self._raft
         names = [name for name in raft.members.all if name != raft.me]
         next_index = raft.log.last_index + 1
@@ -303,6 +341,7 @@ class RaftLeadership:
         }
 
     def _members_committed(self) -> None:
+        """Go on from C-old,new to C-new (paper 6). A leader that is not in the committed C-new steps down."""
         raft = self._raft
         if raft.members.is_joint:
             self._put_members(raft.members.settled())
@@ -311,7 +350,10 @@ class RaftLeadership:
 
     # --- leadership transfer (thesis 3.10)
     def transfer(self, name: str) -> str:
-        """Hand leadership over to a voter. Returns "" or why that cannot be done. Nothing is proposed meanwhile."""
+        """Begin to hand leadership over to a voter. Return "", or the reason for a refusal.
+
+        Nothing is proposed meanwhile, so that the voter can catch up.
+        """
         raft = self._raft
         progress = self.progress.get(name)
         if progress is None or name not in raft.members.voters:
@@ -324,7 +366,7 @@ class RaftLeadership:
         return ""
 
     def _hand_over(self) -> None:
-        """Tell the next leader to begin an election, once it has the whole log. Repeat this with each heartbeat."""
+        """Tell the next leader to begin an election, once it has the whole log. Each heartbeat repeats the message."""
         raft = self._raft
         progress = self.progress.get(self._transfer)
         if progress is not None and progress.match_index == raft.log.last_index:

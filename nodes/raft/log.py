@@ -1,13 +1,15 @@
-"""A peer's log: the entries that follow on its snapshot, and the members that they name (paper 5.3, 7).
+"""A peer's log in memory: the entries after its snapshot, and the configurations among them (paper 5.3, 7).
 
-It has all entries of this peer; the core knows which of them are durable. Members apply from the entry on that names
-them, committed or not (thesis 4.1), so a cut can restore those before.
+A configuration takes effect when its entry is appended, and not when the entry is committed (thesis 4.1). An entry that
+is not committed can be overwritten. So the log keeps all its configurations, and `cut` falls back to an earlier one.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+
+import msgspec
 
 from zactor.message import decoder, encode
 
@@ -17,65 +19,69 @@ from .messages import EntryType, LogEntry
 _decode_members = decoder(Members)
 
 
-class RaftLog:
-    """Entries from `first_index` to `last_index`; those before are in a snapshot.
+class Configuration(msgspec.Struct, frozen=True):
+    """The members of the group from the entry at `index` on."""
 
-    Of the snapshot its last index and term are known, and the members as of there.
+    index: int
+    members: Members
+
+
+class RaftLog:
+    """The entries from `first_index` to `last_index`, durable or not.
+
+    A snapshot replaces all earlier entries. The log keeps the `index` and `term` of the snapshot's last entry for the
+    consistency check of the next entry, and the `members` as of there. Without a snapshot, both numbers are 0.
     """
 
     def __init__(self, members: Members, index: int = 0, term: int = 0, entries: Iterable[LogEntry] = ()) -> None:
-        self._reset(members, index, term)
+        self.restore(members, index, term)
         self.append(entries)
 
-    def _reset(self, members: Members, index: int, term: int) -> None:
-        self._index, self._term = index, term  # of the last entry in the snapshot
-        self._entries: list[LogEntry] = []
-        self._members = [(index, members)]
-
-    # --- what is there
+    # --- reading
     @property
     def first_index(self) -> int:
-        """The index of the first entry behind the snapshot, whether it exists or not."""
-        return self._index + 1
+        """The index of the first entry after the snapshot. An empty log has no such entry yet."""
+        return self._snapshot_index + 1
 
     @property
     def last_index(self) -> int:
         """The index of the last entry, or of the snapshot."""
-        return self._index + len(self._entries)
+        return self._snapshot_index + len(self._entries)
 
     @property
     def last_term(self) -> int:
         """The term of the last entry, or of the snapshot."""
-        return self._entries[-1].term if self._entries else self._term
+        return self._entries[-1].term if self._entries else self._snapshot_term
 
     @property
     def members(self) -> Members:
-        """The members by the last entry that names any."""
-        return self._members[-1][1]
+        """The latest configuration."""
+        return self._configurations[-1].members
 
     @property
     def members_index(self) -> int:
-        """The index of the entry that names the members."""
-        return self._members[-1][0]
+        """The index of the latest configuration."""
+        return self._configurations[-1].index
 
     def members_at(self, index: int) -> Members:
-        """The members as of an index that is in the log, or of its snapshot."""
-        return self._members[bisect_right(self._members, index, key=lambda each: each[0]) - 1][1]
+        """Return the members as of `index`, which is in the log or is the end of the snapshot."""
+        count = bisect_right(self._configurations, index, key=lambda each: each.index)
+        return self._configurations[count - 1].members
 
     def term(self, index: int) -> int | None:
-        """The term of an entry; None if it is not there, or compacted."""
-        if index == self._index:
-            return self._term
-        place = index - self._index - 1
+        """Return the term of the entry at `index`; None if the log ends earlier, or the entry is compacted."""
+        if index == self._snapshot_index:
+            return self._snapshot_term
+        place = index - self._snapshot_index - 1
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
     def entry(self, index: int) -> LogEntry:
-        """Return an entry that exists."""
-        return self._entries[index - self._index - 1]
+        """Return the entry at `index`, which must be in the log."""
+        return self._entries[index - self._snapshot_index - 1]
 
     def slice(self, first: int, last: int, size_max: int | None = None) -> tuple[LogEntry, ...]:
         """Return entries from `first` to `last`, both included: as many as `size_max` bytes hold, but at least one."""
-        found = self._entries[first - self._index - 1 : last - self._index]
+        found = self._entries[first - self._snapshot_index - 1 : last - self._snapshot_index]
         if size_max is None:
             return tuple(found)
         size = 0
@@ -86,46 +92,51 @@ class RaftLog:
         return tuple(found)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Return whether a log with that end is at least as up to date as this one (paper 5.4.1)."""
+        """Return whether a candidate's log is at least as up to date as this log (paper 5.4.1).
+
+        The term counts before the length: a deposed leader may have a long tail that was never committed.
+        """
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def agreement(self, index: int, term: int) -> tuple[int, int]:
-        """Return the highest index up to `index` whose term is at most `term`, with its term. No two logs can agree
-        above it.
+        """Return the index and term of the last entry that may match a log which has `term` at `index`.
+
+        Terms never fall along a log. So up to `index` the other log has no later term, and such entries are skipped.
         """
         index = min(index, self.last_index)
-        while index > self._index:
+        while index > self._snapshot_index:
             found = self.entry(index).term
             if found <= term:
                 return index, found
             index -= 1
-        return self._index, self._term
+        return self._snapshot_index, self._snapshot_term
 
-    # --- what changes
+    # --- changing
     def append(self, entries: Iterable[LogEntry]) -> None:
-        """Append entries."""
+        """Append entries. A configuration among them takes effect at once."""
         for each in entries:
             self._entries.append(each)
             if each.kind is EntryType.MEMBERS:
-                self._members.append((self.last_index, _decode_members(each.body)))
+                self._configurations.append(Configuration(self.last_index, _decode_members(each.body)))
 
     def cut(self, index: int) -> None:
-        """Remove the entry at an index, and all behind it."""
-        place = index - self._index - 1
+        """Remove the entry at `index`, and all later entries."""
+        place = index - self._snapshot_index - 1
         del self._entries[place:]
-        while self._members[-1][0] >= index:
-            self._members.pop()
+        while self._configurations[-1].index >= index:
+            self._configurations.pop()
 
     def merge(self, previous_index: int, entries: Sequence[LogEntry]) -> tuple[int, tuple[LogEntry, ...]]:
-        """Paper 5.3, steps 3 and 4 of AppendEntries: cut at the first conflict, append what is new.
+        """Cut the log at the first conflict, and append the new entries (Figure 2, AppendEntries, rules 3 and 4).
 
-        Returns the index of the first entry that is new, and those. Entries that are there are left, whatever follows.
+        Return the index of the first new entry, and the new entries. Without a conflict nothing is cut: the message may
+        be a late duplicate, and this peer may have acknowledged later entries since.
         """
         index = previous_index
         for place, each in enumerate(entries):
             index = previous_index + 1 + place
-            if index <= self._index:
-                continue  # in the snapshot: committed, so it is the same
+            if index <= self._snapshot_index:
+                continue  # the snapshot has only committed entries, which cannot conflict
             known = self.term(index)
             if known == each.term:
                 continue
@@ -137,20 +148,24 @@ class RaftLog:
         return index + 1, ()
 
     def compact(self, index: int) -> None:
-        """Delete all entries up to an index, since a snapshot holds them."""
+        """Discard the entries up to `index`, which a snapshot replaces."""
         term = self.term(index)
         assert term is not None, "a snapshot is of entries that were applied"
         members = self.members_at(index)
-        del self._entries[: index - self._index]
-        self._index = index
-        self._term = term
-        self._members = [(index, members)] + [each for each in self._members if each[0] > index]
+        del self._entries[: index - self._snapshot_index]
+        self._snapshot_index = index
+        self._snapshot_term = term
+        later = [each for each in self._configurations if each.index > index]
+        self._configurations = [Configuration(index, members), *later]
 
     def restore(self, members: Members, index: int, term: int) -> None:
-        """Replace the whole log by a snapshot."""
-        self._reset(members, index, term)
+        """Replace the whole log by a snapshot that ends at `index` and `term`."""
+        self._snapshot_index = index
+        self._snapshot_term = term
+        self._entries: list[LogEntry] = []
+        self._configurations = [Configuration(index, members)]
 
 
 def members_entry(term: int, members: Members) -> LogEntry:
-    """Return the entry that names members."""
+    """Return the entry for a new configuration."""
     return LogEntry(term, EntryType.MEMBERS, encode(members))

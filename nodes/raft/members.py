@@ -1,7 +1,12 @@
-"""The members of a Raft group, and their changes (thesis 4).
+"""The configuration of a Raft group: who votes, and what a majority is (paper 6; thesis 4).
 
-While they change jointly, both the new and the outgoing voters have to agree, each by a majority of their own (paper
-6). Learners get all entries, and have no vote.
+Peers cannot all switch to a new configuration at the same moment. On the way from three voters to five, two of the old
+three and three of the new five could elect two leaders for one term (Figure 10). There are two safe ways:
+
+- If only one voter is added or removed, each old majority overlaps each new majority (thesis 4.1).
+- A larger change passes through *joint consensus*, C-old,new, in which each decision needs both majorities.
+
+A *learner* gets all entries and has no vote. A new peer catches up as a learner, and so delays no commit (4.2.1).
 """
 
 from __future__ import annotations
@@ -11,11 +16,11 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 NOT_NOW = "the members cannot be changed now"
-"""The beginning of a refusal that may pass by itself."""
+"""The beginning of each refusal after which the operator's command tries again."""
 
 
 class Members(msgspec.Struct, frozen=True, array_like=True):
-    """The members from one index of the log on, names of nodes in order. `outgoing`: the voters before, while joint."""
+    """A configuration, as sorted identities. In joint consensus `voters` is C-new, and `outgoing` is C-old."""
 
     voters: tuple[str, ...]
     learners: tuple[str, ...] = ()
@@ -23,7 +28,7 @@ class Members(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def is_joint(self) -> bool:
-        """Whether a change of the voters is in progress."""
+        """Whether this configuration is C-old,new."""
         return bool(self.outgoing)
 
     @property
@@ -49,14 +54,14 @@ class Members(msgspec.Struct, frozen=True, array_like=True):
         return min(reached, _reached(self.outgoing, value)) if self.outgoing else reached
 
     def towards(self, voters: Iterable[str], learners: Iterable[str]) -> Members:
-        """Return the first step to those members: directly if at most one voter differs (thesis 4.1), else joint."""
+        """Return the next configuration on the way to these members: joint, if more than one voter differs."""
         after = Members(tuple(sorted(voters)), tuple(sorted(learners)))
         if len(set(after.voters) ^ set(self.voters)) <= 1:
             return after
         return Members(after.voters, after.learners, self.voters)
 
     def settled(self) -> Members:
-        """Return the second step of a joint change, without the outgoing voters."""
+        """Return the C-new that follows this joint configuration."""
         return Members(self.voters, self.learners)
 
 
@@ -69,4 +74,5 @@ def _no_majority(voters: tuple[str, ...], has_not: Callable[[str], bool]) -> boo
 
 
 def _reached(voters: tuple[str, ...], value: Callable[[str], int]) -> int:
+    """Return the lower median: a majority of the voters has this value or a higher one."""
     return sorted(map(value, voters))[(len(voters) - 1) // 2] if voters else 0

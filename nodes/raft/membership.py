@@ -1,6 +1,10 @@
-"""Membership: a peer finds its group or forms one, and a leader adds and removes nodes.
+"""How peers come into a Raft group and leave it (thesis 4).
 
-`zactor.replication.bootstrap` finds the group, and `forming` makes the decisions.
+A new voter with an empty log raises the majority, but cannot acknowledge anything until it has caught up. One more
+failure would then stop the group. So each newcomer joins as a learner, and the leader promotes the learner when it is
+close behind (thesis 4.2.1).
+
+`zactor.replication.bootstrap` asks the peers for their group, and calls `meet` with the answers.
 """
 
 from __future__ import annotations
@@ -12,7 +16,7 @@ from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.message import Message
 from zactor.replication.bootstrap import Founding
-from zactor.replication.identity import PeerIdentity, PeerMemory, genesis, has_formed
+from zactor.replication.identity import Heard, PeerMemory, genesis, has_formed
 from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
@@ -26,6 +30,8 @@ if TYPE_CHECKING:
     from .actor import RaftPeer
 
 JOIN_S = 5.0
+"""Seconds that a newcomer waits for the leader to commit its admission."""
+
 BEHIND_MAX = 64
 """Most entries that a learner may lack when it becomes a voter (thesis 4.2.1)."""
 
@@ -43,28 +49,30 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         super().__init__(actor)
         self._storage = storage
         self._is_claiming_name = False
-        self._refusal = ""  # why it was not taken in, when that was last logged
-        self._waiting: list[tuple[str, Later[Any]]] = []  # who joins, or ""
+        self._refusal = ""  # the last refusal that was logged, so that a retry does not log it again
+        self._waiting: list[tuple[str, Later[Any]]] = []  # with the identity that joins; "" for an operator
 
     # --- a peer that starts
     def take_part(self, found: RaftDiskState, known: PeerMemory) -> None:
         """Start the actor with the state from the disk."""
         self._actor.begin(known.identity, found)
 
-    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
-        """Form the group, or ask to be added."""
+    async def meet(self, heard: Heard) -> None:
+        """Form the group together with the peers that were `heard`, or ask to join their group."""
         tokens = genesis(self._actor.ref.name, self._known.token, heard)
-        if tokens is not None and not (self._joined.genesis and self._joined.lineage):
+        has_gone_back = bool(self._joined.genesis and self._joined.lineage)  # then the first members are void
+        if tokens is not None and not has_gone_back:
             await self.begin(self._actor.ref.name, tokens, partial(self._write, first_members(tokens), 0))
         elif has_formed(heard):
             await self._join(heard)
 
-    async def _join(self, heard: dict[str, PeerIdentity | None]) -> None:
+    async def _join(self, heard: Heard) -> None:
+        """Ask one peer after another, until the leader takes this peer in."""
         actor = self._actor
         identity = self.identity
         request = Join(identity=identity, lineage=self._joined.lineage)
-        for name, here in heard.items():
-            if here is None or not here.genesis:
+        for name, peer in heard.items():
+            if peer is None or not peer.genesis:
                 continue
             try:
                 joined = await actor.ask(actor.roster.ref_of(name), request, timeout_s=JOIN_S)
@@ -75,25 +83,25 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
                     self._refusal = str(error)
                     actor.log.info("not_taken_in", by=name, because=self._refusal)
                 continue
-            await self.begin(identity, here.genesis, partial(self._write, Members(()), joined.term))
+            await self.begin(identity, peer.genesis, partial(self._write, Members(()), joined.term))
             actor.log.info("taken_in", by=name, identity=identity, term=joined.term)
             return
 
     async def _write(self, members: Members, term: int) -> RaftDiskState:
-        """Begin the journal."""
+        """Create the first journal. A newcomer has no `members` until the leader's log arrives."""
         hard_state = HardState(term)
         await self._storage.begin(members, hard_state)
         return RaftDiskState(hard_state, self._storage.head(members=members), [], 0, [])
 
     def is_misnamed(self, raft: Raft) -> bool:
-        """Return whether the group knows this node by another name than its folder does.
+        """Return whether the group knows this node by another identity than the node's folder does.
 
-        So it is when an operator has added it by the name of its node, or has put back a folder from before a loss.
+        That happens when an operator adds a node by its plain name, or puts back a folder from before a loss.
         """
-        is_current = (
-            bool(raft.leader) and raft.log.last_term == raft.term and raft.log.members_index <= raft.commit_index
-        )
-        return is_current and raft.me not in raft.members.all and self._actor.own_name in self._actor.regrouping.members
+        has_caught_up = bool(raft.leader) and raft.log.last_term == raft.term
+        if not has_caught_up or raft.log.members_index > raft.commit_index:
+            return False  # the configuration in this log may not be the group's
+        return raft.me not in raft.members.all and self._actor.own_name in self._actor.regrouping.members
 
     def check_name(self, raft: Raft) -> None:
         """Begin to claim the folder's identity, if the group knows this node by another."""
@@ -114,7 +122,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
 
     # --- at the leader
     def join(self, message: Join) -> Later[Joined]:
-        """Add a node without a state, in the place of its former self. Raises `NotLeader`, `NotInvited`, `Refused`."""
+        """Add a newcomer in the place of its node's former identity. Raises `NotLeader`, `NotInvited`, `Refused`."""
         raft = self._actor.leading()
         regrouping = self._actor.regrouping
         node = self._actor.roster.node_of(message.identity)
@@ -130,25 +138,26 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         return later
 
     def add(self, node: str) -> Later[Members]:
-        """Add a node. Raises `NotLeader`, `Refused`."""
+        """Add a node as a learner, for an operator. Raises `NotLeader`, `Refused`."""
         raft = self._actor.leading()
         self._actor.regrouping.leaving.discard(node)
         if node not in self._actor.regrouping.members:
-            self._actor.roster.ref_of(node)
+            self._actor.roster.ref_of(node)  # refuses a node that the topology does not have
             self._change(raft, raft.members.voters, (*raft.members.learners, node))
         return self._when_settled()
 
     def remove(self, node: str) -> Later[Members]:
-        """Remove a node. Raises `NotLeader`, `Refused`."""
+        """Remove a node, for an operator. Raises `NotLeader`, `Refused`."""
         raft = self._actor.leading()
         if node in self._actor.regrouping.members:
             self._check_removal(node)
             self._change(raft, *without_node(raft.members, node, self._actor.roster.node_of))
         else:
-            self._actor.roster.ref_of(node)
+            self._actor.roster.ref_of(node)  # refuses a node that the topology does not have
         return self._when_settled()
 
     def _check_removal(self, node: str) -> None:
+        """Raise `Refused` unless a majority of the other voters is alive."""
         verdict = self._actor.regrouping.check((node,))
         if verdict.word != "yes":
             raise Refused(f"{NOT_NOW}: {verdict.text}" if verdict.word == "wait" else verdict.text)
@@ -165,7 +174,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             raise Refused(f"{NOT_NOW}: {outcome}")
 
     def look(self, raft: Raft) -> None:
-        """At the end of a turn, answer requests that are done, and make a learner that has caught up a voter."""
+        """At the end of a turn: answer the changes that are committed, and promote a learner that has caught up."""
         if self._waiting:
             self._answer(raft)
         if raft.leadership is not None and raft.members.learners and self._actor.is_serving:
@@ -190,7 +199,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
                 continue
             regrouping = self._actor.regrouping
             if self._actor.roster.node_of(name) not in regrouping.alive() - regrouping.leaving:
-                continue  # the group would need a larger majority, without another peer for it
+                continue  # the majority might grow, and this voter would not help to reach it
             learners = tuple([each for each in raft.members.learners if each != name])
             if isinstance(raft.change_members((*raft.members.voters, name), learners), int):
                 self._actor.log.info("peer_promoted", peer=name, because="it has caught up", rule="Raft thesis 4.2.1")

@@ -1,8 +1,10 @@
-"""Messages between Raft peers: the RPCs of Figure 2 of the paper, each as two messages without an ask.
+"""The messages of Raft. Each RPC of Figure 2 is two one-way messages, either of which may be lost or repeated.
 
-*Paper* is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014), *thesis* is Ongaro,
-"Consensus: Bridging Theory and Practice" (2014). Each message carries the term of its sender, and the lineage of its
-group. A peer has the name of its node. Indices count from 1; index 0 and term 0 stand for the beginning of the log.
+In this package, *paper* is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (extended
+version, 2014), and *thesis* is Ongaro, "Consensus: Bridging Theory and Practice" (2014).
+
+`term` is the sender's currentTerm. `lineage` is not in the paper: see `zactor.replication.lineage`. Indices count from
+1; index 0 and term 0 stand for the place before the first entry.
 """
 
 from __future__ import annotations
@@ -45,10 +47,10 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RequestVote(Message[None]):
-    """Asks for a vote (paper 5.2). `is_pre`: only asks who would vote, and changes no terms (thesis 9.6); `term` is the
-    next one then.
+    """Asks for a vote (paper 5.2). `last_index` and `last_term` name the end of the candidate's log (5.4.1).
 
-    `is_transfer`: the leader wants it, so that it is no disruption (thesis 4.2.3, 3.10).
+    With `is_pre` the candidate only asks who would vote, and `term` is the term that it would begin (thesis 9.6). With
+    `is_transfer` the leader has asked for the election, so voters listen although that leader is alive (4.2.3).
     """
 
     term: Term
@@ -60,9 +62,7 @@ class RequestVote(Message[None]):
 
 
 class Vote(Message[None]):
-    """Answers a request for a vote. A granted pre-vote repeats the requested term; any other answer has that of its
-    sender.
-    """
+    """Answers `RequestVote`. A granted pre-vote repeats the term of the request; other answers have the voter's."""
 
     term: Term
     is_granted: bool
@@ -71,7 +71,10 @@ class Vote(Message[None]):
 
 
 class AppendEntries(Message[None]):
-    """Sends entries that follow on the one at `previous_index`, and the leader's commit index (paper 5.3)."""
+    """Sends entries, and the leader's commit index (paper 5.3).
+
+    `previous_index` and `previous_term` are prevLogIndex and prevLogTerm: the follower must have that entry.
+    """
 
     term: Term
     previous_index: Index
@@ -82,7 +85,7 @@ class AppendEntries(Message[None]):
 
 
 class Appended(Message[None]):
-    """Confirms that the log agrees with the leader's up to `index`, durably."""
+    """Answers `AppendEntries` with success: the follower durably has the leader's log up to `index`."""
 
     term: Term
     index: Index
@@ -90,11 +93,10 @@ class Appended(Message[None]):
 
 
 class Rejected(Message[None]):
-    """Refuses entries: the receiver has no such entry at `index`. The logs may agree up to `hint_index`, of `hint_term`
-    here.
+    """Answers `AppendEntries` with failure: the follower lacks the previous entry, at `index`.
 
-    The terms of those above it are skipped (paper 5.3, the optimization at its end). `has_lost`: entries that its
-    sender acknowledged before may be gone, so that the leader believes this rather than those.
+    `hint_index` and `hint_term` name the follower's last entry that may match, so that the leader need not go back
+    entry by entry (end of paper 5.3). `has_lost`: the follower has lost entries, and its earlier `Appended` are void.
     """
 
     term: Term
@@ -106,7 +108,10 @@ class Rejected(Message[None]):
 
 
 class Heartbeat(Message[None]):
-    """A heartbeat, apart from entries, so that they never delay it (paper 5.2). `round` counts them (thesis 6.4)."""
+    """The leader's sign of life, for which the paper uses an empty AppendEntries (5.2).
+
+    A message of its own never queues behind large entries. `round` numbers the heartbeats, for reads (thesis 6.4).
+    """
 
     term: Term
     commit_index: Index
@@ -115,7 +120,7 @@ class Heartbeat(Message[None]):
 
 
 class HeartbeatReply(Message[None]):
-    """Answers a heartbeat: in that round its sender had no leader of a later term. `has_lost`: as in `Rejected`."""
+    """Confirms that the follower knew no later term when the heartbeat `round` came. `has_lost`: see `Rejected`."""
 
     term: Term
     round: Round
@@ -124,7 +129,7 @@ class HeartbeatReply(Message[None]):
 
 
 class TimeoutNow(Message[None]):
-    """Tells its receiver to begin an election at once, since the leader wants to be replaced by it (thesis 3.10)."""
+    """Tells the leader's chosen successor to begin an election at once (thesis 3.10)."""
 
     term: Term
     lineage: Lineage = ()
@@ -157,10 +162,10 @@ RaftRpc: TypeAlias = (
 
 
 class SnapshotChunk(Message[int]):
-    """Paper 7, InstallSnapshot: bytes of the leader's snapshot `number` from `offset` on; `size` is of the whole.
+    """InstallSnapshot of Figure 13: bytes from `offset` on of the leader's snapshot `number`, which has `size` bytes.
 
-    Answered, when they are taken, by the offset from which the next ones are wanted. Raises `NotLeader` from one that
-    knows a later term, `Refused`, `DiskFull`.
+    The answer is the offset that the follower wants next. Raises `NotLeader` if the follower knows a later term,
+    `Refused`, `DiskFull`.
     """
 
     term: Term
@@ -172,18 +177,18 @@ class SnapshotChunk(Message[int]):
 
 
 class Hello(Message[PeerIdentity]):
-    """Asks a peer for its identity, on behalf of one without a state."""
+    """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
 
 class Joined(msgspec.Struct, frozen=True, array_like=True):
-    """Accepts a peer under its new name. It ignores messages of earlier terms from now on."""
+    """The answer to `Join`. The new peer begins in `term`, and so refuses the leaders of earlier terms."""
 
     term: Term
     members: Members
 
 
 class Join(Message[Joined]):
-    """Asks the leader to add a peer without a state, first as a learner, in the place of its former self.
+    """Asks the leader to add a peer with an empty folder as a learner, in the place of its node's former identity.
 
     Raises `NotLeader`, `NotInvited`.
     """
@@ -197,13 +202,13 @@ class NotInvited(Refused):
 
 
 class ReadIndex(Message[int]):
-    """Asks for an index up to which the log is surely committed after this (thesis 6.4). Raises `NotLeader`."""
+    """Asks the leader for a confirmed commit index, for a read at a follower (thesis 6.4). Raises `NotLeader`."""
 
     lineage: Lineage = ()
 
 
 class Progressed(msgspec.Struct, frozen=True, array_like=True):
-    """A leader's knowledge of a peer."""
+    """A leader's knowledge of one follower, as a part of the leader's status."""
 
     name: str
     state: str
@@ -212,9 +217,9 @@ class Progressed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RaftStatus(msgspec.Struct, frozen=True, array_like=True):
-    """The status of a peer. `applied`: commands, of which entries have many; `digest`: of its state at that place.
+    """The status of a peer. `applied` counts commands, and `digest` stands for the state after them.
 
-    `trouble`: why it has no leader, or keeps out of elections. `nodes`: the node of each member.
+    `trouble` says why the peer has no leader, or keeps out of elections. `nodes` has the node of each identity.
     """
 
     name: str
@@ -238,20 +243,18 @@ class Status(Message[RaftStatus]):
 
 
 class Transfer(Message[str]):
-    """Hand leadership over to a voter, or to the one who knows most; answered by its name when it was begun, or if
-    it leads already.
+    """Hands leadership over to the node `to`, or by default to the voter with the longest log.
 
-    Raises `NotLeader`, `Refused`.
+    The answer names the successor, as soon as the transfer has begun. Raises `NotLeader`, `Refused`.
     """
 
     to: str = ""
 
 
 class AddPeer(Message[Members]):
-    """Adds a node as a learner, and makes it a voter when it has caught up. The answer comes when it is a learner,
-    durably.
+    """Adds a node as a learner, which becomes a voter when it has caught up.
 
-    Raises `NotLeader`, `Refused`.
+    The answer comes when the learner is committed. Raises `NotLeader`, `Refused`.
     """
 
     node: str
@@ -271,4 +274,4 @@ class StandAlone(Message[Survived]):
 
 
 class TakeSnapshotNow(Message[int]):
-    """Writes a snapshot here, and deletes the log that it replaces. The answer is the last index of that."""
+    """Makes a peer write a snapshot and compact its log. The answer is the snapshot's last index."""

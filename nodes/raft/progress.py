@@ -1,8 +1,12 @@
-"""A leader's progress with one other peer: how far its log agrees, and the entries in flight to it (paper 5.3, 7).
+"""A leader's knowledge of one follower: nextIndex and matchIndex of Figure 2, with flow control.
 
-Three states, as in etcd's tracker. *Probe*: it is unknown where the logs agree; one message at a time asks.
-*Replicate*: entries are sent without waiting, up to a window in messages and in bytes. *Snapshot*: the entries that it
-lacks are compacted; none is sent until it has the snapshot.
+A leader that waits for each answer sends one message for each round trip. A leader that never waits floods a follower
+with entries which the follower must reject, or cannot store as fast. So a follower is in one of three states, as in
+etcd (thesis 10.2.2):
+
+- *Probe*: the leader does not know where the logs match, and sends one message at a time.
+- *Replicate*: the logs match. The leader sends without waiting, up to a window of messages and of bytes.
+- *Snapshot*: the follower's next entry is compacted. The leader sends no entries until the snapshot has arrived.
 """
 
 from __future__ import annotations
@@ -20,25 +24,35 @@ INFLIGHT_SIZE_MAX = 8 << 20
 
 
 class ProgressState(Enum):
-    """How a peer is sent entries."""
+    """The way in which a leader sends entries to a follower."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
     SNAPSHOT = "snapshot"
 
 
+class SentEntries(msgspec.Struct, frozen=True):
+    """An AppendEntries that is not acknowledged yet: the index of its last entry, and the bytes of all."""
+
+    last_index: int
+    size: int
+
+
 class Progress(msgspec.Struct, eq=False):
-    """The progress of a peer. `match_index`: its log durably agrees up to there; `next_index`: sent next (Figure 2)."""
+    """The progress of one follower.
+
+    `match_index` is knowledge: the follower durably has the leader's log up to there. `next_index` is a guess: the next
+    entry to send. Only `match_index` counts for a commit.
+    """
 
     match_index: int
     next_index: int
     state: ProgressState = ProgressState.PROBE
     is_waiting: bool = False  # a probe is in flight
     snapshot_index: int = 0
-    commit_index: int = 0  # the last that it was told
-    heard_ns: int = 0  # when it last answered in this term
-    round: int = 0  # the last heartbeat that it answered
-    inflight: deque[tuple[int, int]] = msgspec.field(default_factory=deque)  # last index and bytes of each message
+    heard_ns: int = 0  # when the follower last answered in this term
+    round: int = 0  # the last heartbeat that the follower answered
+    inflight: deque[SentEntries] = msgspec.field(default_factory=deque)
     inflight_size: int = 0
 
     @property
@@ -50,18 +64,18 @@ class Progress(msgspec.Struct, eq=False):
         return self.state is ProgressState.REPLICATE and is_open
 
     def sent(self, last_index: int, size: int) -> None:
-        """Note that a message with entries up to there was sent."""
+        """Note an AppendEntries with `size` bytes of entries, up to `last_index`."""
         if self.state is ProgressState.PROBE:
             self.is_waiting = True
             return
         self.next_index = last_index + 1
-        self.inflight.append((last_index, size))
+        self.inflight.append(SentEntries(last_index, size))
         self.inflight_size += size
 
     def appended(self, index: int) -> bool:
-        """Note that the peer's log agrees up to there. Return whether that is news."""
-        while self.inflight and self.inflight[0][0] <= index:
-            self.inflight_size -= self.inflight.popleft()[1]
+        """Note the follower's acknowledgement of `index`. Return whether `match_index` has grown."""
+        while self.inflight and self.inflight[0].last_index <= index:
+            self.inflight_size -= self.inflight.popleft().size
         is_news = index > self.match_index
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, index + 1)
@@ -70,7 +84,7 @@ class Progress(msgspec.Struct, eq=False):
         return is_news
 
     def rejected(self, index: int, next_index: int) -> None:
-        """Note that the peer has no such entry at `index`: probe next at `next_index`. Ignore an outdated refusal."""
+        """Note a failed consistency check at `index`, and probe at `next_index`. A late rejection is ignored."""
         if self.state is ProgressState.SNAPSHOT or index <= self.match_index:
             return
         if self.state is ProgressState.PROBE and index != self.next_index - 1:
@@ -78,15 +92,16 @@ class Progress(msgspec.Struct, eq=False):
         self._become(ProgressState.PROBE, max(self.match_index + 1, min(next_index, index)))
 
     def contradicts(self, index: int, agreed: int) -> bool:
-        """Return whether a refusal at `index`, of a log that agrees at most up to `agreed`, denies what the peer has
-        acknowledged. Then its folder is an older copy.
+        """Return whether a rejection denies entries that the follower has acknowledged: its folder is an older one.
+
+        The check failed at `index`, and the logs match at most up to `agreed`.
         """
         if self.state is ProgressState.PROBE and index == self.next_index - 1 == self.match_index:
             return True
         return agreed < self.match_index < index
 
     def lost(self) -> None:
-        """Note that the peer may have lost entries that it acknowledged: probe again where the logs agree."""
+        """Forget the follower's acknowledgements, since it reports a loss, and probe again."""
         self.match_index = 0
         if self.state is ProgressState.REPLICATE:
             self._become(ProgressState.PROBE, self.next_index)
@@ -97,12 +112,12 @@ class Progress(msgspec.Struct, eq=False):
         self.snapshot_index = index
 
     def snapshot_sent(self) -> None:
-        """Probe behind the snapshot when the peer answers next: its report that it has loaded it may be lost."""
+        """Probe after the snapshot at the follower's next answer. Its `SnapshotTaken` may get lost."""
         self._become(ProgressState.PROBE, self.snapshot_index + 1)
         self.is_waiting = True
 
     def give_up_snapshot(self) -> None:
-        """Find out what the peer lacks, since the snapshot could not be sent. That waits until the peer answers."""
+        """Probe again, but only at the follower's next answer: a follower that is down needs no snapshot."""
         self._become(ProgressState.PROBE, self.match_index + 1)
         self.is_waiting = True
 

@@ -1,15 +1,28 @@
-"""Rebuilding of a log from the records of a journal, one after another. Pure, without a disk.
+"""Rebuilds a peer's log from the records of its journal, also when some records are damaged. Pure, without a disk.
 
-A record is like an `AppendEntries` to oneself: entries that follow on the one at `previous_index`, with the whole hard
-state. Records are in the order in which they were written, so the last one has the hard state, whatever was lost before
-it. Behind a hole a record is taken, as from a leader, if the entry that it follows on is there: then all before that is
-the same as it was (log matching). Else the log ends at the hole; but how it ended once is known from behind it.
+The simple cure for damage is to cut the journal there and go on. But the peer has acknowledged the lost entries, and a
+leader may have committed them on its word. With a shorter log, the peer could elect a leader that lacks them.
 
-A *carried* record says again what the log had when a journal began, and agrees with what is there. So a journal that
-begins at a snapshot needs none of those before it, and one whose beginning is torn loses nothing while they are there.
+So the peer *owes* the lost entries: its hard state keeps the term and index at which its log once ended. While it owes,
+the peer does not stand for election, takes no commit index from a heartbeat, and votes only for a log that is at least
+as up to date as its own log was (paper 5.4.1). Not to vote at all would be safe, too, but the only peer with the
+entries may need that vote.
+
+The debt is paid when the log matches a leader's up to that term and index, or beyond. In the same term, the entries
+come from the same leader as the lost entries (log matching). In a later term, they come from a leader that had all
+committed entries (leader completeness).
+
+To know what it owes, the peer reads on after a hole. Each record is like an AppendEntries to oneself: it has the whole
+hard state, and names the entry before its own entries. So the last record says how the log ended, and any record can be
+used if it passes the consistency check.
+
+A journal that follows a snapshot begins with *carried* records, which repeat the entries after that snapshot. So the
+older journals can be removed; and while they exist, a torn beginning of the new journal loses nothing.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 import msgspec
 
@@ -22,15 +35,28 @@ UNKNOWN_VOTE = "?"
 """The `voted_for` of a vote whose record is lost. No member has this name."""
 
 
+class EntryId(msgspec.Struct, frozen=True, order=True):
+    """The name of an entry. Of two logs, the log with the greater last entry is more up to date (paper 5.4.1)."""
+
+    term: int
+    index: int
+
+
 def facts_of(hard_state: HardState, last: tuple[int, int]) -> Facts:
-    """Return what a peer must know even if its last records are lost. `last`: term and index of its last entry."""
-    owed = hard_state.owed_term, hard_state.owed_index
-    last_term, last_index = owed if owed > last else last
-    return hard_state.term, 1 if hard_state.voted_for else 0, last_term, last_index
+    """Return the facts that the file `length` keeps, in case the journal loses its end.
+
+    `last` is the term and index of the log's last entry.
+    """
+    last_term, last_index = max(last, (hard_state.owed_term, hard_state.owed_index))
+    has_voted = 1 if hard_state.voted_for else 0
+    return hard_state.term, has_voted, last_term, last_index
 
 
 class RaftRecord(msgspec.Struct, frozen=True, array_like=True):
-    """One record: `entries` follow on an entry with that index and term. `has_more`: the next one goes on with it."""
+    """One record of a journal: `entries` follow the entry that has `previous_index` and `previous_term`.
+
+    `has_more`: the write was too large for one record, and the next record continues it.
+    """
 
     hard_state: HardState
     previous_index: int
@@ -40,30 +66,28 @@ class RaftRecord(msgspec.Struct, frozen=True, array_like=True):
     has_more: bool = False
 
     @property
-    def previous(self) -> tuple[int, int]:
-        """Index and term of the entry that it follows on."""
-        return self.previous_index, self.previous_term
+    def previous(self) -> EntryId:
+        """The entry before `entries`."""
+        return EntryId(self.previous_term, self.previous_index)
 
     @property
-    def last(self) -> tuple[int, int]:
-        """Term and index of the last entry of a log that ends with it."""
-        if not self.entries:
-            return self.previous_term, self.previous_index
-        return self.entries[-1].term, self.previous_index + len(self.entries)
+    def last(self) -> EntryId:
+        """The last entry of a log that ends with this record."""
+        return _last_of(self.previous, self.entries)
 
 
 class LogRecovery:
-    """The log and the hard state as of the records so far. `index`, `term`: of the snapshot that the log will follow.
+    """The log and the hard state as of the records so far. The snapshot before the log ends at `index` and `term`.
 
-    `is_known`: a record came after the last hole, so that the hard state, and how the log ended, is known.
+    `is_known`: a record has come after the last hole, so the hard state and the former end of the log are known.
     """
 
     def __init__(self, index: int, term: int) -> None:
-        self._base = index, term
+        self._snapshot = EntryId(term, index)
         self._hard_state = HardState()
-        self._start: tuple[int, int] | None = None  # index and term of the entry before the first
+        self._start: EntryId | None = None  # the entry before `_entries`, which may lie before the snapshot
         self._entries: list[LogEntry] = []
-        self._ended = (term, index)  # how the log ended when it was written
+        self._written_end = self._snapshot  # the last entry of the log as it was written
         self.is_known = False
 
     def lose(self) -> None:
@@ -71,85 +95,85 @@ class LogRecovery:
         self.is_known = False
 
     def lose_end(self, facts: Facts) -> None:
-        """Note that the last records are gone. `facts` are the `facts_of` the last one.
+        """Note that the last records are gone. `facts` are the `facts_of` the last record that was synced.
 
-        The log owes what it had. Whom a lost vote was for is not known, so nobody gets another one in that term.
+        The facts do not say for whom a lost vote was, so nobody gets another vote in that term.
         """
         term, has_voted, last_term, last_index = facts
         known = self._hard_state
         voted_for = known.voted_for if term <= known.term else ""
         if has_voted and term >= known.term:
             voted_for = voted_for or UNKNOWN_VOTE
-        owed = (known.owed_term, known.owed_index)
-        if (last_term, last_index) > self._ended:
-            owed = max(owed, (last_term, last_index))
-        self._hard_state = HardState(max(term, known.term), voted_for, *owed)
+        owed = EntryId(known.owed_term, known.owed_index)
+        synced_end = EntryId(last_term, last_index)
+        if synced_end > self._written_end:
+            owed = max(owed, synced_end)
+        self._hard_state = HardState(max(term, known.term), voted_for, owed.term, owed.index)
 
     def take(self, record: RaftRecord) -> None:
-        """Add a record, if it follows on the known entries."""
+        """Take the hard state of the next record, and its entries if they pass the consistency check."""
         self._hard_state = record.hard_state
-        if not (record.is_carried and record.has_more):
-            self._ended = record.last
+        if not (record.is_carried and record.has_more):  # only the last carried record shows the end of the log
+            self._written_end = record.last
             self.is_known = True
+        previous = record.previous
         if self._start is None:
-            self._start = record.previous
-        elif record.previous == self._base and not self._has(*self._base):
-            self._start, self._entries = self._base, []  # the snapshot took the place of the log (paper 7)
-        if self._has(*record.previous):
-            self._append(record)
+            self._start = previous
+        elif previous == self._snapshot and not self._has(self._snapshot):
+            # A leader's snapshot has replaced the whole log (Figure 13, rule 7).
+            self._start = self._snapshot
+            self._entries = []
+        if self._has(previous):
+            self._append(record, previous.index - self._start.index)
 
-    def _has(self, index: int, term: int) -> bool:
+    def _has(self, entry: EntryId) -> bool:
         if self._start is None:
             return False
-        place = index - self._start[0]
-        if not 0 < place <= len(self._entries):
-            return (index, term) == self._start
-        return self._entries[place - 1].term == term
+        place = entry.index - self._start.index - 1
+        if 0 <= place < len(self._entries):
+            return self._entries[place].term == entry.term
+        return entry == self._start
 
-    def _append(self, record: RaftRecord) -> None:
-        assert self._start is not None
-        first = record.previous_index - self._start[0]
+    def _append(self, record: RaftRecord, first_place: int) -> None:
         if not record.is_carried:
-            self._entries[first:] = record.entries
+            self._entries[first_place:] = record.entries
             return
-        for place, told in enumerate(record.entries, first):
-            if place >= len(self._entries) or self._entries[place].term != told.term:
-                self._entries[place:] = record.entries[place - first :]
+        # A carried record cuts only at a conflict: the records that continue it may be torn.
+        for place, carried in enumerate(record.entries, first_place):
+            if place >= len(self._entries) or self._entries[place].term != carried.term:
+                self._entries[place:] = record.entries[place - first_place :]
                 return
 
     @property
     def entries(self) -> list[LogEntry]:
-        """Return the entries behind the snapshot. If a log lacks the snapshot's last entry, no later one can be used
-        (paper 7).
-        """
-        if self._start is None or not self._has(*self._base):
+        """The entries after the snapshot. A log without the snapshot's last entry is of no use (Figure 13, rule 7)."""
+        if self._start is None or not self._has(self._snapshot):
             return []
-        return self._entries[self._base[0] - self._start[0] :]
+        return self._entries[self._snapshot.index - self._start.index :]
 
     @property
     def hard_state(self) -> HardState:
-        """With what the log owes: how it ended when it was whole last."""
+        """The last hard state, with the entries that the peer owes."""
         known = self._hard_state
-        owed = (known.owed_term, known.owed_index)
+        owed = EntryId(known.owed_term, known.owed_index)
         if not self.is_whole:
-            owed = max(owed, self._ended)
-        index, term = self._base
-        if owed <= (term, index):
-            owed = (0, 0)  # a snapshot is of what was committed: it has that all
-        return HardState(known.term, known.voted_for, *owed)
+            owed = max(owed, self._written_end)
+        if owed <= self._snapshot:  # the snapshot pays the debt
+            return HardState(known.term, known.voted_for)
+        return HardState(known.term, known.voted_for, owed.term, owed.index)
 
     @property
     def begins_behind_snapshot(self) -> bool:
         """Whether entries are missing between the snapshot and the first record."""
-        return self._start is not None and self._start[0] > self._base[0]
+        return self._start is not None and self._start.index > self._snapshot.index
 
     @property
     def is_whole(self) -> bool:
-        """Whether this is the log that was written: one with the same last entry is the same (log matching)."""
+        """Whether this is the log that was written. By log matching, comparing the last entries is enough."""
         if self._start is None or self.begins_behind_snapshot:
             return False
-        index, term = self._start
-        if self._entries:
-            index = index + len(self._entries)
-            term = self._entries[-1].term
-        return (term, index) == self._ended
+        return _last_of(self._start, self._entries) == self._written_end
+
+
+def _last_of(previous: EntryId, entries: Sequence[LogEntry]) -> EntryId:
+    return EntryId(entries[-1].term, previous.index + len(entries)) if entries else previous

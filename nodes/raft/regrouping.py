@@ -1,11 +1,11 @@
-"""Changes of the members that follow from the topology (thesis 4). See `zactor.replication.regrouping`."""
+"""Raft's way to follow the topology (thesis 4). `zactor.replication.regrouping` decides who comes and goes."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from zactor.replication.regrouping import Regrouping
+from zactor.replication.regrouping import Contact, Regrouping
 
 from .membership import BEHIND_MAX
 from .progress import Progress, ProgressState
@@ -34,24 +34,27 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
         return not raft.members.is_joint and raft.log.members_index <= raft.commit_index
 
     @property
-    def _known(self) -> dict[str, Progress]:
+    def _followers(self) -> dict[str, Progress]:
+        """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership
         return (
             {self._actor.roster.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
         )
 
-    def _heard(self) -> list[tuple[str, int, bool]]:
-        return [(node, each.heard_ns, bool(each.round or each.match_index)) for node, each in self._known.items()]
+    def _heard(self) -> list[Contact]:
+        return [
+            Contact(node, each.heard_ns, bool(each.round or each.match_index)) for node, each in self._followers.items()
+        ]
 
     def _lack(self, node: str) -> str:
-        progress = self._known.get(node)
+        progress = self._followers.get(node)
         commit_index = self._actor.core.commit_index
         if progress is None or (node in self.voters and not self._is_behind(node)):
             return ""
         return f"has the log up to entry {progress.match_index} of {commit_index}"
 
     def _is_behind(self, node: str) -> bool:
-        progress = self._known.get(node)
+        progress = self._followers.get(node)
         if progress is None or (node in self.voters and not progress.round):
             return False
         is_late = (
@@ -62,7 +65,7 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
         actor = self._actor
-        raft = self._actor.core
+        raft = actor.core
         if not self._is_settled or not (adding or self.members.intersection(removing)):
             return
         if self.check(removing).word != "yes":

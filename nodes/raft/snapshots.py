@@ -1,5 +1,7 @@
-"""Snapshots of Raft, which replace the beginning of its log (paper 7). `snapshot_transfer.py` takes and sends
-them.
+"""Log compaction in Raft: a snapshot of the state machine replaces the beginning of the log (paper 7).
+
+A snapshot ends at the last *applied* entry, since the machine has no later entries yet, even if they are committed.
+`zactor.replication.snapshot_transfer` writes, sends and receives the file, and calls this class for Raft's part.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class RaftSnapshots:
-    """Links the snapshots of one peer with its log."""
+    """The `Cutting` of Raft: it connects one peer's snapshots with its log."""
 
     rule = "Raft 7"
 
@@ -31,7 +33,7 @@ class RaftSnapshots:
     def _raft(self) -> Raft:
         return self._actor.core
 
-    # --- taken
+    # --- taking
     def head(self) -> RaftHead:
         """Return the head of a snapshot of the machine as it is now."""
         actor = self._actor
@@ -44,12 +46,12 @@ class RaftSnapshots:
         )
 
     async def switch(self, head: RaftHead) -> None:
-        """Go on in the next journal, with the entries behind that snapshot. Raises `DiskFull`."""
+        """Go on in the next journal, with the entries after the snapshot `head`. Raises `DiskFull`."""
         raft = self._raft
         await self._storage.switch(head, raft.hard_state, raft.log.slice(head.index + 1, raft.log.last_index))
 
     def compact(self, index: int) -> None:
-        """Delete entries that are in the snapshot, except for some for peers that lag a little."""
+        """Discard the entries up to `index`, but keep `keep_bytes` of them, to spare a slow follower the snapshot."""
         raft = self._raft
         kept = 0
         while index >= raft.log.first_index and kept <= self._actor.keep_bytes:
@@ -57,7 +59,7 @@ class RaftSnapshots:
             index -= 1
         raft.compact(index)
 
-    # --- sent
+    # --- sending
     def chunk(self, number: int, offset: int, size: int, data: bytes) -> SnapshotChunk | None:
         """Return the message for a chunk, or None if this peer no longer leads."""
         if self._raft.leadership is None:
@@ -65,7 +67,7 @@ class RaftSnapshots:
         return SnapshotChunk(term=self._raft.term, number=number, offset=offset, size=size, data=data)
 
     def target(self, name: str) -> Ref[Any]:
-        """Return the member of that name. Raises `Refused`."""
+        """Return the ref of the member with the identity `name`. Raises `Refused`."""
         return self._actor.roster.ref_of(self._actor.roster.node_of(name))
 
     def ended(self, name: str, *, is_sent: bool) -> None:
@@ -78,9 +80,12 @@ class RaftSnapshots:
         else:
             raft.leadership.snapshot_failed(name)
 
-    # --- taken over
+    # --- installing
     async def install(self, source: str) -> None:
-        """Load a complete snapshot. Messages of peers were ignored meanwhile, so the log has not changed."""
+        """Load the leader's snapshot after its last chunk (Figure 13, rules 5 to 8).
+
+        The peer ignores all other peers meanwhile, so the log does not change during the awaits.
+        """
         actor = self._actor
         storage = self._storage
         raft = self._raft
@@ -89,7 +94,7 @@ class RaftSnapshots:
         except Corrupt as error:
             raise Refused(f"the snapshot is of no use here: {error}") from error
         if head.index <= raft.commit_index or raft.log.term(head.index) == head.term:
-            await storage.give_up_snapshot()  # the log has it all
+            await storage.give_up_snapshot()  # the log has all of the snapshot's entries
             raft.install(head.members, head.index, head.term)
         else:
             async with actor.saving.hold():
@@ -102,5 +107,5 @@ class RaftSnapshots:
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        """Take over the state of the snapshot that was adopted."""
+        """Load the leader's snapshot into the state machine."""
         self._actor.sessions.restore(parts)

@@ -1,8 +1,11 @@
-"""The files of a Raft peer. `journal.N` is one ordered stream of hard state and log; `snapshot.N` replaces its
-beginning (paper 5.1 "persistent state", 7; the log and the votes in one stream: thesis 10.2).
+"""The files of a Raft peer: the "persistent state" of Figure 2 in `journal.N`, and its snapshot in `snapshot.N`.
 
-Each record has the whole hard state. A start uses the newest complete snapshot, and the entries behind it from the
-journals. `LogRecovery` interprets the records, also around a hole. The rest is in `zactor.replication.logfiles`.
+With the vote in one file and the log in another, a save would need two syncs, and a crash between them could keep the
+entries of a term without the term. So both go into one journal, and each record has the whole hard state. The journal
+only grows: to overwrite entries, a record names an earlier index.
+
+A start loads the newest whole snapshot, and gives the records to `recovery.py`. `zactor.replication.logfiles` creates,
+switches and removes the files.
 """
 
 from __future__ import annotations
@@ -29,10 +32,11 @@ from .recovery import LogRecovery, RaftRecord, facts_of
 FORMAT = 2
 """The version of the format. Since 2, a record of a session may hold several changes."""
 ENTRY_OVERHEAD = 32
+"""An upper bound for the bytes that an encoded entry has beside its body."""
 
 
 class RaftJournalHead(msgspec.Struct, frozen=True, array_like=True):
-    """The first record of a journal. `members` are those of the very first; later ones are in snapshot and log."""
+    """The first record of a journal. Only `journal.1` has `members`: the group's first configuration."""
 
     format: int
     number: int
@@ -41,9 +45,9 @@ class RaftJournalHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RaftHead(msgspec.Struct, frozen=True, array_like=True):
-    """The head of a snapshot, which replaces all entries up to `index`, of `term`; with the members as of there.
+    """The head of a snapshot: lastIncludedIndex and lastIncludedTerm (Figure 13), and the members as of there.
 
-    `applied` and `time_ns` belong to the replica: its count of commands, and the time of the last one.
+    `applied` is the state machine's count of commands, and `time_ns` is the time of the last command.
     """
 
     format: int
@@ -56,8 +60,9 @@ class RaftHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RaftDiskState(msgspec.Struct, frozen=True):
-    """The state found on the disk: the snapshot's head (`index` 0: there is none), the entries behind it, and
-    irregularities.
+    """The state that a start has found. `entries` follow the snapshot; without a snapshot, `head.index` is 0.
+
+    `torn_size` counts the bytes of writes that a crash has cut short. `damaged` describes each other flaw.
     """
 
     hard_state: HardState
@@ -67,9 +72,9 @@ class RaftDiskState(msgspec.Struct, frozen=True):
     damaged: list[str]
 
 
-_decode_begin = decoder(RaftJournalHead)
+_decode_journal_head = decoder(RaftJournalHead)
 _decode_head = decoder(RaftHead)
-_decode_written = decoder(RaftRecord)
+_decode_record = decoder(RaftRecord)
 
 
 class RaftStorage(LogFiles[RaftHead]):
@@ -79,8 +84,8 @@ class RaftStorage(LogFiles[RaftHead]):
     writer = "Raft"
     decode_head = _decode_head
 
-    _members: Members | None = None  # that the very first journal begins with
-    _is_told = False  # what the newest journal begins with is all there
+    _members: Members | None = None  # for the head of `journal.1`
+    _has_carried_all = False  # the carried records of the newest journal are complete
 
     def first_record(self, number: int) -> RaftJournalHead:
         """Return the first record of the journal with that number."""
@@ -88,51 +93,51 @@ class RaftStorage(LogFiles[RaftHead]):
 
     # --- after a start
     async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> RaftDiskState | None:
-        """Give the newest whole snapshot to `restore` and return what follows on it; None if nothing was begun here.
+        """Give the newest whole snapshot to `restore`, and return the rest of the state; None for an empty folder.
 
-        All of it is durable then. Raises `Corrupt` where no answer would be safe, and says what to do.
+        The returned state is durable. Raises `Corrupt`, with advice, if the peer cannot know what it has promised.
         """
         await self._length.read()
         names = await self._disk.list()
         damaged: list[str] = []
         head = await self._restore(numbers(names, SNAPSHOT), restore, damaged)
         journals = _in_a_row(numbers(names, JOURNAL), self.snapshot_number or 1)
-        replay = LogRecovery(head.index, head.term) if head is not None else LogRecovery(0, 0)
+        recovery = LogRecovery(head.index, head.term) if head is not None else LogRecovery(0, 0)
         try:
-            members, torn_size = await self._read_journals(journals, replay, damaged)
+            members, torn_size = await self._read_journals(journals, recovery, damaged)
         except LostEnd as error:
             raise Corrupt(f"{error}; {choices_when_alone()}") from None
         except DamagedRecord as error:
             raise UnusableLog(str(error)) from None
         if lost_end := self._lost_end():
-            damaged += [lost_end] * (lost_end not in damaged)
-            replay.lose_end(self._length.known.facts)
-        if replay.begins_behind_snapshot and not damaged:
+            if lost_end not in damaged:
+                damaged.append(lost_end)
+            recovery.lose_end(self._length.known.facts)
+        if recovery.begins_behind_snapshot and not damaged:
             damaged.append(f"{SNAPSHOT}{self.snapshot_number} is older than the beginning of its journal")
-        if not replay.is_known and head is None and not damaged:
+        if not recovery.is_known and head is None and not damaged:
             return None
-        if not replay.is_known:
+        if not recovery.is_known:
             raise UnusableLog("; ".join(["no journal says what this peer has promised", *damaged]))
         if head is None and members is None:
             raise UnusableLog(f"where the log begins is damaged or gone: {'; '.join(damaged)}")
         if self.is_alone:
-            self._refuse_loss(replay, lost_end, damaged)
+            self._refuse_loss(recovery, lost_end, damaged)
         head = head or self.head(members=cast("Members", members))
-        entries = replay.entries
-        self._facts = facts_of(
-            replay.hard_state, (entries[-1].term if entries else head.term, head.index + len(entries))
-        )
+        entries = recovery.entries
+        last_term = entries[-1].term if entries else head.term
+        self._facts = facts_of(recovery.hard_state, (last_term, head.index + len(entries)))
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
-        if damaged or not self._is_told:
-            await self._tell_anew(head, replay)
+        if damaged or not self._has_carried_all:
+            await self._carry_again(head, recovery)
         await self._settle()
-        return RaftDiskState(replay.hard_state, head, entries, torn_size, damaged)
+        return RaftDiskState(recovery.hard_state, head, entries, torn_size, damaged)
 
-    def _refuse_loss(self, replay: LogRecovery, lost_end: str, damaged: list[str]) -> None:
+    def _refuse_loss(self, recovery: LogRecovery, lost_end: str, damaged: list[str]) -> None:
         """Raise `Corrupt` if entries are lost. A peer without others would wait for ever for a leader to bring them."""
         if lost_end:
             raise Corrupt(f"{lost_end}; {choices_when_alone()}")
-        if damaged and not replay.is_whole and self._length.known.size:
+        if damaged and not recovery.is_whole and self._length.known.size:
             finding = f"damage has cost entries of the log: {'; '.join(damaged)}"
             raise Corrupt(f"{finding}; {choices_when_alone()}, starting the node, and calling `zactor raft recover`")
 
@@ -152,9 +157,9 @@ class RaftStorage(LogFiles[RaftHead]):
         return None
 
     async def _read_journals(
-        self, journals: list[int], replay: LogRecovery, damaged: list[str]
+        self, journals: list[int], recovery: LogRecovery, damaged: list[str]
     ) -> tuple[Members | None, int]:
-        """Replay them. Returns the members that the first of all journals begins with, and the bytes of torn ends."""
+        """Give all records to `recovery`. Return the members in `journal.1`, if any, and the bytes of torn ends."""
         members: Members | None = None
         torn_size = 0
         first = self.snapshot_number or 1
@@ -162,41 +167,41 @@ class RaftStorage(LogFiles[RaftHead]):
         for number in journals:
             if number != expected:
                 damaged.append(describe_missing(expected, journals))
-                replay.lose()
-            begin = await self._read_journal(number, replay, damaged)
+                recovery.lose()
+            begin = await self._read_journal(number, recovery, damaged)
             if begin is not None and number == 1:
                 members = begin.members
             torn_size += self._journal.torn_size
             expected = number + 1
         if journals and self.number < first:
             damaged.append(f"{JOURNAL}{first} is missing")
-            replay.lose()
+            recovery.lose()
         return members, torn_size
 
-    async def _read_journal(self, number: int, replay: LogRecovery, damaged: list[str]) -> RaftJournalHead | None:
+    async def _read_journal(self, number: int, recovery: LogRecovery, damaged: list[str]) -> RaftJournalHead | None:
         records = await self._open(number).salvage(self._least_size(number))
         self._sizes[number] = self._journal.size
-        begin = self._check_begin(records[0], number) if records and isinstance(records[0], bytes) else None
-        self._is_told = False
+        begin = self._check_journal_head(records[0], number) if records and isinstance(records[0], bytes) else None
+        self._has_carried_all = False
         for each in records if begin is None else records[1:]:
             if isinstance(each, Hole):
                 damaged.append(f"{self._journal.file}: {each.size} bytes at offset {each.offset}")
-                replay.lose()
+                recovery.lose()
             else:
-                written: RaftRecord = self._decoded(_decode_written, each, self._journal.file)
-                replay.take(written)
-                self._is_told = self._is_told or not written.has_more
+                written: RaftRecord = self._decoded(_decode_record, each, self._journal.file)
+                recovery.take(written)
+                self._has_carried_all = self._has_carried_all or not written.has_more
         return begin
 
-    async def _tell_anew(self, head: RaftHead, replay: LogRecovery) -> None:
-        """All that follows on the snapshot, and what is owed: so that what comes now does not follow on a hole."""
-        if not self._journal.size:  # its name was durable, and nothing in it
+    async def _carry_again(self, head: RaftHead, recovery: LogRecovery) -> None:
+        """Append the whole log and hard state once more, so that new records depend on nothing before a hole."""
+        if not self._journal.size:  # a crash came between the file's creation and its first record
             await self._append_first(self._journal, self.number)
-        await self._carry(self._journal, _carried(replay.hard_state, head, replay.entries))
+        await self._carry(self._journal, _carried(recovery.hard_state, head, recovery.entries))
 
-    def _check_begin(self, payload: bytes, number: int) -> RaftJournalHead:
+    def _check_journal_head(self, payload: bytes, number: int) -> RaftJournalHead:
         file = f"{JOURNAL}{number}"
-        begin: RaftJournalHead = self._decoded(_decode_begin, payload, file)
+        begin: RaftJournalHead = self._decoded(_decode_journal_head, payload, file)
         self._check_origin(file, begin.format, begin.machine)
         if begin.number != number:
             raise UnusableLog(f"{file} was written as number {begin.number}")
@@ -205,13 +210,14 @@ class RaftStorage(LogFiles[RaftHead]):
     # --- the log
     async def begin(self, members: Members, hard_state: HardState) -> None:
         """Create the first journal of an empty folder, durably. Raises `DiskFull`."""
-        self._members, self._facts = members, facts_of(hard_state, (0, 0))
+        self._members = members
+        self._facts = facts_of(hard_state, (0, 0))
         await self._begin(_carried(hard_state, self.head(members=members), ()))
 
     def save(self, hard_state: HardState, save: RaftSave) -> None:
-        """Put a save into the page cache, with the whole hard state. A commit makes it last; see `cut`.
+        """Write a save to the page cache, with the whole hard state. `Saving` then syncs it.
 
-        It is one record, unless one cannot hold it: then a crash may keep the first of them. A failure is one.
+        A very large save takes several records, of which a crash may keep only the first. None was acknowledged.
         """
         records = _records(hard_state, save.first_index - 1, save.previous_term, save.entries, is_carried=False)
         self._journal.append(*map(encode, records))
@@ -221,15 +227,15 @@ class RaftStorage(LogFiles[RaftHead]):
         last_term = save.entries[-1].term if save.entries else save.previous_term
         self._facts = facts_of(hard_state, (last_term, save.first_index - 1 + len(save.entries)))
 
-    # --- a snapshot of one's own
+    # --- snapshots
     def head(self, index: int = 0, term: int = 0, *, members: Members, applied: int = 0, time_ns: int = 0) -> RaftHead:
         """Return the head of a snapshot of this machine."""
         return RaftHead(FORMAT, self._machine, index, term, members, applied, time_ns)
 
     async def switch(self, head: RaftHead, hard_state: HardState, tail: Sequence[LogEntry]) -> None:
-        """Go on in the journal that was prepared. `tail`: all entries behind the snapshot with that head.
+        """Go on in the prepared journal, and carry `tail` into it: all entries after the snapshot `head`.
 
-        Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
+        After `adopt`, the new journal is durable when this returns. Raises `DiskFull`; then nothing has changed.
         """
         await self._switch(head.index, _carried(hard_state, head, tail))
 
@@ -237,9 +243,9 @@ class RaftStorage(LogFiles[RaftHead]):
 async def found_alone(
     disk: Disk, machine: str, node: str, token: int, state: Iterator[bytes], applied: int, time_ns: int, number: int = 1
 ) -> None:
-    """Begin a group whose only member is `node` with the parts of a snapshot, which stands for `applied` commands.
+    """Create the files of a group whose only member is `node`, from the parts of a `state` with `applied` commands.
 
-    It begins with the snapshot of that number, and not before that one is whole. Raises `DiskFull`.
+    The group exists once the snapshot `number` is whole. Raises `DiskFull`.
     """
     await write_down(disk, PeerMemory(token, node, {node: token}))
     storage = RaftStorage(disk, machine)
@@ -251,14 +257,14 @@ async def found_alone(
 
 
 def _carried(hard_state: HardState, head: RaftHead, tail: Sequence[LogEntry]) -> Iterator[RaftRecord]:
-    """Return the first records of a journal that follows on a snapshot with that head."""
+    """Return the records with which the journal after the snapshot `head` begins."""
     return _records(hard_state, head.index, head.term, tail, is_carried=True)
 
 
 def _records(
     hard_state: HardState, index: int, term: int, entries: Sequence[LogEntry], *, is_carried: bool
 ) -> Iterator[RaftRecord]:
-    """Yield the records for entries that follow on that index and term: mostly one."""
+    """Yield the records for `entries`, which follow the entry at `index` and `term`. Mostly one record is enough."""
     begin = 0
     while True:
         end = begin
@@ -277,7 +283,7 @@ def _records(
 
 
 def _in_a_row(journals: list[int], first: int) -> list[int]:
-    """Return the journals without those that no longer lead to `first`: they were about to be removed."""
+    """Leave out the journals that a gap separates from the journal `first`. A crash has interrupted their removal."""
     needed = first
     while needed - 1 in journals:
         needed -= 1

@@ -323,7 +323,7 @@ RENAMED: dict[str, dict[str, str]] = {
         "Replica": "RequestHandler",
         "Told": "CallbackAnswer",
     },
-    "zactor.replication.sessions": {"Part": "SessionPart"},
+    "zactor.replication.sessions": {"HOST": "LEADER_SESSION", "Run": "_Gathered", "Part": "SessionPart"},
     "zactor.replication.snapshot_transfer": {"Chunk": "SnapshotPart"},
     "zactor.replication.snapshots": {"End": "SnapshotTrailer"},
     "zactor.replication.statemachine": {"Told": "WatchAnswer"},

@@ -1,7 +1,8 @@
-"""Batches of changes that a peer has proposed, and the queries that wait for them.
+"""Batches: all changes that wait at the leader become one entry of the log. Pure.
 
-Pure: it knows entries by their index and a mark, such as the term of Raft or the ballot of Paxos, and calls nobody. A
-batch is one entry in the log, and each change in it adds one to the machine's count of commands.
+When an entry is applied, the leader has to find the clients that wait for it. The index alone does not do: after a
+change of leaders, another entry may stand at that index. So a proposed batch also has a *mark*, which is the term in
+Raft and the ballot in Paxos.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ BULK_SIZE = 64 << 10
 
 
 class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
-    """The body of a command: records of sessions, all at one time."""
+    """The body of an entry: records of `sessions.py`, which all get the same time."""
 
     time_ns: int
     records: tuple[bytes, ...]
@@ -44,35 +45,41 @@ def encode_records(time_ns: int, records: tuple[bytes, ...]) -> bytes:
 
 
 def decode_batch(body: bytes) -> CommandBatch:
-    """Decode the batch in the body of a command. Raises `Corrupt`."""
+    """Decode the body of an entry. Raises `Corrupt`."""
     batch: CommandBatch = decoded(_decode, body, "an entry of the log is no batch of changes")
     return batch
 
 
+class _ProposedBatch(msgspec.Struct, frozen=True):
+    index: int
+    mark: object
+    changes: list[PendingChange]
+
+
 class Proposed:
-    """Batches that were proposed here, in the order of the log."""
+    """The batches that this leader has proposed and not yet applied, in the order of the log."""
 
     def __init__(self) -> None:
-        self._batches: deque[tuple[int, object, list[PendingChange]]] = deque()
+        self._batches: deque[_ProposedBatch] = deque()
         self.count = 0
-        """The number of changes in them."""
+        """The number of changes in these batches."""
 
     def add(self, index: int, mark: object, changes: list[PendingChange]) -> None:
-        """Note that these changes are at that index, if the entry there has that mark."""
-        self._batches.append((index, mark, changes))
+        """Note that these changes were proposed as the entry with `index` and `mark`."""
+        self._batches.append(_ProposedBatch(index, mark, changes))
         self.count += len(changes)
 
     def take(self, index: int, mark: object) -> list[PendingChange] | None:
-        """Remove and return the changes of the entry at that index, if it was proposed here."""
-        if self._batches and self._batches[0][0] == index and self._batches[0][1] == mark:
-            changes = self._batches.popleft()[2]
+        """Remove and return the changes of a committed entry; None if this leader has not proposed the entry."""
+        if self._batches and self._batches[0].index == index and self._batches[0].mark == mark:
+            changes = self._batches.popleft().changes
             self.count -= len(changes)
             return changes
         return None
 
     def give_up(self) -> list[PendingChange]:
         """Remove and return all changes that are not known to be committed."""
-        changes = [change for _, _, batch in self._batches for change in batch]
+        changes = [change for batch in self._batches for change in batch.changes]
         self._batches.clear()
         self.count = 0
         return changes

@@ -1,10 +1,14 @@
-"""A member that starts: it goes on in its group, or finds it, or forms it together with all others.
+"""The start of a member: it goes on in its group, joins the group, or forms the group with its peers.
 
-`identity`, `founders` and `doubts` make the decisions; this module asks the peers and writes the file. The file is
-written after the journal was begun, and a member takes part after that. So a member that crashed before has promised
-nothing, and tries again.
+A member cannot trust its folder alone. An empty folder may be a first start or a lost disk, and a log may be out of
+date. So every member asks its peers with `Hello`, and goes one of three ways:
 
-A member whose group was replaced (`lineage`) moves its log into a folder `given-up.N`, and joins as a new one.
+- Without a log, it `seek`s until it can form or join a group (`identity.py`, `founders.py`).
+- With a log, it follows a leader at once, but keeps out of elections while it `inquire`s (`doubts.py`).
+- If its group was replaced (`lineage.py`), it moves its log into the folder `given-up.N`, and seeks as a newcomer.
+
+A newcomer creates its journal, then writes its identity, and only then takes part. After a crash in between it has
+promised nothing, and begins again.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ from zactor.storage.setbacks import clear_setback, read_setback
 from .doubts import TORN_PATIENCE_NS, ElectionDoubt, doubt_of, is_related, successor
 from .founders import are_void, co_founders
 from .identity import (
+    Heard,
     PeerIdentity,
     PeerMemory,
     draw_token,
@@ -63,10 +68,10 @@ R = TypeVar("R")
 
 
 class Founding(Generic[A, R]):
-    """Founding of one member: it finds or forms its group.
+    """Finds or forms the group of one member. `R` is the state that the algorithm's storage reads from the disk.
 
-    `hello` asks another for its `PeerIdentity`. An `R` is the state on
-    the disk. `doubt`: why it keeps out of elections; None if it does not.
+    A subclass has the algorithm's `hello`, and defines `meet` and `take_part`. While `doubt` is set, the member does
+    not run for leader, and votes only as `may_help` allows.
     """
 
     hello: Message[PeerIdentity]
@@ -75,13 +80,16 @@ class Founding(Generic[A, R]):
         self._actor = actor
         self._known = PeerMemory(0)
         self._found: R | None = None
-        self._missing: tuple[str, ...] = ()
-        self._joined = PeerIdentity(0, {})  # a member of the group that it is about to join
-        self._is_older = self._is_inquiring = self._is_writing = self._is_recovering = False
+        self._missing: tuple[str, ...] = ()  # the peers without which no group can be formed
+        self._joined = PeerIdentity(0, {})  # the answer of a peer whose group this member is about to join
+        self._is_older = False  # the folder is known to lack entries that the member has acknowledged
+        self._is_inquiring = False
+        self._is_writing = False  # the lock on the file `identity`
+        self._is_recovering = False
         self.doubt: ElectionDoubt | None = None
         self._wanted: tuple[int, ...] = ()  # the progress of the leader when this member joined
         self.is_lost = False
-        """The launcher or the peers know that its folder was lost, and no leader has brought it the log since."""
+        """The member is known to have lost its folder, and no leader has brought it the log since."""
 
     @property
     def lack(self) -> str:
@@ -102,17 +110,17 @@ class Founding(Generic[A, R]):
 
     @property
     def is_kept_waiting(self) -> bool:
-        """Whether it has asked its peers, and is in no group."""
+        """Whether the member has asked its peers, and is still in no group."""
         return not self._actor.has_group and bool(self._missing or self._joined.genesis)
 
     @property
     def known(self) -> PeerMemory:
-        """The facts on its disk."""
+        """The content of the file `identity`."""
         return self._known
 
     @property
     def here(self) -> PeerIdentity:
-        """The identity of this member."""
+        """This member's answer to `Hello`."""
         actor = self._actor
         known = self._known
         if not actor.has_group:
@@ -124,7 +132,7 @@ class Founding(Generic[A, R]):
 
     @property
     def identity(self) -> str:
-        """Its name after it has lost its disk, which differs each time."""
+        """The identity for this folder's token."""
         return new_identity(self._actor.ref.name, self._known.token)
 
     async def start(self, found: R | None) -> None:
@@ -134,7 +142,8 @@ class Founding(Generic[A, R]):
         self._found = found
         await self._heed_setback()
         if self._known.identity and found is not None:
-            self._is_older |= actor.log_files.doubt is EndDoubt.LOST
+            if actor.log_files.doubt is EndDoubt.LOST:
+                self._is_older = True
             self.doubt = ElectionDoubt() if actor.roster.others or self._is_older else None
             self._take_part(found)
             self.suspect()
@@ -142,6 +151,7 @@ class Founding(Generic[A, R]):
             actor.after(0.0, Seek())
 
     async def _heed_setback(self) -> None:
+        """Act on the launcher's note that the folder is new, lost, older or restored."""
         actor = self._actor
         known = self._known
         setback = await read_setback(actor)
@@ -162,13 +172,14 @@ class Founding(Generic[A, R]):
 
     def _take_part(self, found: R) -> None:
         self._wanted = self._joined.progress if self._joined.leads else ()
-        self._found, self._joined = None, PeerIdentity(0, {})
+        self._found = None
+        self._joined = PeerIdentity(0, {})
         self._actor.lineage_guard.enter(self._known.lineage)
         self.take_part(found, self._known)
 
-    async def remember(self, **changes: Any) -> None:
+    async def remember(self, **changes: object) -> None:
         """Change fields of `known`, durably. Raises `DiskFull`."""
-        await self._alone_with_the_file()
+        await self._lock_identity_file()
         try:
             known = replace(self._known, **changes)
             await write_down(self._actor.disk, known)
@@ -181,7 +192,7 @@ class Founding(Generic[A, R]):
         if self._actor.has_group and not self._is_writing and not self._is_recovering:
             await self.remember(followed=nodes)
 
-    async def _alone_with_the_file(self) -> None:
+    async def _lock_identity_file(self) -> None:
         while self._is_writing:
             await self._actor.sleep(LOOK_S)
         self._is_writing = True
@@ -211,6 +222,10 @@ class Founding(Generic[A, R]):
             self._is_inquiring = False
 
     async def _resolve_doubts(self) -> tuple[str, PeerIdentity] | None:
+        """Ask until the doubt ends.
+
+        If the group was replaced, return the node and answer of a peer in the new group.
+        """
         actor = self._actor
         patient_ns = actor.now_ns() + TORN_PATIENCE_NS
         while True:
@@ -251,18 +266,19 @@ class Founding(Generic[A, R]):
             self._actor.log_files.end_doubt()
             await clear_setback(self._actor)
 
-    async def _give_up(self, name: str, here: PeerIdentity) -> None:
+    async def _give_up(self, name: str, peer: PeerIdentity) -> None:
+        """Set the log aside, and seek as a newcomer in the group of `peer`, which is the node `name`."""
         actor = self._actor
         await actor.lineage_guard.leave()
-        await self._alone_with_the_file()
+        await self._lock_identity_file()
         old = self._known
-        new = PeerMemory(draw_token(actor.rng), lineage=here.lineage)
+        new = PeerMemory(draw_token(actor.rng), lineage=peer.lineage)
         aside = f"given-up.{old.token:08x}"
         because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
         actor.lineage_guard.forget_log()
         self._known = new
-        self._joined = here
+        self._joined = peer
         self._is_older = False
         self.doubt = None
         await self._when_writable(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
@@ -272,6 +288,7 @@ class Founding(Generic[A, R]):
         actor.after(0.0, Seek())
 
     async def _when_writable(self, write: Callable[[], Awaitable[None]]) -> None:
+        """Repeat `write` until the disk has room for it."""
         while True:
             try:
                 return await write()
@@ -280,7 +297,7 @@ class Founding(Generic[A, R]):
                 await self._actor.sleep(ASK_S)
 
     async def recover(self, stand_alone: Callable[[], Awaitable[None]]) -> None:
-        """Begin a new lineage, whose only member this one is after `stand_alone`. Raises `Refused`, `DiskFull`."""
+        """Begin a new lineage. `stand_alone` makes this member the only voter. Raises `Refused`, `DiskFull`."""
         actor = self._actor
         if actor.group_health.hears_leader:
             await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
@@ -299,7 +316,8 @@ class Founding(Generic[A, R]):
         await self._end_doubt()
         actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
 
-    def _check_alone(self, heard: dict[str, PeerIdentity | None]) -> None:
+    def _check_alone(self, heard: Heard) -> None:
+        """Raise `Refused` if a recovery is needless, or would give up a log that is still there."""
         actor = self._actor
         me = self.here
         cannot = f"{actor.ref.name} cannot go on alone"
@@ -307,9 +325,9 @@ class Founding(Generic[A, R]):
             raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
         if me.leads and not actor.is_outdated:
             raise Refused(f"{cannot}: it leads, so its group needs no recovery")
-        for name, here in heard.items():
-            if here is not None and is_related(me, here) and here.lineage >= me.lineage and here.progress[:1] != (0,):
-                fix = "recover the one that has more" if here.progress > me.progress else f"stop {name} to give it up"
+        for name, peer in heard.items():
+            if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
+                fix = "recover the one that has more" if peer.progress > me.progress else f"stop {name} to give it up"
                 raise Refused(f"{cannot}: {name} has its log, too; {fix}")
         if actor.group_health.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
@@ -321,37 +339,41 @@ class Founding(Generic[A, R]):
         while not actor.has_group:
             heard = self._of_last_lineage(await self._ask_all())
             try:
-                await (self._join_group(heard) if has_formed(heard) else self._form_group(heard))
+                if has_formed(heard):
+                    await self._join_group(heard)
+                else:
+                    await self._form_group(heard)
             except DiskFull as error:
                 actor.log.error("log_full", because=str(error), rule="a peer begins when there is free space")
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
 
-    async def _join_group(self, heard: dict[str, PeerIdentity | None]) -> None:
+    async def _join_group(self, heard: Heard) -> None:
         name = self._actor.ref.name
         joined = self._joined
-        is_known = name in (joined.followed or joined.genesis) and joined.genesis.get(name) != self._known.token
-        self.is_lost |= is_known and joined.progress[:1] != (0,)
+        had_other_folder = name in (joined.followed or joined.genesis) and joined.genesis.get(name) != self._known.token
+        if had_other_folder and not joined.has_empty_log:
+            self.is_lost = True
         self._note(())
         await self.meet(heard)
 
-    async def _form_group(self, heard: dict[str, PeerIdentity | None]) -> None:
+    async def _form_group(self, heard: Heard) -> None:
         if self._found is None and are_void(self._known.founders, heard):
             await self.remember(token=draw_token(self._actor.rng), founders=())
             return
         needed = co_founders(self._known.founders, heard)
-        self._note(tuple([name for name, here in needed.items() if here is None]))
+        self._note(tuple([name for name, peer in needed.items() if peer is None]))
         await self.meet(needed)
 
-    def _of_last_lineage(self, heard: dict[str, PeerIdentity | None]) -> dict[str, PeerIdentity | None]:
-        """Take members of an earlier lineage for silent, and note the group that this member will be in."""
-        answers = [here for here in heard.values() if here is not None]
-        lineage = max([self._known.lineage, *[here.lineage for here in answers]])
+    def _of_last_lineage(self, heard: Heard) -> Heard:
+        """Drop the answers from earlier lineages, and note the group that this member will be in."""
+        answers = [peer for peer in heard.values() if peer is not None]
+        lineage = max([self._known.lineage, *[peer.lineage for peer in answers]])
         kept = {
-            name: None if here and here.genesis and here.lineage < lineage else here for name, here in heard.items()
+            name: None if peer and peer.genesis and peer.lineage < lineage else peer for name, peer in heard.items()
         }
-        formed = [here for here in kept.values() if here is not None and here.genesis]
-        self._joined = max(formed, key=lambda here: here.leads, default=PeerIdentity(0, {}, lineage))
+        formed = [peer for peer in kept.values() if peer is not None and peer.genesis]
+        self._joined = max(formed, key=lambda peer: peer.leads, default=PeerIdentity(0, {}, lineage))
         return kept
 
     def _note(self, missing: tuple[str, ...]) -> None:
@@ -360,7 +382,7 @@ class Founding(Generic[A, R]):
             self._actor.log.warning("waits_for_peers", peers=missing, because=self._rule)
         self._missing = missing
 
-    async def _ask_all(self) -> dict[str, PeerIdentity | None]:
+    async def _ask_all(self) -> Heard:
         heard: dict[str, PeerIdentity | None] = {}
         asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._actor.roster.others]
         for name, answer in asked:
@@ -371,19 +393,17 @@ class Founding(Generic[A, R]):
         return heard
 
     async def begin(self, identity: str, first: dict[str, int], make: Callable[[], Awaitable[R]]) -> None:
-        """Take part with that name. `make` begins the journal; `first`: the tokens of the group's first members."""
+        """Take part under `identity`. `make` creates the journal, and `first` is the group's genesis."""
         if self._found is None:
             self._found = await make()
         joined = self._joined
         await self.remember(identity=identity, genesis=first, lineage=joined.lineage, followed=joined.followed)
         self._take_part(self._found)
 
-    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
-        """Handle the identities of all others, or None for those without an answer: `begin` if there is a group, or one
-        can be formed.
-        """
+    async def meet(self, heard: Heard) -> None:
+        """Call `begin` if the peers' answers show a group that can be joined, or allow a group to be formed."""
         raise NotImplementedError
 
     def take_part(self, found: R, known: PeerMemory) -> None:
-        """Start the actor with the state from the disk."""
+        """Start the member's core with the state that was `found` on the disk."""
         raise NotImplementedError

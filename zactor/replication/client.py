@@ -1,9 +1,12 @@
-"""A client of a replicated state machine: its changes happen exactly once, however often they are sent.
+"""The client of a replicated state machine: it finds the leader, and each of its changes happens exactly once.
 
-It talks through a caller, which is whatever has an `ask` that is in flight as soon as it is called, a clock and a
-pause: an actor's `self`, or a client of a running topology. So it needs no event loop of its own, and many changes are
-in flight when many are asked for before the first is awaited. Those that are asked for at once travel as one: on them
-lies the cost of one message and of one record in the log.
+When no answer comes, the client cannot know whether its change was made. To give up may lose the change, and to send a
+new request may make it twice. So the client numbers its submits within a session, and repeats the same number; the
+replicas recognise the repetition (`sessions.py`; Raft thesis 6.3). A number means nothing in another session. So if the
+session is lost after a change was sent, the client raises `OutcomeUnknown`, and does not try again.
+
+The client has no event loop of its own: it asks and sleeps through a `Caller`. Changes that begin in the same turn of
+the caller share one `_Submit`, and so one message and one record of the log. Read `_Change.__await__` first.
 """
 
 from __future__ import annotations
@@ -46,31 +49,32 @@ WATCH_S = 1.0
 
 PAUSE_S = 0.02
 PAUSE_S_MAX = 0.5
-"""The longest pause between attempts that fail at once, as they do when the server is known to be gone. Pauses
-double."""
+"""The pause between two attempts doubles from `PAUSE_S` up to this many seconds."""
 
 TURN_S = 0.002
-"""Seconds between two checks by a coroutine that waits for another one of this client. A caller has nothing
-for which two could wait."""
+"""Seconds between two looks of a change that waits for the session. It polls, since a `Caller` has no locks."""
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""
 
 RETRIED = (ConnectionLost, AskTimeout, ActorFailed, ActorStopped, Overloaded, NotLeader, Unavailable)
-"""Failures after which the same request is repeated: none of them is an answer."""
+"""The failures after which a request is repeated. None of them is an answer of the state machine."""
 
 
 class Caller(Protocol):
-    """The sender of a client's requests: an `Actor` is one, and an `AsyncClient`."""
+    """The sender of a client's requests: an `Actor`, or an `AsyncClient`."""
 
     def ask(self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0) -> Awaitable[A]:
-        """Send at once; the answer or the failure is at the await."""
+        """Send a request at once. Awaiting the result gives the answer, or raises the failure."""
 
     def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: float = 5.0) -> Awaitable[A]:
-        """Ask when what is ready now has run: then `make` says whom and what, or None. Several may await the answer."""
+        """Send the request that `make` returns at the end of this turn, if any.
+
+        Several coroutines may await the answer.
+        """
 
     def sleep(self, seconds: float) -> Awaitable[None]:
-        """Wait."""
+        """Wait for so many seconds of the caller's clock."""
 
     def now_ns(self) -> int:
         """Nanoseconds of a clock that never goes back."""
@@ -78,7 +82,7 @@ class Caller(Protocol):
 
 def is_there(answer: Awaitable[Any]) -> bool:
     """Return whether the answer of a caller has come, so that awaiting it takes no time."""
-    done = cast("Any", answer).done  # of a `Wait` it says so, of a future it is asked
+    done = cast("Any", answer).done  # an attribute of an actor's `Wait`, and a method of a future
     return bool(done() if callable(done) else done)
 
 
@@ -90,7 +94,7 @@ def forget(answer: Awaitable[Any] | None) -> None:
 
 
 class RetryBudget:
-    """Pauses between attempts, which get longer, until there was no progress for `give_up_s`."""
+    """Paces the attempts of one request with growing pauses, and ends them after `give_up_s` without progress."""
 
     def __init__(self, door: Caller, give_up_s: float = GIVE_UP_S, pause_s_max: float = PAUSE_S_MAX) -> None:
         self._door = door
@@ -99,17 +103,17 @@ class RetryBudget:
         self.progress()
 
     def progress(self) -> None:
-        """Note progress: the pauses begin again."""
+        """Begin again with the shortest pause, and with the whole of `give_up_s`."""
         self._pause_s = self._pauses_s.first
         self._until_ns = self._door.now_ns() + self._give_up_ns
 
     @property
     def left_s(self) -> float:
-        """Seconds until it ends."""
+        """The seconds that are left for attempts."""
         return max(0.0, (self._until_ns - self._door.now_ns()) / 1e9)
 
     async def pause(self, error: Failure) -> None:
-        """Wait before the next attempt. Raises `error`, which ended the last one, when the patience has ended."""
+        """Wait before the next attempt. Raises `error` instead, if the time is used up."""
         if self.left_s <= self._pause_s:
             raise error
         await self._door.sleep(self._pause_s)
@@ -117,19 +121,17 @@ class RetryBudget:
 
 
 class _Session:
-    """An open session, and its submits without an answer."""
+    """The client's side of an open session: the window of its unanswered submits."""
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.next = 1
-        self.low = 1  # of all unanswered, or `next`
+        self.next = 1  # the sequence number of the next submit
+        self.low = 1  # the lowest unanswered number; `next` if all are answered
         self.unanswered: set[int] = set()
-        self.left: deque[_Submit] = deque()  # once for each of its changes that nobody will await
+        self.left: deque[_Submit] = deque()  # the submit of each change that was dropped without an await
 
     def has_capacity(self) -> bool:
-        """Return whether one more submit fits into the window. One that nobody awaits leaves it when its answer has
-        come.
-        """
+        """Return whether another submit fits into the window. Dropped submits leave the window once answered."""
         while self.left and is_there(self.left[0].attempt.answer):
             self.left.popleft().let_go()
         return self.next - self.low < WINDOW
@@ -149,12 +151,12 @@ class _Session:
 
 
 class SessionClient:
-    """One session with a state machine, opened when it is needed, and again after a loss.
+    """A session with a replicated state machine. The session opens with the first change, and again after a loss.
 
-    `targets`: that actor, or all replicas, of which the client finds the leader, and follows it. `submit`, `query`,
-    `renew` and `close` fail with what the machine's host refuses, or when no answer came in `give_up_s` with the
-    failure of the last attempt: `ConnectionLost` and its like, `Unavailable` when nobody leads, `OutcomeUnknown` for a
-    change that was sent.
+    `targets` is one replica, or all replicas; the client finds the leader among them. A refusal by the leader is raised
+    at once. A request without an answer is repeated for `give_up_s`. Then it fails with `OutcomeUnknown` if it is a
+    change that may have arrived, and else with `Unavailable`. With one target, the failure of the last attempt, such as
+    `ConnectionLost`, takes the place of `Unavailable`.
     """
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
@@ -173,7 +175,7 @@ class SessionClient:
 
     @property
     def silent_s(self) -> float:
-        """Seconds since the host last answered in this session, which is how long it has surely lived since."""
+        """Seconds since the leader last answered in this session. Call `renew` well before they reach the lease."""
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
@@ -181,24 +183,24 @@ class SessionClient:
         self._route.follow(targets)
 
     def submit(self, body: bytes) -> Awaitable[bytes]:
-        """Make a change, exactly once. If a session is open, it is sent together with other changes that begin now.
+        """Make a change, exactly once, and return the state machine's answer.
 
-        Await it: a dropped one is sent only once, and its outcome is unknown. Raises `OutcomeUnknown` when the session
-        was lost after it was sent, and no answer came; and `Overloaded` when too many others have none.
+        Await the result: a change that nobody awaits is not repeated, and may be lost. Raises `OutcomeUnknown` if the
+        change was sent and no answer came, and `Overloaded` if too many earlier changes have no answer.
         """
         return _Change(self, body)
 
     def query(
         self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
-        """Ask a query. It is in progress when this returns. See `Query` for the levels."""
+        """Send a query at once, and return the awaitable answer. `Query` explains the levels."""
         message = Query(body=body, level=level, at_least=at_least, bound_ns=int(to_seconds(bound_s) * 1e9))
         return _Question(self, message)
 
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
-        """Ask any replica for changes. Return b"" when there are none within `wait_s`, or that replica knows of none.
+        """Ask any replica for changes. Return b"" if the replica has none within `wait_s`.
 
-        It fails only when each replica has failed. The patience begins then, since one attempt may take all of it.
+        One attempt may take longer than `give_up_s`. So that time begins only when every replica has failed.
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
@@ -223,9 +225,10 @@ class SessionClient:
         attempt_s: float = 0.0,
         first: Awaitable[A] | None = None,
     ) -> A:
-        """Ask whoever leads, or `target` first, and again when no answer comes: for what may be done twice.
+        """Ask the leader, and repeat the request until an answer comes. Use this only for idempotent requests.
 
-        `attempt_s`: how long an attempt may take, if that is known. `first`: the first one, which is in progress.
+        `target` is asked first. `attempt_s` replaces the usual timeout of an attempt. `first` is a first attempt that
+        is already in flight.
         """
         backoff = self._new_backoff()
         number = 0
@@ -238,7 +241,7 @@ class SessionClient:
             except RETRIED as error:
                 await self._failed(target, error, backoff)
             target = None
-            number = number + 1
+            number += 1
 
     async def open(self) -> None:
         """Open the session now, rather than with the first change."""
@@ -258,7 +261,10 @@ class SessionClient:
         return True
 
     async def close(self) -> None:
-        """End the session, and free what it held. A host that is unreachable or full ends it after its lease."""
+        """End the session, and free its locks and the like.
+
+        If the leader cannot do that now, the lease ends the session.
+        """
         session = self._session
         self._session = None
         if session is not None:
@@ -268,14 +274,14 @@ class SessionClient:
                 return
 
     async def _opened(self) -> _Session:
-        """Return the session. If several changes need one at once, the first opens it."""
+        """Return the session, and open it if necessary. Concurrent changes share one `OpenSession`."""
         while self._session is None:
             if self._opening:
                 await self._door.sleep(TURN_S)
                 continue
             self._opening = True
             try:
-                # One whose answer is lost holds nothing, and ends by itself.
+                # A retry may open a second session, which holds nothing and ends by its lease.
                 self._session = _Session(await self.ask(OpenSession()))
             finally:
                 self._opening = False
@@ -286,7 +292,8 @@ class SessionClient:
         """Return the submit for a change of that size, shared with others if there is room."""
         gathering = self._gathering
         if gathering is None or gathering.session is not session or not gathering.takes(size):
-            gathering = self._gathering = _Submit(self._door, self._route, session)
+            gathering = _Submit(self._door, self._route, session)
+            self._gathering = gathering
         return gathering
 
     def _new_backoff(self) -> RetryBudget:
@@ -295,14 +302,15 @@ class SessionClient:
     async def _failed(
         self, target: Ref[Any], error: Failure, backoff: RetryBudget, outcome: Failure | None = None
     ) -> None:
-        """An attempt failed: find out where the next one goes, and wait unless it is known to be the right place.
+        """Choose the target of the next attempt, and pause unless a replica has named that target as the leader.
 
-        Raises `outcome` at the end of all patience; without one the error, or of several replicas `Unavailable`.
+        When the time is used up, raises `outcome`, or else the `_end` of `error`.
         """
         if not self._route.failed(target, error):
             await backoff.pause(outcome or self._end(error))
 
     def _end(self, error: Failure) -> Failure:
+        """Return the failure for the user, when `error` has ended the last attempt."""
         if not self._route.is_of_many or isinstance(error, Unavailable):
             return error
         end = Unavailable(f"no replica answers for all of them; the last said: {type(error).__name__}: {error}")
@@ -318,7 +326,7 @@ class SessionClient:
 
 
 class _Attempt:
-    """One sending of a submit. `answer` may be awaited by all its changes; it is in progress when the turn ends."""
+    """One sending of a submit, at the end of the turn. All changes of the submit await the same `answer`."""
 
     __slots__ = ("answer", "target")
 
@@ -328,7 +336,7 @@ class _Attempt:
 
 
 class _Submit:
-    """Changes that are sent together, with one number of their session for as long as that lives."""
+    """Changes that travel together, under one sequence number."""
 
     __slots__ = (
         "_attempts",
@@ -348,25 +356,28 @@ class _Submit:
         self.door = door
         self.route = route
         self.session = session
-        self.is_closed = self.may_be_done = False
+        self.is_closed = False  # no further change may join
+        self.may_be_done = False  # an attempt may have reached the log
         self._sequence = session.take()
         self._bodies: list[bytes] = []
-        self._size = self._wanted = self._attempts = 0
+        self._size = 0
+        self._wanted = 0  # the count of changes that still wait for the answer
+        self._attempts = 0
         self.attempt = _Attempt(self, route.first_attempt_s)
 
     def takes(self, size: int) -> bool:
-        """Return whether one more change of that size can be sent with it."""
+        """Return whether another change of `size` bytes can join this submit."""
         return not self.is_closed and len(self._bodies) < CHANGES_MAX and self._size + size <= GATHERED_SIZE
 
     def add(self, body: bytes) -> int:
-        """Add a change. Return its place."""
+        """Add a change, and return the place of its answer among the answers."""
         self._bodies.append(body)
         self._size += len(body)
         self._wanted += 1
         return len(self._bodies) - 1
 
     def make(self, attempt: _Attempt) -> tuple[Ref[Any], Submit] | None:
-        """Make the request at the end of the turn: the target and the message."""
+        """Return the target and the message of an attempt; None if all changes were cancelled."""
         self.is_closed = True
         if not self._wanted:
             return None
@@ -380,12 +391,12 @@ class _Submit:
         )
 
     def failed(self, error: Failure) -> Failure | None:
-        """Note that an attempt failed. Return the final error if it was the last: the change may have been made."""
+        """Note a failed attempt. Return the `OutcomeUnknown` for giving up now, or None if nothing can have changed."""
         self.may_be_done = self.may_be_done or _may_be_handled(error)
         return _unknown(error) if self.may_be_done else None
 
     def again(self, attempt: _Attempt) -> None:
-        """Send it once more, unless another of its changes has done so since that attempt."""
+        """Begin the attempt after `attempt`. Each change of the submit calls this, and only the first call counts."""
         if self.attempt is attempt:
             self._attempts += 1
             self.attempt = _Attempt(self, self.route.attempt_s(self._attempts))
@@ -401,7 +412,7 @@ class _Submit:
 
 
 class _Change:
-    """A change in progress."""
+    """The awaitable that `submit` returns. Awaiting it repeats the submit until an answer comes."""
 
     __slots__ = ("_body", "_client", "_place", "_submit")
 
@@ -422,12 +433,13 @@ class _Change:
         self._let_go()
 
     def _join(self, session: _Session) -> _Submit:
-        self._submit = submit = self._client._gather(session, len(self._body))
+        submit = self._client._gather(session, len(self._body))
+        self._submit = submit
         self._place = submit.add(self._body)
         return submit
 
     def __await__(self) -> Generator[Any, None, bytes]:
-        # Not by a coroutine: that would be one more object for each change, and most end at their first attempt.
+        # Flat on purpose: a coroutine would cost another object for each change, and most need one attempt.
         client = self._client
         backoff: RetryBudget | None = None
         try:
@@ -442,14 +454,14 @@ class _Change:
                     client._forget(submit.session)
                     if submit.may_be_done:
                         raise OutcomeUnknown(f"the session was lost before the answer came: {error}") from error
-                    self._let_go()
+                    self._let_go()  # the change was surely not made, so it may go into a new session
                 except RETRIED as error:
                     outcome = submit.failed(error)
                     backoff = backoff or client._new_backoff()
                     yield from client._failed(attempt.target, error, backoff, outcome).__await__()
                     submit.again(attempt)
                 except Refused as error:
-                    if submit.may_be_done:  # it was refused now; an earlier attempt was perhaps not
+                    if submit.may_be_done:  # this attempt was refused, but an earlier attempt may have succeeded
                         raise _unknown(error) from error
                     raise
         finally:
@@ -461,13 +473,13 @@ class _Change:
         return answers[self._place]
 
     async def _session(self) -> _Session:
-        """A session with room in its window. Raises `Overloaded` when that has not moved for too long."""
+        """Wait for a session with room in its window. Raises `Overloaded` if the window stands still for too long."""
         client = self._client
-        first = (0, 0)
+        window = None
         backoff = client._new_backoff()
         while not (session := await client._opened()).has_capacity():
-            if (session.number, session.low) != first:
-                first = session.number, session.low
+            if (session.number, session.low) != window:
+                window = session.number, session.low
                 backoff.progress()
             elif not backoff.left_s:
                 raise Overloaded(
@@ -485,7 +497,7 @@ class _Change:
 
 
 class _Question:
-    """A query in progress."""
+    """The awaitable that `query` returns. Only a failed first attempt pays for a coroutine and a `RetryBudget`."""
 
     def __init__(self, client: SessionClient, message: Query) -> None:
         self._client = client
@@ -498,12 +510,13 @@ class _Question:
         try:
             return (yield from self._first.__await__())
         except RETRIED:
-            # It fails once more where it is told what comes next.
+            # `ask` awaits the failed attempt again, and so learns where to go next.
             insisting = self._client.ask(self._message, self._target, 0.0, self._first)
         return (yield from insisting.__await__())
 
 
 def _may_be_handled(error: Failure) -> bool:
+    """Return whether a change may be in the log, although its attempt ended with `error`."""
     if isinstance(error, ConnectionLost):
         return error.sent
     return not isinstance(error, Overloaded | NotLeader) or isinstance(error, Deposed)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 import typer
 
@@ -12,23 +12,39 @@ from zactor.errors import Failure
 
 from .admin import GroupAdmin
 
-Statuses: TypeAlias = Sequence[tuple[str, Any]]
-"""The status of each peer, or the failure of asking it, by the name of its node."""
+
+class GroupStatus(Protocol):
+    """The fields that the statuses of Raft and Paxos have in common."""
+
+    @property
+    def role(self) -> str:
+        """The peer's role, such as "leader"."""
+
+    @property
+    def trouble(self) -> str:
+        """The reason why the peer has no leader, or ""."""
 
 
-def status_rows(found: Statuses, width: int, row: Callable[[Any], tuple[object, ...]]) -> list[tuple[object, ...]]:
+S = TypeVar("S")
+
+Statuses: TypeAlias = Sequence[tuple[str, S | Failure]]
+"""The node of each peer, with its status or the failure of asking for the status."""
+
+
+def status_rows(found: Statuses[S], width: int, row: Callable[[S], tuple[object, ...]]) -> list[tuple[object, ...]]:
     """Return a row of `width` cells for each peer."""
     unknown = ("unknown", *["-"] * (width - 3))
     return [(name, *unknown, str(peer)) if isinstance(peer, Failure) else (name, *row(peer)) for name, peer in found]
 
 
-def report_troubles(found: Statuses, say: Callable[[str], None], no_leader: str) -> bool:
+def report_troubles(found: Statuses[GroupStatus], say: Callable[[str], None], no_leader: str) -> bool:
     """Report the trouble of each peer, and `no_leader` if none leads. Return whether one does."""
     answered = {name: peer for name, peer in found if not isinstance(peer, Failure)}
     for name, peer in answered.items():
         if peer.trouble:
             say(f"{name}: {peer.trouble}")
-    if not (is_led := any(peer.role == "leader" for peer in answered.values())):
+    is_led = any(peer.role == "leader" for peer in answered.values())
+    if not is_led:
         say(f"nobody leads: {no_leader}")
     return is_led
 
@@ -40,8 +56,9 @@ async def recover_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
         return False
     time_ns = (await admin.stand_alone(survivor)).time_ns
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_ns // 10**9))
+    kept = f"its last command is of {at}" if time_ns else "it has no command"
     typer.echo(
-        f"{peer} goes on; {f'its last command is of {at}' if time_ns else 'it has no command'}\n"
+        f"{peer} goes on; {kept}\n"
         "changes that were answered after that may be missing\n"
         f"the other peers get everything from {peer} when they run; each keeps its old log in a folder given-up.N"
     )

@@ -1,8 +1,9 @@
 """The pace of one member's disk: whether its saves are slow, and whether the other members are much faster. Pure.
 
-A leader sends its entries before they are durable here. So a quorum without it can commit an entry that its own disk is
-still writing: the leader is *outrun*. That proves that other disks are faster, and needs no message. A slow disk under
-all members outruns nobody, and so causes no handover.
+A leader with a slow disk slows the whole group, and still sends its heartbeats. But a fixed limit for a sync would make
+leaders hand over in circles when all disks are slow. So the leader compares. It sends entries before they are durable
+in its own log, and a quorum without it may commit an entry that its disk is still writing: the leader is *outrun*. That
+proves that other disks are faster, and needs no message.
 """
 
 from __future__ import annotations
@@ -24,21 +25,25 @@ STALLED_NS = 10**9
 """The age from which a save has stalled. Also the time for which a leader is outrun before it hands over."""
 
 OUTRUN_FACTOR = 4
-"""How many times longer than the quorum's a save must take. With equal disks it is at most two: its own sync, and one
-that was in progress."""
+"""A save is outrun if it takes this many times as long as the quorum took.
+
+Equal disks differ by a factor of two at most: a save waits for the sync in progress, and then for its own sync.
+"""
 
 PATIENCE_NS_MAX = 5 * 10**9
 """The longest time that an election is given for the disks of its voters."""
 
 
 class DiskPace:
-    """The times of one member's saves. `is_behind`: it has been outrun for so long that another member should lead."""
+    """The times of one member's saves. `is_behind`: the member was outrun for so long that another should lead."""
 
     def __init__(self) -> None:
         self._began_ns: int | None = None  # of the oldest save in progress
         self._quorum_ns: int | None = None  # how long the quorum took for that save
         self._outrun_ns = 0  # since the last save that was in time
-        self._ended_ns = self._took_ns = self._patient_ns = 0
+        self._ended_ns = 0  # of the last save
+        self._took_ns = 0
+        self._patient_ns = 0  # no election begins before this time
         self._slow_count = 0
         self.is_behind = False
 
@@ -62,7 +67,7 @@ class DiskPace:
             self.on_election(now_ns)
 
     def on_election(self, now_ns: int) -> None:
-        """Note that votes were asked for or given. The disks of the voters may be as slow as this one was last."""
+        """Give an election more time: the disks of the voters may be as slow as this disk was last."""
         if self._took_ns >= SLOW_NS // 2 and now_ns - self._ended_ns < REMEMBERED_NS:
             self._patient_ns = now_ns + min(2 * self._took_ns, PATIENCE_NS_MAX)
 
@@ -73,7 +78,8 @@ class DiskPace:
 
     def forget(self) -> None:
         """Note that the saves in progress were refused."""
-        self._began_ns = self._quorum_ns = None
+        self._began_ns = None
+        self._quorum_ns = None
 
     def on_quorum(self, now_ns: int) -> None:
         """Note that other members have committed what is still being saved here."""
@@ -83,15 +89,15 @@ class DiskPace:
     def _is_outrun(self, age_ns: int) -> bool:
         return self._quorum_ns is not None and age_ns >= max(SLOW_NS, OUTRUN_FACTOR * self._quorum_ns)
 
-    def should_hand_over(self, now_ns: int, step_ns: int) -> bool:
-        """Look at the save in progress, `step_ns` after the last look. Return True after each `STALLED_NS` outrun.
+    def should_hand_over(self, now_ns: int, awake_ns: int) -> bool:
+        """Look at the save in progress. Return True once for each `STALLED_NS` that the member has been outrun.
 
-        Only the looks are counted, and not the time between them: a long turn of this process is no slow disk.
+        `awake_ns` is the time since the last look, without long turns of this process: those are no fault of the disk.
         """
         if self._began_ns is None or not self._is_outrun(now_ns - self._began_ns):
             return False
         before_ns = self._outrun_ns
-        self._outrun_ns = self._outrun_ns + step_ns
+        self._outrun_ns += awake_ns
         self.is_behind = self._outrun_ns >= STALLED_NS
         return self._outrun_ns // STALLED_NS > before_ns // STALLED_NS
 
@@ -101,7 +107,7 @@ class DiskPace:
         return is_saving or now_ns < self._patient_ns
 
     def trouble(self, now_ns: int) -> DiskTrouble:
-        """Return whether the disk is slow, or has stalled."""
+        """Return "stalled" or "slow" for a disk in trouble; else ""."""
         if self._began_ns is not None and now_ns - self._began_ns >= STALLED_NS:
             return "stalled"
         return "slow" if self._slow_count >= SLOW_COUNT and now_ns - self._ended_ns < REMEMBERED_NS else ""

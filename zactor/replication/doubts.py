@@ -1,31 +1,27 @@
-"""The doubts of a member that starts with a log: others may know that its folder is not the latest.
+"""The doubts of a member that starts with a log: its folder may not be the latest. Pure.
 
-Pure. The member has asked all peers for their `PeerIdentity`. Its group may have been recovered or restored without it.
-Or its folder is an older copy, which lacks entries that it acknowledged. Nothing in the folder shows that. So a member
-that is behind another one helps only the most advanced peers to lead, until it has caught up: its vote for any other
-might lose a committed entry.
+Somebody may have put an older folder back, which lacks entries that the member has acknowledged. Nothing in the folder
+shows that. If the member voted as usual, it could elect a leader that lacks a committed entry. So the member first asks
+all peers. While it is behind, it helps only the most advanced peers to lead. The answers also show whether the group
+was recovered or restored without this member.
 
-A journal that has lost its end is such an older copy, and its member knows it. One with a torn end may be: so its
-member waits for all voters or for a leader, too, but only for `TORN_PATIENCE_NS`.
+A member that *knows* its folder to be older, or its journal to have lost the end, waits for a leader or for all voters.
+A torn end may hide such a loss, so that member waits, too, but only for `TORN_PATIENCE_NS`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import TypeAlias
+from collections.abc import Callable, Collection
 
 import msgspec
 
 from zactor.storage.length import EndDoubt
 
-from .identity import PeerIdentity
+from .identity import Heard, PeerIdentity
 
 TORN_PATIENCE_NS = 20 * 10**9
 """The time for which a member with a torn end waits for a voter that does not answer. A torn write is the usual result
 of a power failure. Without a limit, a group with one member away would not survive the restart of a second one."""
-
-Heard: TypeAlias = Mapping[str, PeerIdentity | None]
-"""The answer of each other peer; None if it gave none."""
 
 
 _FLAWS = {
@@ -38,9 +34,9 @@ _RECOVER = "; put whole folders back, restore a save, or recover the peer that h
 
 
 class ElectionDoubt(msgspec.Struct, frozen=True):
-    """What a member may do in elections. It helps only the `favoured` to lead, until its log has come to `progress`.
+    """A limit on a member's part in elections: it helps only the `favoured`, until its log has reached `progress`.
 
-    `because`: why the doubt lasts until the peers answer otherwise; "" if time ends it, too.
+    A doubt with a `because` lasts until the member catches up or the peers' answers change. Others end with time.
     """
 
     favoured: frozenset[str] = frozenset()
@@ -55,11 +51,15 @@ def is_related(one: PeerIdentity, other: PeerIdentity) -> bool:
 
 def successor(me: PeerIdentity, heard: Heard) -> tuple[str, PeerIdentity] | None:
     """Return a peer whose group has replaced that of `me`: a later lineage, or another group that has a leader."""
-    for name, here in heard.items():
-        if here is None or not here.genesis:
+    for name, peer in heard.items():
+        if peer is None or not peer.genesis:
             continue
-        if here.lineage > me.lineage if is_related(me, here) else here.leads and not me.leads:
-            return name, here
+        if is_related(me, peer):
+            has_replaced = peer.lineage > me.lineage
+        else:
+            has_replaced = peer.leads and not me.leads
+        if has_replaced:
+            return name, peer
     return None
 
 
@@ -73,24 +73,25 @@ def doubt_of(
 ) -> ElectionDoubt:
     """Return the doubt of a member after these answers. `voters` are the nodes that count in quorums, by its log."""
     flaw = _FLAWS[EndDoubt.NONE if me.is_older and end is EndDoubt.TORN else end]
-    formed = {name: here for name, here in heard.items() if here is not None and here.genesis}
-    unrelated = [name for name, here in formed.items() if name in voters and not is_related(me, here)]
+    formed = {name: peer for name, peer in heard.items() if peer is not None and peer.genesis}
+    unrelated = [name for name, peer in formed.items() if name in voters and not is_related(me, peer)]
     if unrelated:
         return ElectionDoubt(
             because=f"its folder and that of {unrelated[0]} are of different groups; remove the folder that is wrong"
         )
-    alike = {name: here for name, here in formed.items() if here.lineage == me.lineage and is_related(me, here)}
-    leaders = {name: here for name, here in alike.items() if here.leads}
-    silent = [name for name, here in heard.items() if here is None and name in voters]
+    alike = {name: peer for name, peer in formed.items() if peer.lineage == me.lineage and is_related(me, peer)}
+    leaders = {name: peer for name, peer in alike.items() if peer.leads}
+    silent = [name for name, peer in heard.items() if peer is None and name in voters]
     if (me.is_older or end) and silent and not leaders:
         return ElectionDoubt(because=f"{flaw}, and it waits for {', '.join(silent)} or a leader")
     if me.is_older and not leaders:
+        # Only a quorum of sound folders surely includes a folder with each committed entry.
         unsure = {own_name, *[name for name in heard if name not in alike or alike[name].is_older]}
         if not can_commit_without(unsure):
             return ElectionDoubt(
                 because=f"the folders of {', '.join(sorted(unsure))} are older copies or empty" + _RECOVER
             )
     known = leaders or alike
-    best = max([here.progress for here in known.values()], default=())
-    favoured = frozenset([name for name, here in known.items() if here.progress == best])
+    best = max([peer.progress for peer in known.values()], default=())
+    favoured = frozenset([name for name, peer in known.items() if peer.progress == best])
     return ElectionDoubt(favoured, best, f"{flaw}, and it catches up" if me.is_older else "")

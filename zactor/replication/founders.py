@@ -1,31 +1,30 @@
-"""The peers that begin a group: all of them, or the *founders* that the launcher has named. Pure.
+"""The peers that begin a group: all peers, or the *founders* that the launcher has named. Pure.
 
-The launcher names founders only for a group that never had a state (`zactor.launchers.state.founders`). They are a
-majority of the voters. They form the group as if there were no other peers, and the others join it later as new ones.
+A majority of empty peers must not simply begin a group: they may have lost their disks, and the absent peer may have
+the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.founders`). It then names
+a majority as founders, and the other peers join later.
 
-Invariant: a token belongs to one set of founders, or to none, from the moment at which it is drawn. A group is formed
-only from tokens of the same set. Any two sets share a peer, so at most one group is formed from the same folders.
+A token belongs to one set of founders from the moment at which it is drawn, and a group is formed only from tokens of
+the same set. Any two sets share a peer, so the same folders never form two groups.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from .identity import PeerIdentity
+from .identity import Heard, PeerIdentity
 
 
-def co_founders(founders: tuple[str, ...], heard: Mapping[str, PeerIdentity | None]) -> dict[str, PeerIdentity | None]:
-    """Return the answers that a peer needs to form a group. One with other founders counts as none."""
+def co_founders(founders: tuple[str, ...], heard: Heard) -> dict[str, PeerIdentity | None]:
+    """Return the answers of the other founders. An answer that names another set of founders counts as missing."""
     return {
-        name: here if here is not None and here.founders == founders else None
-        for name, here in heard.items()
+        name: peer if peer is not None and peer.founders == founders else None
+        for name, peer in heard.items()
         if name in founders or not founders
     }
 
 
-def are_void(founders: tuple[str, ...], heard: Mapping[str, PeerIdentity | None]) -> bool:
-    """Return whether the founders cannot form the group, and all peers together can.
+def are_void(founders: tuple[str, ...], heard: Heard) -> bool:
+    """Return whether the founders cannot form the group, while all peers together can.
 
-    All peers answer then, and a founder does not know that it is one: its folder was lost, or it was never told.
+    That is so when all peers answer, and one founder does not know of its role: it was never told, or lost its folder.
     """
     return bool(founders) and None not in heard.values() and None in co_founders(founders, heard).values()

@@ -1,14 +1,15 @@
-"""An ordered map as it was at one moment, walked in blocks while it goes on changing.
+"""A view of an ordered map as it was at one moment, for a snapshot that is written while the map goes on changing.
 
-Nothing is copied. The walk has a cursor, and a change behind the cursor first keeps the old value. So freezing takes no
-time, and memory only for values that change meanwhile.
+To copy a large map would stall the replica and double its memory. So nothing is copied. A cursor walks over the live
+map, and a change ahead of the cursor first saves the old value here.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from operator import itemgetter
+from typing import Generic, TypeVar
 
 from sortedcontainers import SortedDict
 
@@ -16,7 +17,10 @@ V = TypeVar("V")
 
 
 class Frozen(Generic[V]):
-    """The view. `keys_after` iterates over the map's keys behind one, in order; the key b"" is never in it."""
+    """The frozen view of the live map `now`, which must not have b"" among its keys.
+
+    `keys_after` iterates over the live map in order, from after a given place.
+    """
 
     __slots__ = ("_cursor", "_kept", "_keys_after", "_now")
 
@@ -26,7 +30,7 @@ class Frozen(Generic[V]):
         self._cursor = b""
         self._kept: SortedDict[bytes, V | None] = SortedDict()
 
-    def keep(self, key: bytes, was: Any) -> None:
+    def keep(self, key: bytes, was: V | None) -> None:
         """Keep the old value of a key before it changes; None: the key does not exist. Call this before each change."""
         if key > self._cursor and key not in self._kept:
             self._kept[key] = was
@@ -39,7 +43,7 @@ class Frozen(Generic[V]):
             kept = list(islice(self._kept, limit))
             if not now and not kept:
                 break
-            # Each of the two is known up to its end, or all of it when it is short.
+            # A full list may go on beyond its end, so the cursor must not pass that end.
             ends = [keys[-1] for keys in (now, kept) if len(keys) == limit]
             self._cursor = min(ends) if ends else max(now[-1:] + kept[-1:])
             taken = {key: self._now[key] for key in now if key <= self._cursor}
@@ -50,8 +54,4 @@ class Frozen(Generic[V]):
                 taken.pop(key, None)
                 if was is not None:
                     taken[key] = was
-        return sorted(taken.items(), key=_key)
-
-
-def _key(pair: tuple[bytes, Any]) -> bytes:
-    return pair[0]
+        return sorted(taken.items(), key=itemgetter(0))

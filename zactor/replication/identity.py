@@ -1,14 +1,15 @@
-"""The beginning of a group: its first members are written down, so that a peer that has lost its disk is recognized.
+"""The identity of a peer, by which a group recognises a node that has lost its disk ("Paxos Made Live", 5.1).
 
-A group is formed once, by all peers together or by its `founders`. Each draws a token and writes it down, gets the
-tokens of the others, and then writes down the same list. From then on, a peer with an empty disk, or with another token
-than in the list, counts as a new one: it has forgotten its promises (Chandra and others, "Paxos Made Live", 5.1).
+To a peer, a lost disk looks like a first start. If the peer took part under its node's name, it would break the votes
+and promises that it has forgotten. So each empty folder gets a random *token*. A group is formed once: each founder
+writes its token down, collects the other tokens, and writes down the same list, the *genesis*. A peer whose token is
+not in that list is a newcomer, whatever its node is called, and its identity is `node~token`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
@@ -28,91 +29,98 @@ IDENTITY = "identity"
 
 
 class PeerIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """The identity of a peer. `token`: drawn when its disk was empty. `genesis`: the tokens of the first members, by
-    name.
-
-    It is empty while the group has not formed, as far as that peer knows. `lineage`, `followed` and `founders` are as
-    in `PeerMemory`. `progress`: how far its log has come; a greater one is more up to date, and that of an empty log
-    begins with 0. `is_older`: its folder is known to be an older copy, and it has not caught up yet.
-    """
+    """A peer's answer to `Hello`: parts of its `PeerMemory`, and the state of its log."""
 
     token: int
     genesis: dict[str, int]
     lineage: tuple[int, ...] = ()
     followed: tuple[str, ...] = ()
-    progress: tuple[int, ...] = ()
+    progress: tuple[int, ...] = ()  # `Member.progress`; empty for a peer without a group
     leads: bool = False
-    is_older: bool = False
+    is_older: bool = False  # the folder is known to be an older one, and the peer has not caught up
     founders: tuple[str, ...] = ()
+
+    @property
+    def has_empty_log(self) -> bool:
+        """Whether the peer is in a group, and has no entry yet. The progress of such a log begins with 0."""
+        return self.progress[:1] == (0,)
 
 
 class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
-    """The facts that a peer must remember about itself: its token, its name in the group, and the tokens of the first
-    members.
-
-    `lineage`: that of its log. `restored_ns`: the last `restore` that is a part of it. `followed`: the nodes of the
-    topology that its group has followed (`regrouping`); if empty, the first members. `aside`: a folder into which the
-    files of a log that was given up are being moved. `founders`: the peers with which its token may form the group;
-    if empty, all.
-    """
+    """The facts that a peer remembers about itself and its group, in the file `identity`."""
 
     token: int
-    identity: str = ""
-    genesis: dict[str, int] = {}
+    identity: str = ""  # "" until the peer is in a group
+    genesis: dict[str, int] = {}  # the tokens of the group's first members, by node
     lineage: tuple[int, ...] = ()
-    restored_ns: int = 0
-    followed: tuple[str, ...] = ()
-    aside: str = ""
-    founders: tuple[str, ...] = ()
+    restored_ns: int = 0  # the time of the last `zactor restore` that the lineage includes
+    followed: tuple[str, ...] = ()  # see `regrouping.py`; empty stands for the first members
+    aside: str = ""  # the folder into which a log that was given up is being moved
+    founders: tuple[str, ...] = ()  # the peers with which this token may form a group; empty stands for all
+
+
+Heard: TypeAlias = Mapping[str, PeerIdentity | None]
+"""The answer of each other peer to `Hello`, by node; None for a peer that gave no answer."""
 
 
 def node_of(identity: str) -> str:
-    """Return the node with that identity."""
-    return identity.partition("~")[0]
+    """Return the node of an identity: `kv/1` for `kv/1~0a1b2c3d`."""
+    node, _, _ = identity.partition("~")
+    return node
+
+
+def without_number(node: str) -> str:
+    """Return the name that all replicas of a node share: `kv` for `kv/1`."""
+    name, _, _ = node.partition("/")
+    return name
 
 
 def renamed(node: str, first: Iterable[str], now: Collection[str]) -> str:
-    """Return the present name of a node, in a group that began with the nodes `first` and may have those `now`.
+    """Return today's name of `node`, in a group that began with the nodes `first`, and has the nodes `now`.
 
-    If each are the replicas of one node, that node was renamed, and a replica keeps its number. A node without replicas
-    is the same as replica 0.
+    If `kv/0` to `kv/2` have become `store/0` to `store/2`, each replica keeps its number. A node without replicas
+    counts as replica 0. A group of several different nodes cannot be renamed.
     """
-    names = {each.partition("/")[0] for each in now}
-    if len(names) != 1 or len({each.partition("/")[0] for each in first}) != 1:
+    names = set(map(without_number, now))
+    if len(names) != 1 or len(set(map(without_number, first))) != 1:
         return node
-    name = names.pop()
-    number = node.partition("/")[2] or "0"
-    return name if number == "0" and f"{name}/0" not in now else f"{name}/{number}"
+    [name] = names
+    _, _, number = node.partition("/")
+    if number in ("", "0") and f"{name}/0" not in now:
+        return name
+    return f"{name}/{number or 0}"
 
 
 def new_identity(node: str, token: int) -> str:
-    """Return the new name of a node that has lost its disk."""
+    """Return the identity of a node whose folder has this token."""
     return f"{node}~{token:08x}"
 
 
-def genesis(me: str, token: int, heard: Mapping[str, PeerIdentity | None]) -> dict[str, int] | None:
-    """Return the first members with their tokens, once all peers (`heard`: one for each) have sent their identities.
+def genesis(me: str, token: int, heard: Heard) -> dict[str, int] | None:
+    """Return the tokens of the group's first members, if the node `me` with `token` is one of them.
 
-    It is what others have written down, if any has, and this peer is on it as it is. None: it is not known yet, or the
-    group has formed without this peer.
+    A list that any peer has written down is final. Without such a list, all peers must have answered. Return None if
+    answers are missing, or if the group has formed without this token.
     """
-    for here in heard.values():
-        if here is not None and here.genesis:
-            return here.genesis if here.genesis.get(me) == token else None
-    if any(here is None for here in heard.values()):
+    for peer in heard.values():
+        if peer is not None and peer.genesis:
+            return peer.genesis if peer.genesis.get(me) == token else None
+    if any(peer is None for peer in heard.values()):
         return None
-    return dict(sorted({me: token, **{name: here.token for name, here in heard.items() if here}}.items()))
+    tokens = {name: peer.token for name, peer in heard.items() if peer}
+    tokens[me] = token
+    return dict(sorted(tokens.items()))
 
 
-def has_formed(heard: Mapping[str, PeerIdentity | None]) -> bool:
+def has_formed(heard: Heard) -> bool:
     """Return whether any peer is in a group."""
-    return any(here is not None and bool(here.genesis) for here in heard.values())
+    return any(peer is not None and bool(peer.genesis) for peer in heard.values())
 
 
 async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
-    """Return the facts that a peer remembers about itself. A peer with an empty disk draws a token, and writes it down.
+    """Read the file `identity`. In an empty folder, draw a token and write it down first.
 
-    `has_log`: whether its journal was begun. Raises `Corrupt` if one of both is missing.
+    `has_log`: the folder has a journal. Raises `Corrupt` if a member's folder lacks one of the two files.
     """
     known = await _read(disk)
     if (known is None and has_log) or (known is not None and known.identity and not has_log):
@@ -124,7 +132,7 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
 
 
 def draw_token(rng: Random) -> int:
-    """Draw the token of a peer with an empty disk. It has 53 bits, which JSON holds, too."""
+    """Draw a token that is not 0, and small enough for a number in JSON."""
     return rng.getrandbits(52) + 1
 
 
@@ -161,7 +169,7 @@ async def _read(disk: Disk) -> PeerMemory | None:
 
 
 async def write_down(disk: Disk, known: PeerMemory) -> None:
-    """Write the facts to the disk, durably. Raises `DiskFull`."""
+    """Replace the file `identity`, atomically and durably. Raises `DiskFull`."""
     await disk.remove(f"{IDENTITY}.new")
     await disk.append(f"{IDENTITY}.new", record(encode(known)))
     await disk.synced()

@@ -1,4 +1,4 @@
-"""What the invariants of Raft and Paxos share: each group of a topology is judged apart, and each of its lineages."""
+"""Groups for the invariants of Raft and Paxos: each group of a topology is judged apart, and so is each lineage."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from zactor.actor import Actor
 
+from .identity import without_number
 from .lineage import Lineage
 from .member import Member
 
@@ -17,7 +18,7 @@ T = TypeVar("T")
 def group_of(member: Member[Any]) -> str:
     """Return a name that all members of a group have in common: the first of the nodes that they link."""
     return min(
-        [name.partition("/")[0] for name in member.roster.nodes if member.may_accept(name)], default=member.own_name
+        [without_number(name) for name in member.roster.nodes if member.may_accept(name)], default=member.own_name
     )
 
 
@@ -35,7 +36,7 @@ def groups(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[dict[str, M]]
 
 
 class EachLineage(Generic[T]):
-    """One judge for each lineage of each group, which `make` returns. Their logs have nothing to do with each other."""
+    """Keeps a judge, made by `make`, for each lineage of each group: their logs have nothing in common."""
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
@@ -47,7 +48,7 @@ class EachLineage(Generic[T]):
         name = member.own_name
         if name not in self._groups:
             self._groups[name] = group_of(member)
-        key = self._groups[name], member.lineage
-        if key not in self._judges:
-            self._judges[key] = self._make()
-        return self._judges[key]
+        log = self._groups[name], member.lineage
+        if log not in self._judges:
+            self._judges[log] = self._make()
+        return self._judges[log]

@@ -1,13 +1,18 @@
-"""The files of a member with a log: `journal.N` is a part of the log, `snapshot.N` replaces its beginning.
+"""The files of a replicated log: journals, and the snapshots that replace them. A crash may come at any line.
 
-A snapshot is durable before anything refers to it, and no file is removed before its replacement is durable. A journal
-begins with all entries behind the snapshot of the same number. The file `length` says how long the newest one was.
+To shorten a log in place would leave neither the old state nor the new after a crash. So files are only added and
+removed, and no file is removed before its replacement is durable. `journal.N` begins with all entries after
+`snapshot.N`, so that pair needs no older file. The file `length` says how long the newest journal was at its last sync.
 
-What is in the records, and how they are read, is up to who orders the log: see `LogFiles`. It is used so: recover,
-and begin if the folder was empty; then append what is to be saved, which a commit makes durable, and say so by
-`on_durable`. A snapshot of one's own is `prepare`, `switch`, `write_snapshot`; another's is `take_chunk` ...,
-`check_taken`, `adopt`, `switch`. One of both at a time. From before a `switch` is called until it has ended no save is
-in progress and none is made.
+A member calls the methods in these orders:
+
+- At its start: `recover`, and `begin` if the folder was empty.
+- For each save: `save`, a sync, `on_durable`.
+- For its own snapshot: `prepare`, `switch`, `write_snapshot`.
+- For the leader's snapshot: `take_chunk` for each chunk, `check_taken`, `adopt`, `switch`.
+
+Only one snapshot is in progress at a time, and no save overlaps a `switch`. The subclasses of Raft and Paxos define the
+records, and with them `recover`, `begin`, `save` and `switch`.
 """
 
 from __future__ import annotations
@@ -36,9 +41,11 @@ from .snapshots import (
 )
 
 TAKEN = "snapshot.taken"
+"""The file of a leader's snapshot while its chunks arrive."""
+
 
 PART_SIZE_MAX = RECORD_SIZE_MAX - (1 << 16)
-"""Bytes of what is replicated in one record; the rest is for numbers."""
+"""The most bytes of entries in one record. The rest of the record is for terms, indices and the like."""
 
 AHEAD = 256 << 10
 """Zeros that are written ahead of small saves: a sync then takes three fifths of the time."""
@@ -79,25 +86,26 @@ class SnapshotHead(Protocol):
 
     @property
     def machine(self) -> str:
-        """Its full name."""
+        """The full name of the state machine."""
 
     @property
     def index(self) -> int:
-        """In the log."""
+        """The index of the last entry that the snapshot replaces."""
 
 
 H = TypeVar("H", bound=SnapshotHead)
+T = TypeVar("T")
 
 
 class LogFiles(Generic[H]):
-    """The files of one member. `machine`: the name of the state machine; the state of another one is refused.
+    """The journals and snapshots of one member. Files of another state machine than `machine` are refused.
 
-    A subclass has the `format` of the files, the name of who wrote them, and says how a journal and a snapshot begin.
+    A subclass sets `format`, the name of its algorithm as `writer`, and `decode_head`; and it defines `first_record`.
     """
 
     format: ClassVar[int]
     writer: ClassVar[str]
-    decode_head: ClassVar[Callable[[Any], Any]]
+    decode_head: ClassVar[Callable[[bytes], Any]]
     ahead = AHEAD
     is_alone = False
     """No peer could bring a lost end back. So `recover` refuses such a journal, and leaves it as it is."""
@@ -117,14 +125,15 @@ class LogFiles(Generic[H]):
         self._journal = Journal(self._disk, "")
         self._next: Journal | None = None
         self._incoming = Incoming(self._disk, TAKEN)
-        self._incoming_size = self._incoming_index = 0
+        self._incoming_size = 0
+        self._incoming_index = 0
         self._adopted_index = 0  # of a snapshot from a leader that no journal has begun with yet
         self._length = LengthFile(self._disk)
         self._facts: Facts = NO_FACTS  # as of the last save
         self._switched: JournalLength | None = None  # of a journal with nothing but its beginning
         self._sizes: dict[int, int] = {}  # of the journals that a start has read
 
-    def first_record(self, number: int) -> Any:
+    def first_record(self, number: int) -> object:
         """Return the first record of the journal with that number."""
         raise NotImplementedError
 
@@ -140,19 +149,20 @@ class LogFiles(Generic[H]):
             raise
 
     def _open(self, number: int) -> Journal:
-        """The next journal to be read."""
+        """Make the journal `number` the present journal, for reading. Journals are opened in ascending order."""
         if self.number >= (self.snapshot_number or 1):
             self._older_size += self._journal.size
-        self.number, self._journal = number, Journal(self._disk, f"{JOURNAL}{number}", ahead=self.ahead)
+        self.number = number
+        self._journal = Journal(self._disk, f"{JOURNAL}{number}", ahead=self.ahead)
         return self._journal
 
     def _least_size(self, number: int) -> int:
-        """Return the `known_size` with which a journal is read."""
+        """Return the size below which a journal is refused. A member with peers takes any size, and catches up."""
         known = self._length.known
         return known.size if self.is_alone and known.number == number else 0
 
     def _lost_end(self) -> str:
-        """After all journals were read: describe the one that is shorter than it was, or return ""."""
+        """After all journals were read: describe a journal that is shorter than at its last sync, or return ""."""
         known = self._length.known
         file = f"{JOURNAL}{known.number}"
         size = self._sizes.get(known.number)
@@ -161,8 +171,12 @@ class LogFiles(Generic[H]):
         return describe_loss(file, size, known.size) if size < known.size else ""
 
     async def _note_doubt(self, *, is_lost: bool, is_torn: bool) -> None:
-        """Write down what was found, before a repair makes the journal look whole."""
-        found = EndDoubt.LOST if is_lost else EndDoubt.TORN if is_torn and not self.is_alone else EndDoubt.NONE
+        """Write down a lost or torn end, before a repair makes the journal look whole to the next start."""
+        found = EndDoubt.NONE
+        if is_lost:
+            found = EndDoubt.LOST
+        elif is_torn and not self.is_alone:
+            found = EndDoubt.TORN
         if found > self._length.doubt:
             self._length.doubt = found
             await self._length.write(self._length.known)
@@ -180,11 +194,12 @@ class LogFiles(Generic[H]):
             self._length.note(self._length.known)
 
     def _restored(self, number: int, size: int) -> None:
-        """Note that the state is that of this snapshot."""
-        self.number = self.snapshot_number = number
+        """Note that the state machine has loaded the snapshot `number`."""
+        self.number = number
+        self.snapshot_number = number
         self.snapshot_size = size
 
-    def _decoded(self, decode: Callable[[Any], Any], payload: bytes, file: str) -> Any:
+    def _decoded(self, decode: Callable[[bytes], T], payload: bytes, file: str) -> T:
         try:
             return decode(payload)
         except msgspec.MsgspecError as error:
@@ -199,10 +214,10 @@ class LogFiles(Generic[H]):
         if written_format != self.format:
             raise Corrupt(f"{file} has format {written_format}, this is {self.format}: start {self._journal.wrote}")
         if machine != self._machine:
-            raise Corrupt(f"{file} is of the machine {machine}, this peer hosts {self._machine}: set `machine` to that")
+            raise Corrupt(f"{file} is of the machine {machine}, this peer runs {self._machine}: set `machine` to that")
 
     async def _settle(self) -> None:
-        """Make all files that were read durable, and remove those that they replace."""
+        """Sync the files that a start has read, which may be only in the page cache. Then remove the older files."""
         await self._disk.synced()
         await self._disk.sync_folder()
         await self._length.write(self.length)
@@ -217,7 +232,7 @@ class LogFiles(Generic[H]):
         await self._disk.remove(TAKEN)
 
     # --- the log
-    async def _begin(self, records: Iterable[Any]) -> None:
+    async def _begin(self, records: Iterable[object]) -> None:
         """Create the first journal of an empty folder, durably. Raises `DiskFull`."""
         self._journal = await self._make_journal(1)
         await self._carry(self._journal, records)
@@ -246,7 +261,7 @@ class LogFiles(Generic[H]):
         return self._journal.size
 
     def cut(self, size: int) -> None:
-        """Remove the rest of a failed save behind `size`, the value of `size` before it, and all after it."""
+        """Cut the present journal back to `size`, to remove the remains of failed saves."""
         self._journal.cut(size)
 
     @property
@@ -256,7 +271,7 @@ class LogFiles(Generic[H]):
 
     async def _make_journal(self, number: int) -> Journal:
         journal = Journal(self._disk, f"{JOURNAL}{number}", ahead=self.ahead)
-        await self._disk.remove(journal.file)  # of an attempt before this one
+        await self._disk.remove(journal.file)  # an earlier attempt may have left the file
         await self._append_first(journal, number)
         if not self._length.is_written:
             await self._length.write(self._length.known)
@@ -265,8 +280,8 @@ class LogFiles(Generic[H]):
     async def _append_first(self, journal: Journal, number: int) -> None:
         await journal.append(encode(self.first_record(number)))
 
-    async def _carry(self, journal: Journal, records: Iterable[Any]) -> None:
-        """Write records from other journals into one: all, or none."""
+    async def _carry(self, journal: Journal, records: Iterable[object]) -> None:
+        """Append records that repeat the state of older journals. A full disk leaves none of them."""
         size = journal.size
         try:
             for record in records:
@@ -275,11 +290,11 @@ class LogFiles(Generic[H]):
             await journal.cut(size)
             raise
 
-    # --- a snapshot of one's own
+    # --- the member's own snapshot
     async def prepare(self) -> None:
         """Create the next journal, durably. Raises `DiskFull`; then nothing has changed."""
         if self._next is not None:
-            return  # an attempt before this one came no further; a snapshot may refer to it by now
+            return  # an earlier attempt has prepared the journal, and a snapshot may refer to it by now
         number = self.number + 1
         try:
             self._next = await self._make_journal(number)
@@ -289,10 +304,10 @@ class LogFiles(Generic[H]):
         await self._disk.synced()
         await self._disk.sync_folder()
 
-    async def _switch(self, index: int, records: Iterable[Any]) -> None:
-        """Go on in the next journal, which was prepared. It begins with these records, which follow on the snapshot.
+    async def _switch(self, index: int, records: Iterable[object]) -> None:
+        """Go on in the prepared journal. `records` carry the state after the snapshot at `index` into that journal.
 
-        Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
+        After `adopt`, the new journal is durable when this returns. Raises `DiskFull`; then nothing has changed.
         """
         assert self._next is not None, "there is no journal to switch to"
         await self._carry(self._next, records)
@@ -321,22 +336,22 @@ class LogFiles(Generic[H]):
         await self._disk.remove(UNFINISHED)
         await self._incoming.give_up()
 
-    # --- a snapshot for a member that lags, and from one
+    # --- the leader's snapshot
     async def read_chunk(self, number: int, offset: int, size: int) -> bytes:
-        """Return bytes of a complete snapshot file; none if there is a newer one by now."""
+        """Return bytes of the snapshot `number`; b"" if a newer snapshot has replaced it."""
         return await self._disk.read(f"{SNAPSHOT}{number}", offset, size)
 
     async def take_chunk(self, source: object, offset: int, chunk: bytes) -> int:
-        """Take bytes of a snapshot; those of another `source` before are forgotten. Returns how many there are now.
+        """Store a chunk of the snapshot `source`, and return the offset that is wanted next.
 
-        So the next ones are wanted from there. Raises `DiskFull`; then there are none.
+        The first chunk of another `source` discards all earlier chunks. Raises `DiskFull`, which discards them, too.
         """
         return await self._incoming.take(source, offset, chunk)
 
     async def check_taken(self) -> tuple[H, Iterator[bytes]]:
-        """Read a received snapshot. Raises `Corrupt` if it is no complete snapshot of this machine.
+        """Check and sync a received snapshot, and return its head and parts. The member's state is still unchanged.
 
-        It is durable then, and what it says is not done yet. The parts can be read once.
+        Raises `Corrupt` if the file is no whole snapshot of this machine.
         """
         self._incoming.end()
         snapshot = await read_snapshot(self._disk, TAKEN)
@@ -347,10 +362,9 @@ class LogFiles(Generic[H]):
         return head, snapshot.hand_over()
 
     async def adopt(self) -> None:
-        """Make the snapshot that was checked the newest, durably. It goes beyond what is committed here.
+        """Durably make the checked snapshot the newest, so that each later start begins with it.
 
-        From here on a start begins with it, and with what of the log follows on its last entry (Raft 7, steps 6, 7).
-        Let the core do the same, and call `switch`. Raises `DiskFull`; then nothing has changed.
+        Install the snapshot in the core next, and then call `switch`. Raises `DiskFull`; then nothing has changed.
         """
         await self.prepare()
         number = self.number + 1

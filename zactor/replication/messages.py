@@ -1,7 +1,7 @@
-"""Messages of clients to a state machine, whether it runs on one host or on several replicas.
+"""The messages of clients to a replicated state machine, and their failures. `client.py` sends them.
 
-A session makes changes happen exactly once: its client numbers its submits from 1 on, may repeat one as long as it
-likes, and gets the same answers. `acknowledged_below` says which answers it has, so that they can be dropped.
+A client numbers the submits of its session from 1 on. It may repeat a submit as often as it likes, and gets the same
+answers each time (`sessions.py`).
 """
 
 from __future__ import annotations
@@ -28,8 +28,11 @@ Body = Annotated[bytes, msgspec.Meta(max_length=BODY_SIZE_MAX)]
 
 
 Level = Literal["linearizable", "bounded", "session", "eventual"]
-"""How fresh an answer must be: as if there were one copy (linearizable); as the state was at most `bound_ns` ago
-(bounded); with all that this client has seen before (session); whatever that replica has (eventual)."""
+"""How fresh the answer to a query must be.
+
+`linearizable`: it has every change that was answered before the query. `bounded`: it is at most `bound_ns` old.
+`session`: it has all that this client has seen. `eventual`: it is whatever the replica has.
+"""
 
 WAIT_NS_MAX = 60 * 10**9
 
@@ -62,10 +65,10 @@ class EndSession(Message[None]):
 
 
 class Submit(Message[tuple[bytes, ...]]):
-    """Submit number `sequence` of a session: changes that are made once, in this order.
+    """Makes changes, once and in order, as submit number `sequence` of a session.
 
-    Answered when they are durable and done, by the machine's answer to each. Raises `SessionExpired`, `OutOfWindow`,
-    and `NoSpace` when the log cannot grow.
+    The answer has the machine's answer to each change, and comes when they are committed and applied. The client has
+    the answers to all submits below `acknowledged_below`. Raises `SessionExpired`, `OutOfWindow`, `NoSpace`.
     """
 
     session: Session
@@ -75,30 +78,30 @@ class Submit(Message[tuple[bytes, ...]]):
 
 
 class Rewind(Message[None]):
-    """Says that the state is about to be set back to one that had come to the index `given`, as by `kv restore`.
+    """Announces that the state will be set back to an export that had reached the index `given`, as by `kv restore`.
 
-    Indices go on above it and above the floor of `zactor.replication.lineage`. Raises `NotLeader`, `NoSpace`.
+    Indices go on above `given`, and above the floor of `zactor.replication.lineage`. Raises `NotLeader`, `NoSpace`.
     """
 
     given: Annotated[int, msgspec.Meta(ge=0, lt=1 << 53)]
 
 
 class Survived(msgspec.Struct, frozen=True, array_like=True):
-    """The state with which a peer goes on: its log up to an index, and the time of the last command in it, or 0."""
+    """The answer to `Recover`: the last index of the surviving log, and the time of its last command, or 0."""
 
     last_index: int
     time_ns: int
 
 
 class Recover(Message[Survived]):
-    """Go on as the only member of a new lineage: a majority of the others is gone for good, with what they alone knew.
+    """Makes a peer the only member of a new lineage, when a majority is gone for good. Committed changes may be lost.
 
-    Raises `Refused` while somebody leads, or another member is there that has its log. Raises `DiskFull`.
+    Raises `Refused` while a peer leads, or while another member with a log answers. Raises `DiskFull`.
     """
 
 
 class NoSpace(Refused):
-    """The disk of the leader is full: nothing was changed, and queries are still answered."""
+    """No quorum has free space on its disks. Nothing was changed, and queries are still answered."""
 
 
 class NotLeader(Refused):
@@ -106,14 +109,14 @@ class NotLeader(Refused):
 
 
 class Deposed(NotLeader):
-    """Another replica leads now, while a change was in progress here: it may be made, or not."""
+    """The replica stopped leading while the change was in its log. The next leader may commit the change, or not."""
 
 
 class Query(Message[bytes]):
     """A query to the state machine. A linearizable answer has the state of some moment between query and answer.
 
-    `at_least`: for the level `session`, the index of the log up to which the state must have come. Raises what the
-    machine refuses with; `NotLeader` where this level cannot be had; `Unavailable` when it cannot be had in time.
+    At the level `session`, the state has reached the index `at_least`. At the level `bounded`, it is at most `bound_ns`
+    old. Raises the machine's refusals, `NotLeader`, and `Unavailable` if the replica cannot catch up in time.
     """
 
     body: Body

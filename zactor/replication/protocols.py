@@ -1,4 +1,4 @@
-"""What a `Member` needs from a consensus algorithm: its pure core, the actions of that core, and its files."""
+"""The protocols by which a `Member` knows its algorithm: the pure core, the core's actions, and the files."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .saving import Sent
 
 
 class CoreReady(Protocol):
-    """The actions of a core after a turn. Only its own `Member` knows the rest of them."""
+    """The actions of a core after a turn. Its save and its committed entries differ by algorithm, and go to hooks."""
 
     @property
     def send_now(self) -> Iterable[Sent]:
@@ -28,11 +28,11 @@ class CoreReady(Protocol):
 
     @property
     def reads(self) -> Iterable[tuple[int, int]]:
-        """Reads, each with the index up to which all must be applied before its answer."""
+        """The token of each confirmed read, with the index that its answer must include."""
 
     @property
     def refused_reads(self) -> Iterable[int]:
-        """Reads without an answer, since this peer no longer leads."""
+        """The tokens of reads that fail, since this peer no longer leads."""
 
 
 class Core(Protocol):
@@ -51,7 +51,7 @@ class Core(Protocol):
 
     @property
     def leader_heard_ns(self) -> int:
-        """The time when another member that leads was last heard."""
+        """The time of the last message from a leader."""
 
     @property
     def is_outrun(self) -> bool:
@@ -70,10 +70,10 @@ class Core(Protocol):
         """Note that this save, and all before it, are durable."""
 
     def read_barrier(self, token: int) -> bool:
-        """Find the index up to which the log is surely committed. Return False if this member does not lead."""
+        """Begin a linearizable read, whose `token` comes back in `ready`. Return False if this member does not lead."""
 
     def ready(self) -> CoreReady:
-        """Return the actions to do now: a `CoreReady`."""
+        """Return the actions that have collected since the last call."""
 
     def take_send_now(self) -> Iterable[Sent]:
         """Return only the `send_now` of the next `ready`, for a member that cannot save at the moment."""
@@ -98,11 +98,11 @@ class InstalledHead(Protocol):
 
     @property
     def index(self) -> int:
-        """The index of the last entry that it replaces."""
+        """The index of the last entry that the snapshot replaces."""
 
     @property
     def applied(self) -> int:
-        """The number of commands that it includes."""
+        """The number of commands that the snapshot includes."""
 
     @property
     def time_ns(self) -> int:

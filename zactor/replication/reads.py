@@ -1,10 +1,14 @@
-"""Queries to a peer, at four levels, and watches. Some are answered at once, others wait.
+"""Queries at four levels of freshness, and watches.
 
-*Linearizable* (Raft thesis 6.4): the leader asks it once for
-all queries of a turn whether it still leads; they are answered when enough others have said so and all that was
-committed before is applied. A follower asks the leader for the index up to which that is. *Bounded*: a follower answers
-without asking for as long after it asked the last time as the query allows. *Session*: answered when all is applied
-that this client has seen. *Eventual*: answered as it is.
+A replica that answers from its own state may be behind, and even a leader may have been deposed without knowing. To put
+each query into the log would be correct, but costs a sync. So a query waits only as long as its level demands:
+
+- *Linearizable* (Raft thesis 6.4): the leader notes its commit index, confirms by a round of heartbeats that it still
+  leads, and answers when it has applied that index. All queries of a turn share the round. A follower asks the leader
+  for such an index, and answers when it has applied as much.
+- *Bounded*: the same, but a follower may use the index that it asked for within the query's bound.
+- *Session*: the query waits until the replica has applied all that its client has seen.
+- *Eventual*: the query is answered at once.
 """
 
 from __future__ import annotations
@@ -12,6 +16,8 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
@@ -33,73 +39,95 @@ NEVER_NS = 1 << 63
 """A time by which every wait is over."""
 
 _Asked = tuple[Query | None, Later[Any]]
-"""None: a follower asks for the index."""
+"""A query that waits for the leader's round of heartbeats. None stands for a follower's question for the index."""
 
 
 class FetchIndex(Message[None]):
     """A message to oneself: ask the leader for the committed index."""
 
 
+class _Parked(msgspec.Struct, frozen=True):
+    """A query or watch that waits for its answer, at most until `until_ns`."""
+
+    until_ns: int
+    message: Query | Watch
+    later: Later[bytes]
+
+
 class _Waiting:
-    """Queries that wait, for a limited time, until a number is reached."""
+    """Queries and watches that each wait until an index, or a count of commands, is reached."""
 
     def __init__(self) -> None:
-        self._heap: list[tuple[int, int, int, Query | Watch, Later[bytes]]] = []
+        self._heap: list[tuple[int, int, _Parked]] = []  # the awaited number, then the order of arrival
         self._order = 0
 
     def __len__(self) -> int:
         return len(self._heap)
 
-    def add(self, number: int, until_ns: int, message: Query | Watch, later: Later[bytes]) -> None:
-        """Add a query that waits for a number until a deadline."""
+    def add(self, awaited: int, parked: _Parked) -> None:
+        """Let a request wait for the number `awaited`."""
         self._order += 1
-        heapq.heappush(self._heap, (number, self._order, until_ns, message, later))
+        heapq.heappush(self._heap, (awaited, self._order, parked))
 
-    def take(self, number: int) -> list[tuple[Query | Watch, Later[bytes]]]:
-        """Remove and return the queries whose number is reached."""
+    def take(self, reached: int) -> list[_Parked]:
+        """Remove and return the requests that wait for `reached` or less."""
         taken = []
-        while self._heap and self._heap[0][0] <= number:
-            _, _, _, message, later = heapq.heappop(self._heap)
-            taken.append((message, later))
+        while self._heap:
+            awaited, _, parked = self._heap[0]
+            if awaited > reached:
+                break
+            heapq.heappop(self._heap)
+            taken.append(parked)
         return taken
 
     def expire(self, now_ns: int, watches_ns: int) -> list[Later[bytes]]:
         """Remove and return the queries whose time is over by `now_ns`, and the watches by `watches_ns`."""
-        ends = [watches_ns if isinstance(each[3], Watch) else now_ns for each in self._heap]
-        late = [each[4] for each, end_ns in zip(self._heap, ends, strict=True) if each[2] <= end_ns]
-        if late:
-            self._heap = [each for each, end_ns in zip(self._heap, ends, strict=True) if each[2] > end_ns]
-            heapq.heapify(self._heap)
+        late = []
+        kept = []
+        for awaited, order, parked in self._heap:
+            end_ns = watches_ns if isinstance(parked.message, Watch) else now_ns
+            if parked.until_ns <= end_ns:
+                late.append(parked.later)
+            else:
+                kept.append((awaited, order, parked))
+        heapq.heapify(kept)
+        self._heap = kept
         return late
 
 
 class Reads:
-    """The queries to one peer."""
+    """The queries and watches that one member has not answered yet."""
 
     def __init__(self, actor: Member[Any], machine: StateMachine) -> None:
         self._actor = actor
         self._machine = machine
-        self._turn: list[_Asked] = []  # linearizable, at the leader
+
+        # At the leader: the queries of this turn, and those whose round of heartbeats is in flight.
+        self._turn: list[_Asked] = []
         self._rounds: dict[int, list[_Asked]] = {}  # by the token that the core was given
         self._token = 0
-        self._fetched: list[tuple[int, Query, Later[bytes]]] = []  # until when; they wait for the leader's answer
+
+        # At a follower: the queries for which the leader is yet to be asked.
+        self._to_fetch: list[_Parked] = []
         self._is_fetching = False
-        self._known: tuple[int, int] | None = None  # when the leader was asked, and what it said
-        self._for_index = _Waiting()  # of the log
+        self._known: tuple[int, int] | None = None  # when the leader was last asked, and the index that it named
+
+        # At any member: requests that wait for the state machine.
+        self._for_index = _Waiting()
         self._for_commands = _Waiting()
-        self._watches: dict[int, tuple[int, Later[bytes]]] = {}  # by token: until when
+        self._watches: dict[int, _Parked] = {}  # by the token that the machine was given
         self._watch_token = 0
 
-    # --- what is asked
+    # --- queries
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a `Query`. Raises `NotLeader` where there is no group, and `Unavailable`."""
+        """Answer a `Query` when its level allows. Raises `NotLeader` at a member without a group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
         if self._actor.applied < self._actor.lineage_guard.floor and message.level != "eventual":
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
-            self._for_commands.add(message.at_least, self._actor.now_ns() + WAIT_NS, message, later)
+            self._for_commands.add(message.at_least, _Parked(self._actor.now_ns() + WAIT_NS, message, later))
         elif message.level in ("session", "eventual") or (message.level == "bounded" and self._is_fresh(message)):
             self._answer(message, later)
         elif self._is_crowded:
@@ -107,12 +135,12 @@ class Reads:
         elif self._actor.is_serving:
             self._turn.append((message, later))
         else:
-            self._fetched.append((self._actor.now_ns() + WAIT_NS, message, later))
+            self._to_fetch.append(_Parked(self._actor.now_ns() + WAIT_NS, message, later))
             self._fetch()
         return later
 
     def read_index(self) -> Later[int]:
-        """Tell a follower the committed index. Raises `NotLeader`."""
+        """Tell a follower the commit index, after the next round of heartbeats. Raises `NotLeader`."""
         if not self._actor.is_serving:
             raise self._actor.not_leader()
         later: Later[int] = self._actor.later()
@@ -121,10 +149,11 @@ class Reads:
 
     @property
     def _is_crowded(self) -> bool:
-        waiting = len(self._turn) + len(self._fetched) + len(self._for_index) + len(self._for_commands)
+        waiting = len(self._turn) + len(self._to_fetch) + len(self._for_index) + len(self._for_commands)
         return waiting >= WAITING_MAX
 
     def _is_fresh(self, message: Query) -> bool:
+        """Return whether the state has all that was committed `bound_ns` ago."""
         if self._known is None:
             return False
         asked_ns, index = self._known
@@ -140,7 +169,7 @@ class Reads:
 
     # --- at the leader
     def ask(self) -> None:
-        """At the end of a turn, ask the core once for all queries."""
+        """At the end of a turn, begin one round of heartbeats for all queries of the turn."""
         if not self._turn:
             return
         asked = self._turn
@@ -156,7 +185,7 @@ class Reads:
         return self._actor.has_group and bool(self._actor.core.read_barrier(token))
 
     def answer(self, reads: Iterable[tuple[int, int]]) -> None:
-        """Answer reads: all up to their indices is applied here."""
+        """Answer the queries of confirmed rounds. The driver has applied all committed entries before this call."""
         for token, index in reads:
             for message, later in self._rounds.pop(token):
                 if message is None:
@@ -178,26 +207,30 @@ class Reads:
     def _fetch(self) -> None:
         if not self._is_fetching:
             self._is_fetching = True
-            # A timer of no time: nobody's deadline is its own.
+            # By a timer, so that the question does not inherit the deadline of the first query.
             self._actor.after(0.0, FetchIndex())
 
     async def fetch(self) -> None:
-        """Ask the leader once for all queries that wait now. Later ones are the next round."""
-        actor = self._actor
-        asked_ns = actor.now_ns()
-        asked = self._fetched
-        self._fetched = []
+        """Ask the leader for the commit index, once for all queries that wait.
+
+        A query that comes meanwhile needs the next question: this answer may be older than that query.
+        """
+        asked_ns = self._actor.now_ns()
+        queries = self._to_fetch
+        self._to_fetch = []
         try:
-            index = await actor.ask(*self.question_for_leader())
+            index = await self._actor.ask(*self.question_for_leader())
         except Failure as error:
-            self._fail_fetched(asked, error)
+            unavailable = Unavailable(f"the leader did not say what is committed: {error}")
+            for parked in queries:
+                parked.later.fail(unavailable)
         else:
             self._known = asked_ns, index
-            for until_ns, message, later in asked:
-                self._for_index.add(index, until_ns, message, later)
+            for parked in queries:
+                self._for_index.add(index, parked)
             self.on_applied()
         self._is_fetching = False
-        if self._fetched:
+        if self._to_fetch:
             self._fetch()
 
     def question_for_leader(self) -> tuple[Ref[Any], Message[int], float]:
@@ -208,21 +241,15 @@ class Reads:
         leader = actor.roster.ref_of(actor.roster.node_of(actor.core.leader))
         return leader, actor.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
 
-    @staticmethod
-    def _fail_fetched(asked: Iterable[tuple[int, Query, Later[bytes]]], error: Failure) -> None:
-        unavailable = Unavailable(f"the leader did not say what is committed: {error}")
-        for _, _, later in asked:
-            later.fail(unavailable)
-
-    # --- what waits
+    # --- waiting for the state machine
     def on_applied(self) -> None:
         """Answer the queries that waited for the entries just applied."""
         waited = self._for_index.take(self._actor.applied_index) + self._for_commands.take(self._actor.applied)
-        for message, later in waited:
-            if isinstance(message, Query):
-                self._answer(message, later)
+        for parked in waited:
+            if isinstance(parked.message, Query):
+                self._answer(parked.message, parked.later)
             else:
-                self._watch(message, self._actor.now_ns() + message.wait_ns, later)
+                self._watch(parked.message, self._actor.now_ns() + parked.message.wait_ns, parked.later)
 
     def beat(self) -> None:
         """End the waits that took too long: a query fails, a watch gets an empty answer.
@@ -236,10 +263,10 @@ class Reads:
         """End the queries whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
         for later in self._for_index.expire(now_ns, watches_ns) + self._for_commands.expire(now_ns, watches_ns):
             later.fail(Unavailable("this peer has not received what was asked for; ask another"))
-        for token in [token for token, (until_ns, _) in self._watches.items() if until_ns <= watches_ns]:
+        for token in [token for token, parked in self._watches.items() if parked.until_ns <= watches_ns]:
             assert isinstance(self._machine, Watched), "it took the watch"
             self._machine.unwatch(token)
-            self._watches.pop(token)[1].reply(b"")
+            self._watches.pop(token).later.reply(b"")
 
     # --- watches
     def watch(self, message: Watch) -> Later[bytes]:
@@ -253,7 +280,7 @@ class Reads:
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
         elif self._actor.applied < (at_least := max(message.at_least, self._actor.lineage_guard.floor)):
-            self._for_commands.add(at_least, until_ns, message, later)
+            self._for_commands.add(at_least, _Parked(until_ns, message, later))
         else:
             self._watch(message, until_ns, later)
         return later
@@ -269,17 +296,17 @@ class Reads:
         if answer is not None:
             later.reply(answer)
         else:
-            self._watches[self._watch_token] = until_ns, later
+            self._watches[self._watch_token] = _Parked(until_ns, message, later)
 
-    def on_events(self, events: Iterable[Any]) -> None:
-        """Handle the events of the machine after it has applied entries."""
+    def on_events(self, events: Iterable[object]) -> None:
+        """Pass the machine's answers to watches on to their clients."""
         for event in events:
             if isinstance(event, WatchAnswer):
-                self._watches.pop(event.token)[1].reply(event.answer)
+                self._watches.pop(event.token).later.reply(event.answer)
 
     def restart(self) -> None:
-        """End all watches: the state is that of a snapshot, whose machine does not know them. Clients ask again."""
+        """End all watches after a snapshot was loaded, since the machine has forgotten them. Clients ask again."""
         watches = self._watches
         self._watches = {}
-        for _, later in watches.values():
-            later.reply(b"")
+        for parked in watches.values():
+            parked.later.reply(b"")

@@ -1,10 +1,11 @@
 """The members of a group follow the replicas of its topology, and no change costs the group its quorum.
 
-Each member remembers the nodes that its group has `followed`. A leader adds the linked nodes that are not among them,
-and removes those of them that are no longer linked. So a node that an operator has removed stays out, and a change of
-the topology is carried out by whoever leads, also after a restart.
+The leader could simply make the members equal to its links. But then it would add again each node that an operator has
+removed. So each member remembers the nodes of the last topology that the group has *followed*, and the leader acts only
+on the difference: it adds new links, and removes links that have gone. Any later leader can finish the change.
 
-`up` asks before it stops a node (`zactor.replication.resizing`). A subclass says how Raft or Paxos changes its members.
+A configuration whose quorum is down can commit nothing, not even its own reversal. So each removal passes `check`, and
+`zactor up` asks before it stops a node (`resizing.py`). A subclass says how Raft or Paxos changes its members.
 """
 
 from __future__ import annotations
@@ -12,8 +13,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+import msgspec
+
 from zactor.message import Message
 from zactor.replication.resizing import ResizeVerdict
+
+from .identity import without_number
 
 if TYPE_CHECKING:
     from .member import Member
@@ -33,6 +38,14 @@ class FollowNodes(Message[None]):
     nodes: tuple[str, ...]
 
 
+class Contact(msgspec.Struct, frozen=True):
+    """The leader's last contact with a node. Until the node has answered, `heard_ns` is when it was first asked."""
+
+    node: str
+    heard_ns: int
+    has_answered: bool
+
+
 class Regrouping(Generic[A]):
     """The changes of members at one peer. `leaving`: the nodes that `up` is about to stop."""
 
@@ -40,10 +53,10 @@ class Regrouping(Generic[A]):
         self._actor = actor
         self._down_ns: dict[str, int] = {}
         self._leaving_ns = 0
-        self._welcomed: set[str] = set()
+        self._welcomed: set[str] = set()  # nodes that are to be added, even if `followed` has them
         self.leaving: set[str] = set()
 
-    # --- what `up` asks
+    # --- questions of `zactor up`
     def may_go(self, going: Sequence[str], coming: Sequence[str]) -> ResizeVerdict:
         """Say whether the group has a live quorum without the nodes `going`."""
         return self._undecided() or self.check(going, coming)
@@ -79,16 +92,15 @@ class Regrouping(Generic[A]):
         """Return the verdict of a member that does not decide for the group, else None."""
         actor = self._actor
         if not actor.is_proposer:
-            return ResizeVerdict(
-                "yes"
-            )  # its node has no leader that could say so; the node of the leader is asked, too
+            # No replica of this node ever leads, so "pass" would never end. The leader's node is asked, too.
+            return ResizeVerdict("yes")
         return (
             None if actor.is_serving else ResizeVerdict("pass", actor.group_health.trouble or str(actor.not_leader()))
         )
 
     def _is_alike(self, node: str) -> bool:
-        """Return whether a node is a replica of one that may count in quorums. It may not be linked yet."""
-        return node.partition("/")[0] in {each.partition("/")[0] for each in self.eligible}
+        """Return whether `node` is another replica of an eligible node. The topology need not link it yet."""
+        return without_number(node) in map(without_number, self.eligible)
 
     def _progress(self, node: str) -> str:
         return f"{node} {self._lack(node) or 'is being added'}"
@@ -102,7 +114,8 @@ class Regrouping(Generic[A]):
         if self._is_quorum(staying, new | self.alive()):
             return ResizeVerdict("yes")
         hoped = self.alive(SILENT_TIMEOUTS)
-        if self._is_quorum(staying, new | hoped) or (not staying and (self.members & hoped).difference(going)):
+        may_promote = not staying and (self.members & hoped).difference(going)  # a learner may yet get a vote
+        if may_promote or self._is_quorum(staying, new | hoped):
             return ResizeVerdict("wait", "it is not known yet whether a majority of the peers that stay is alive")
         without = f"without {', '.join(sorted(self.voters.intersection(going)))}"
         if not staying:
@@ -111,7 +124,7 @@ class Regrouping(Generic[A]):
         fix = f"{away} cannot vote now; start or remove {away} first" if away else "they are too few for the quorums"
         return ResizeVerdict("no", f"{without} no majority of {', '.join(sorted(staying))} is alive: {fix}")
 
-    # --- who is there
+    # --- liveness
     def on_down(self, node: str) -> None:
         """Note that a node has ended. It is alive again when it answers the leader."""
         self._down_ns[node] = self._actor.now_ns()
@@ -123,12 +136,12 @@ class Regrouping(Generic[A]):
         """
         actor = self._actor
         since_ns = actor.now_ns() - timeouts * actor.election_timeout
-        found = {
-            node
-            for node, heard_ns, has_answered in self._heard()
-            if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))
-        }
-        return {*found, actor.own_name}.difference(actor.disk_space.full_nodes)
+        found = {actor.own_name}
+        for contact in self._heard():
+            is_recent = contact.heard_ns > max(since_ns, self._down_ns.get(contact.node, since_ns))
+            if is_recent and (contact.has_answered or timeouts > 1):
+                found.add(contact.node)
+        return found.difference(actor.disk_space.full_nodes)
 
     # --- the topology
     @property
@@ -161,17 +174,19 @@ class Regrouping(Generic[A]):
         return 2 * len(voters) > len(self.eligible) and self._is_quorum(voters, voters)
 
     def look(self) -> None:
-        """Remember the changes of the topology that are carried out. At the leader, begin the next one."""
+        """Write down how far the group has followed the topology. At the leader, begin the next change."""
         actor = self._actor
         members = self.members
         followed = self.followed
         eligible = self.eligible
-        self.leaving &= actor.roster.nodes if actor.now_ns() < self._leaving_ns else set()
+        if actor.now_ns() >= self._leaving_ns:
+            self.leaving.clear()
+        self.leaving &= actor.roster.nodes
         self._welcomed &= eligible - members
         dropped = (followed - eligible) & members
-        now = (eligible & (followed | members)) | dropped
-        if now != followed and self._is_settled:
-            self.follow_nodes(now)
+        carried_out = (eligible & (followed | members)) | dropped
+        if carried_out != followed and self._is_settled:
+            self.follow_nodes(carried_out)
         if actor.is_serving and actor.core.leadership is not None:
             self._change(self.awaited - members, dropped)
 
@@ -180,7 +195,7 @@ class Regrouping(Generic[A]):
         late = sorted((self.awaited - self.voters) | {node for node in self.members if self._is_behind(node)})
         return {"member_behind": "; ".join(map(self._progress, late))} if late else {}
 
-    # --- what Raft and Paxos do in their own ways
+    # --- hooks of Raft and Paxos
     @property
     def voters(self) -> set[str]:
         """The nodes that count in quorums, as far as this peer knows."""
@@ -196,8 +211,8 @@ class Regrouping(Generic[A]):
         """Whether no change of the members is in progress."""
         raise NotImplementedError
 
-    def _heard(self) -> list[tuple[str, int, bool]]:
-        """Return for each other node when the leader last heard it or began to ask it, and whether it has answered."""
+    def _heard(self) -> list[Contact]:
+        """Return the leader's last contact with each other node."""
         raise NotImplementedError
 
     def _is_quorum(self, voters: set[str], alive: set[str]) -> bool:
@@ -213,7 +228,7 @@ class Regrouping(Generic[A]):
         raise NotImplementedError
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
-        """Begin the next step of a change, if one is possible now that leaves a live quorum."""
+        """Propose the next configuration towards these changes, if that is possible now and leaves a live quorum."""
         raise NotImplementedError
 
     def _rest_of_leaving(self, going: set[str]) -> str:

@@ -1,9 +1,11 @@
-"""A replica: a state machine with its sessions, and the changes and answers that clients wait for. It does not order
-the log.
+"""The requests of clients at the leader, from their arrival to their answer.
 
-Changes wait here until the consensus algorithm takes them, a batch at a time. When the batch is committed, or was not,
-`settle` or `refuse` sends the answers. Sessions end after a silence by the own clock of the replica that answers for
-them, which no other clock has a part in; that they have ended is a record of the log.
+Changes wait here until `Service.propose` takes a batch of them. `settle` answers the changes that were applied, and
+`refuse` answers the others.
+
+A session whose client has gone must end, or its locks are held for ever. If each replica decided that by its own clock,
+their states would differ. So only the leader measures the silence, and ends the session by a record in the log. A new
+leader does not know when clients last spoke, and gives each session a whole lease.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from .messages import EndSession, Renew, SessionExpired, Submit
 from .sessions import Sessions, Standing, encode_change, encode_end, encode_open, encode_own
 
 BATCH_SIZE = 1 << 20
-"""Bytes of changes after which a batch takes no more. A batch is applied at once, and delays queries."""
+"""The bytes of changes in a full batch. A batch is applied in one piece, and queries wait meanwhile."""
 
 WAITING_SIZE_MAX = 64 << 20
 """Most bytes of changes that wait for the log. Beyond it, clients are told to retry."""
@@ -35,19 +37,19 @@ class Beat(Message[None]):
 
 
 class AnswerReceiver(Protocol):
-    """The receiver of a change's answer; a `Later` is one."""
+    """The receiver of a change's answer, such as a `Later`."""
 
     def reply(self, value: Any, /) -> None:
-        """Answer that it is done."""
+        """Answer that the change is made."""
         ...
 
     def fail(self, error: Failure, /) -> None:
-        """Answer that it is not done, and will not be."""
+        """Answer with a failure."""
         ...
 
 
 class CallbackAnswer:
-    """Answers by a call of a function, with the machine's answer, or the reason why nothing was changed."""
+    """An `AnswerReceiver` that gives both an answer and a failure to the function `tell`."""
 
     __slots__ = ("fail", "reply")
 
@@ -57,23 +59,26 @@ class CallbackAnswer:
 
 
 class PendingChange(msgspec.Struct, eq=False):
-    """A record that waits for the log, with its number of changes. `again`: clients that repeated the same request."""
+    """A record with `count` changes, which waits to be committed.
+
+    For a submit, `submit_id` is its session and sequence number, and `again` has the repetitions that came meanwhile.
+    """
 
     record: bytes
     answer: AnswerReceiver
-    key: tuple[int, int] | None = None
+    submit_id: tuple[int, int] | None = None
     count: int = 1
     again: tuple[AnswerReceiver, ...] = ()
 
 
 class RequestHandler:
-    """Answers the requests of clients. Call `begin` when this replica becomes the one that answers."""
+    """Queues and answers the requests of clients, and watches the leases of their sessions."""
 
     def __init__(self, actor: Actor, sessions: Sessions, *, lease_ns: int) -> None:
         self.sessions = sessions
         self._actor = actor
         self._lease_ns = lease_ns
-        self._heard: dict[int, int] = {}  # when a session last said something
+        self._heard: dict[int, int] = {}  # the time of each session's last request
         self._beat_ns = actor.now_ns()
         self._waiting: list[PendingChange] = []
         self._waiting_size = 0
@@ -83,7 +88,7 @@ class RequestHandler:
         """Begin to answer for the sessions: each gets a whole lease."""
         self._heard = dict.fromkeys(self.sessions.ids(), self._actor.now_ns())
 
-    # --- what clients say
+    # --- requests
     def open_session(self) -> Later[int]:
         """Answer an `OpenSession`."""
         later = self._actor.later()
@@ -112,45 +117,46 @@ class RequestHandler:
         heard_ns = self._heard.pop(session)
 
         def tell(answer: bytes | Failure) -> None:
-            if isinstance(answer, Failure):  # it goes on, and ends by its lease if nobody says more
-                self._heard[session] = heard_ns
-            if later is not None and isinstance(answer, Failure):
-                later.fail(answer)
+            if isinstance(answer, Failure):
+                self._heard[session] = heard_ns  # the session lives on, until its lease ends it
+                if later is not None:
+                    later.fail(answer)
             elif later is not None:
                 later.reply(None)
 
         self._enqueue(PendingChange(encode_end(session), CallbackAnswer(tell)))
 
     def submit(self, message: Submit) -> Later[tuple[bytes, ...]]:
-        """Answer a `Submit`: at once if it was made before, else when it is made. Raises the errors of the message."""
+        """Queue a new submit, or give a repeated submit the same answers. Raises `SessionExpired`, `OutOfWindow`."""
         session = message.session
         if session not in self._heard:
             raise SessionExpired(f"session {session} is not known, or over")
         self._heard[session] = self._actor.now_ns()
-        key = (session, message.sequence)
+        submit_id = (session, message.sequence)
         standing = self.sessions.check(message)
         later: Later[tuple[bytes, ...]] = self._actor.later()
         if standing is Standing.NEW and self._waiting_size > WAITING_SIZE_MAX:
-            self.sessions.withdraw(*key)
+            self.sessions.withdraw(*submit_id)
             later.fail(Overloaded(f"{self._waiting_size} bytes of changes wait for the log"))
         elif standing is Standing.NEW:
-            change = self._under_way[key] = PendingChange(encode_change(message), later, key, len(message.bodies))
+            change = PendingChange(encode_change(message), later, submit_id, len(message.bodies))
+            self._under_way[submit_id] = change
             self._enqueue(change)
         elif standing is Standing.UNDER_WAY:
-            self._under_way[key].again += (later,)
+            self._under_way[submit_id].again += (later,)
         else:
             later.reply(standing)
         return later
 
     def propose(self, body: bytes, tell: Callable[[bytes | Failure], None]) -> None:
-        """Propose a change of the actor itself. `tell` gets its answer, or the reason why there is none."""
+        """Queue a change of the leader itself. `tell` gets the machine's answer, or a failure."""
         self._enqueue(PendingChange(encode_own(body), CallbackAnswer(tell)))
 
     def _enqueue(self, change: PendingChange) -> None:
         self._waiting.append(change)
         self._waiting_size += len(change.record)
 
-    # --- for who orders the log
+    # --- batches
     @property
     def waiting(self) -> int:
         """The number of changes that wait."""
@@ -163,7 +169,8 @@ class RequestHandler:
             self._waiting = []
             self._waiting_size = 0
             return taken
-        size = count = 0
+        size = 0
+        count = 0
         for change in self._waiting:
             size += len(change.record)
             if size > BATCH_SIZE and count:
@@ -179,23 +186,23 @@ class RequestHandler:
         self._waiting = changes + self._waiting
         self._waiting_size += sum(len(change.record) for change in changes)
 
-    def settle(self, changes: Sequence[PendingChange], answers: Sequence[Any]) -> None:
-        """Answer changes that were made."""
+    def settle(self, changes: Sequence[PendingChange], answers: Sequence[object]) -> None:
+        """Give each applied change its answer."""
         for change, answer in zip(changes, answers, strict=True):
-            if answer.__class__ is int:  # a session has begun
+            if isinstance(answer, int):  # the id of a new session
                 self._heard[answer] = self._actor.now_ns()
             self._answer(change, answer)
 
     def refuse(self, changes: Sequence[PendingChange], error: Failure) -> None:
-        """Answer changes that were not made, as far as is known here, with an error."""
+        """Fail changes. If a client repeats one of them, the repetition counts as new."""
         for change in changes:
-            if change.key is not None:
-                self.sessions.withdraw(*change.key)
+            if change.submit_id is not None:
+                self.sessions.withdraw(*change.submit_id)
             self._answer(change, error)
 
-    def _answer(self, change: PendingChange, answer: Any) -> None:
-        if change.key is not None:
-            del self._under_way[change.key]
+    def _answer(self, change: PendingChange, answer: object) -> None:
+        if change.submit_id is not None:
+            del self._under_way[change.submit_id]
         for each in (change.answer, *change.again):
             if isinstance(answer, Failure):
                 each.fail(answer)
@@ -208,14 +215,14 @@ class RequestHandler:
         return max(self._lease_ns // 8, 1)
 
     def start_beating(self) -> None:
-        """Tell the actor to `beat` from now on."""
+        """Set the first timer for `beat`."""
         self._beat_ns = self._actor.now_ns()
         self._actor.after(self._beat_every_ns / 1e9, Beat())
 
     def beat(self, *, ends: bool = True) -> None:
-        """End the sessions that were silent for a lease, if `ends`: if it is this replica that answers.
+        """Set the next timer. At the leader (`ends`), also end the sessions that were silent for a lease.
 
-        What this actor slept through is nobody's silence.
+        If this process was paused, the pause does not count as silence: renewals may lie unread in the mailbox.
         """
         actor = self._actor
         actor.after(self._beat_every_ns / 1e9, Beat())

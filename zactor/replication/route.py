@@ -1,7 +1,8 @@
-"""The route of a client to the leader: replicas that do not lead name the one that does.
+"""A client's search for the leader: a replica that does not lead names the leader (Raft thesis 6.2). Pure.
 
-Pure. A replica that does not answer is suspected: as long as others still name it as the leader, they are asked again,
-since they will be the first to know the next one.
+To follow each hint blindly is slow when the leader hangs. The followers go on naming it until the next election, and
+each attempt there costs a whole timeout. So a replica that has not answered is *suspected*. While others name the
+suspect, the client mostly asks those others again: they will be the first to know the next leader.
 """
 
 from __future__ import annotations
@@ -16,11 +17,10 @@ from zactor.message import Ref
 from .messages import NotLeader
 
 ATTEMPT_S = 10.0
-"""Seconds that one attempt may take: on a busy disk a sync may wait for others."""
+"""The longest timeout of an attempt, in seconds. On a busy disk, a sync may wait for many others."""
 
 FIRST_ATTEMPT_S = 0.15
-"""Seconds until the first attempt at another replica, if there is one. They double. A repeated change is made only
-once."""
+"""The first timeout if there are several replicas; it then doubles. A needless repetition does no harm."""
 
 PAUSE_S_MAX = 0.5
 PAUSE_S_MAX_OF_MANY = 0.04
@@ -30,23 +30,23 @@ SUSPECTED_TIMES = 8
 """The number of times that others must name a suspected replica before it is asked again."""
 
 AVOIDED_NS = 30 * 10**9
-"""The time for which a replica that has not answered a watch gets no other one. Each might be held up for long."""
+"""The time for which a replica gets no watch after it has failed one. A hung replica holds each watch for long."""
 
 
 class Route:
-    """Chooses the replica for each attempt. `current`: the one to ask now."""
+    """Chooses the replica for each attempt. `current` is the best guess for the leader."""
 
     def __init__(self, targets: Sequence[Ref[Any]]) -> None:
         assert targets, "there must be a replica to ask"
         self._targets = tuple(targets)
         self._suspected: Ref[Any] | None = None
-        self._named = 0
+        self._named = 0  # how often the suspect was named as the leader
         self._turn = 0
         self._avoided_ns: dict[str, int] = {}
-        self._is_named = False
+        self._is_named = False  # a replica has named `current` as the leader
         self.current = self._targets[0]
         self.first_attempt_s = self.attempt_s(0)
-        """How long a first attempt may take. Known beforehand: each change and query has one."""
+        """The timeout of a first attempt. It is kept here, since each change and each query needs it."""
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
         """Use these replicas from now on. The current one stays if it is among them."""
@@ -68,18 +68,18 @@ class Route:
         return PAUSE_S_MAX_OF_MANY if self.is_of_many else PAUSE_S_MAX
 
     def attempt_s(self, number: int) -> float:
-        """How long attempt `number`, from 0 on, may take."""
+        """Return the timeout of attempt `number`, which counts from 0."""
         if not self.is_of_many:
             return ATTEMPT_S
         return Backoff(FIRST_ATTEMPT_S, ATTEMPT_S).at(number)
 
     def any(self) -> Ref[Any]:
-        """Return a replica for requests that each one can answer, another one each time."""
+        """Return the replicas in turn, for requests that need no leader."""
         self._turn += 1
         return self._targets[self._turn % len(self._targets)]
 
     def watched(self, now_ns: int) -> Ref[Any]:
-        """Return the replica for the next watch: each in turn, but one that has failed lately only if all have."""
+        """Return the replica for the next watch. A replica that is avoided is taken only if all replicas are."""
         turns = (self.any(), *self._targets)
         return min(turns, key=lambda each: max(now_ns, self._avoided_ns.get(each.name, now_ns)))
 
@@ -93,7 +93,7 @@ class Route:
     def failed(self, target: Ref[Any], error: Failure) -> bool:
         """Note that an attempt failed. Return whether the next target is known, so that no pause is needed."""
         if target != self.current:
-            return self._is_named  # others have found out more since
+            return self._is_named  # another request has changed the guess meanwhile
         self._is_named = False
         if not isinstance(error, NotLeader):
             self._suspected = target

@@ -1,7 +1,10 @@
-"""Saves in progress to the disk, and the messages that wait for them, so that nothing is promised before it is durable.
+"""The saves on their way to the disk, and the messages that wait for them. A vote or promise waits for its sync here.
 
-Each save is one record and one commit; commits that are asked for while one is in progress become the next. A save that
-finds no free space is kept with all after it, in order, until there is free space.
+A member that awaited each sync would handle no messages meanwhile. So a save only begins its sync, and `on_synced`
+later releases the messages. Saves that begin during a sync share the next sync.
+
+A save that finds the disk full cannot be dropped: the core has already changed its state, and later saves build on it.
+So that save and all later saves are kept in order, with their messages, and repeated until there is free space.
 """
 
 from __future__ import annotations
@@ -53,10 +56,22 @@ class JournalFiles(Protocol):
         """Note that the saves up to an earlier `length` are durable."""
 
     def cut(self, size: int) -> None:
-        """Remove the bytes behind `size`."""
+        """Cut the journal back to `size` bytes."""
 
 
-_Save: TypeAlias = tuple[int, Callable[[], None]]
+class _Save(msgspec.Struct, frozen=True):
+    """A save under the core's `number`. `write` puts the save into the page cache."""
+
+    number: int
+    write: Callable[[], None]
+
+
+class _HeldMessage(msgspec.Struct, frozen=True):
+    """A message that leaves when the save `number` is durable."""
+
+    number: int
+    target: str
+    message: Message[None]
 
 
 class _Write(msgspec.Struct, frozen=True):
@@ -69,8 +84,10 @@ class _Write(msgspec.Struct, frozen=True):
 
 
 class Saving:
-    """The saves of one peer. `is_held`: no save may begin now. `is_full`: the disk had no room, and no save was durable
-    since.
+    """The saves of one member.
+
+    `is_held`: no save may begin, since a snapshot switches journals. `is_full`: a save found the disk full, and the
+    saves have not caught up since.
     """
 
     def __init__(
@@ -86,9 +103,10 @@ class Saving:
         self._storage = storage
         self._write_id = 0
         self._writes: deque[_Write] = deque()
-        self._after: deque[tuple[int, Sent]] = deque()  # what is sent when that save is durable
-        self._refused: list[_Save] = []  # what had no free space
-        self.is_held = self.is_full = False
+        self._after: deque[_HeldMessage] = deque()
+        self._refused: list[_Save] = []  # the saves that wait for free space
+        self.is_held = False
+        self.is_full = False
         self.pace = DiskPace()
 
     @property
@@ -97,46 +115,51 @@ class Saving:
         return bool(self._writes)
 
     def save(self, number: int, write: Callable[[], None]) -> None:
-        """Begin to make a save durable: `write` puts it into the page cache. Each has a higher number."""
+        """Call `write`, which puts a save into the page cache, and begin the sync. Numbers must ascend."""
         if self._refused:
-            self._refused.append((number, write))
+            self._refused.append(_Save(number, write))
             return
         self._write_id += 1
         self.pace.begin(self._actor.now_ns())
         size_before = self._storage.size
         write()
-        self._writes.append(_Write(self._write_id, (number, write), size_before, self._storage.length))
+        self._writes.append(_Write(self._write_id, _Save(number, write), size_before, self._storage.length))
         self._actor.disk.commit(self._write_id)
 
     def send_after(self, messages: Iterable[Sent]) -> None:
         """Send these messages when all saves up to now are durable."""
-        last = self._refused[-1] if self._refused else self._writes[-1].save if self._writes else None
+        last = None
+        if self._refused:
+            last = self._refused[-1]
+        elif self._writes:
+            last = self._writes[-1].save
         for target, message in messages:
             if last is None:
                 self._send_to(target, message)
             else:
-                self._after.append((last[0], (target, message)))
+                self._after.append(_HeldMessage(last.number, target, message))
 
     def on_synced(self, write_id: int, *, is_electing: bool = False) -> int:
-        """Send the messages that waited for a commit. Return the number of the last durable save, or 0."""
+        """Send the messages that waited for a sync. Return the number of the last save that is now durable, or 0."""
         number = 0
         while self._writes and self._writes[0].write_id <= write_id:
             written = self._writes.popleft()
-            number = written.save[0]
+            number = written.save.number
         if number:
             self._storage.on_durable(written.length)
             self.pace.end(self._actor.now_ns(), has_more=bool(self._writes), is_electing=is_electing)
         if number and self.is_full and not self._refused:
             self.is_full = False
             self._actor.log.info("log_writable", because="there_is_room_again")
-        while self._after and self._after[0][0] <= number:
-            self._send_to(*self._after.popleft()[1])
+        while self._after and self._after[0].number <= number:
+            held = self._after.popleft()
+            self._send_to(held.target, held.message)
         return number
 
     def on_full(self, error: DiskFull) -> bool:
-        """Handle a save for which the disk has no room: remove the rest of it and of those after it, and retry later.
+        """Cut the saves in progress off the journal, and keep them for a retry.
 
-        Returns whether this is the first such save.
+        Return whether the disk was full before.
         """
         is_still_full = self.is_full
         self.is_full = True
@@ -153,12 +176,12 @@ class Saving:
         """Retry the saves that had no free space."""
         refused = self._refused
         self._refused = []
-        for number, write in refused:
-            self.save(number, write)
+        for save in refused:
+            self.save(save.number, save.write)
 
     @asynccontextmanager
     async def hold(self) -> AsyncIterator[None]:
-        """Wait until no save is in progress, and allow none meanwhile; nothing is applied either. Raises `DiskFull`."""
+        """Wait for the saves in progress; then let nothing be saved or applied within the block. Raises `DiskFull`."""
         self.is_held = True
         try:
             while self._writes:

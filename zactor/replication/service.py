@@ -1,8 +1,11 @@
-"""The service of a peer for its clients: their changes go into the log in batches, and each gets its answer.
+"""The state machine of one member: the leader proposes the changes of clients, and every member applies them.
 
-The consensus algorithm, Raft or Paxos, calls `propose` at the end of a turn, and `apply` for each committed entry, then
-`has_applied`. Only the leader serves: from `begin`, when it has applied all that was committed before it led, to `end`
-(Raft thesis 6.4).
+A leader could apply a change at once and replicate it afterwards, but then a query could see a change that is never
+committed. So the machine gets only committed entries, at the leader as at the followers, and a client gets its answer
+from `apply`.
+
+`CoreDriver` calls `propose` at the end of a turn. Raft or Paxos calls `apply` for each committed entry, and then
+`has_applied`. Clients are served only between `begin` and `end`.
 """
 
 from __future__ import annotations
@@ -26,14 +29,18 @@ if TYPE_CHECKING:
     from .member import Member
 
 OVERLAP = 2
-"""With 1, puts of 16 clients and of 256 are slower by 9 and by 7 %."""
+"""The next entry waits until it has this many times the changes that are in flight.
+
+With 1, puts are 7 to 9 % slower.
+"""
 
 
 class Service:
-    """The service of one peer. `applied`: the number of commands that its machine has applied; `time_ns`: the time of
-    the last one.
+    """Proposes and applies the commands of one member.
 
-    `applied_index`: the index in the log up to which all is applied.
+    `applied` counts the commands that the machine has applied, and `time_ns` is the time of the last command.
+    `applied_index` is the index of the last applied entry. `replica` has the changes that wait, and `reads` the
+    queries.
     """
 
     def __init__(self, actor: Member[Any], machine: StateMachine, *, lease_ns: int) -> None:
@@ -43,24 +50,26 @@ class Service:
         self.sessions = Sessions(machine)
         self.replica = RequestHandler(actor, self.sessions, lease_ns=lease_ns)
         self.reads = Reads(actor, machine)
-        self.applied = self.applied_index = self.time_ns = 0
+        self.applied = 0
+        self.applied_index = 0
+        self.time_ns = 0
         self.is_serving = False
         self.leadership: object | None = None
         """The leadership of the core under which the service last began."""
         self._proposed = Proposed()
         self._clock = LogClock(0)
         self.floor = 0
-        """The count of commands at which it has to go on before it makes another change; see `lineage`."""
-        self._rewinds: list[AnswerReceiver] = []  # they wait for the floor
+        """`applied` has to jump to this count before the next change; see `lineage.py`."""
+        self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
 
-    # --- life
+    # --- after a snapshot was loaded
     def start(self, index: int, applied: int, time_ns: int) -> None:
         """Begin with the state of the snapshot on the disk, if there is one."""
         self.applied = applied
         self.applied_index = index
         self.time_ns = time_ns
         self._clock = LogClock(time_ns)
-        self.machine.events()
+        self.machine.events()  # the events of loading are no news
 
     def restored(self, head: InstalledHead) -> None:
         """Go on from the leader's snapshot, which the state machine has just loaded."""
@@ -68,10 +77,10 @@ class Service:
         self.applied_index = head.index
         self.time_ns = head.time_ns
         self._clock.heard(head.time_ns, self._actor.now_ns())
-        self.machine.events()
+        self.machine.events()  # the events of loading are no news
         self.reads.restart()
 
-    # --- what clients want
+    # --- proposing
     def check_writable(self) -> None:
         """Raise `NotLeader` or `NoSpace` if this member can take no change now."""
         self._actor.leading()
@@ -79,12 +88,10 @@ class Service:
             raise error
 
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
-        """Put the waiting changes into the log as one entry. Call this when the entry before is on this peer's disk.
+        """Put the waiting changes into the log as one entry, by the hook `Member.order`. With `no_space`, refuse them.
 
-        These should be `OVERLAP` times as many as those in the log that are not committed. So entries overlap where the
-        way to the others is long (Raft thesis 10.2.2); where it is short they do not come in ever smaller ones, each of
-        which costs as much as a large one. `order` returns where the entry stands, and its mark; or None. `no_space`:
-        disks are full, so that all is refused.
+        A small entry costs as much as a large entry, so the changes wait for `OVERLAP`. Over a slow network enough
+        changes gather meanwhile, and several entries are in flight (Raft thesis 10.2.2).
         """
         replica = self.replica
         if no_space is not None:
@@ -104,7 +111,7 @@ class Service:
             self._proposed.add(*ordered, changes)
 
     def _skip(self, order: Callable[[bytes], tuple[int, object] | None]) -> None:
-        """Propose to skip to the floor, as soon as it is known how far that is."""
+        """Propose the jump to the floor. Its width is known only when no other change is in flight."""
         if self._proposed.count:
             return
         changes = [PendingChange(encode_skip(self.floor - self.applied - 1), CallbackAnswer(_nothing))]
@@ -113,33 +120,34 @@ class Service:
             self._proposed.add(*ordered, changes)
 
     def rewind(self, given: int, answer: AnswerReceiver) -> None:
-        """Go on above the index `given`, and above the time of day. `answer` is told when that is committed."""
+        """Raise the floor above `given` and above the time of day. `answer` is told when the jump is committed."""
         self.floor = max(self.floor, floor_above(max(given, self.applied), self._actor.wall_ns()))
         self._rewinds.append(answer)
 
     def keep_time(self) -> None:
-        """Propose an empty entry for the machine if anything ends by time now."""
+        """Propose an empty change if a lease or the like is due: the machine learns the time only from entries."""
         if self.is_serving and self._timed is not None and self._is_due(self._timed.due_ns):
             self.replica.propose(b"", _nothing)
 
     def _is_due(self, due_ns: int) -> bool:
         return 0 < due_ns <= self._clock.read(self._actor.now_ns(), self._actor.wall_ns())
 
-    # --- what is committed
+    # --- applying
     def apply(self, index: int, mark: object, body: bytes) -> None:
         """Apply an entry to the machine, and answer the clients that wait for it."""
         batch = decode_batch(body)
         changes = self._proposed.take(index, mark)
-        if changes is None:  # the clock has gone on since an entry that was made by it
+        if changes is None:  # an entry of this leader is older than this leader's clock
             self._clock.heard(batch.time_ns, self._actor.now_ns())
-        self.time_ns = time_ns = max(self.time_ns, batch.time_ns)
+        time_ns = max(self.time_ns, batch.time_ns)
+        self.time_ns = time_ns
         answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records)
         self.applied = following - 1
         if changes is not None:
             self.replica.settle(changes, answers)
 
     def has_applied(self, index: int) -> None:
-        """Answer all that waited for the entries up to there."""
+        """Answer the queries and watches that waited for the entries up to `index`."""
         self.applied_index = index
         while self._rewinds and self.applied >= self.floor:
             self._rewinds.pop().reply(None)
@@ -148,15 +156,18 @@ class Service:
         self.reads.on_applied()
         self._actor.on_events(events)
 
-    # --- who leads
+    # --- leadership
     def begin(self) -> None:
-        """Begin to answer clients: all is applied that was committed before this peer led."""
+        """Begin to serve clients. The leader has applied all entries that earlier leaders committed."""
         self.leadership = self._actor.core.leadership
         self.is_serving = True
         self.replica.begin()
 
     def end(self) -> None:
-        """End the service, since this peer no longer leads."""
+        """Stop serving.
+
+        A change in the log fails with `Deposed`, as it may yet be committed; others with `NotLeader`.
+        """
         self.is_serving = False
         error = self._actor.not_leader()
         because = f"{self._actor.ref.name} stopped leading before this was known to be committed"

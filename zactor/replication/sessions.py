@@ -1,11 +1,14 @@
-"""Sessions: they make changes happen exactly once, however often a client sends them.
+"""Sessions, by which a change happens exactly once, however often its client sends it (Raft thesis 6.3). Pure.
 
-`Sessions` wraps a state machine. In the log stand records: a session opens, is over, makes the changes of its submit
-number n; or the host makes a change of its own. The answers of a session are part of the state until it says that it
-has them, so that what is in the log twice is made once, and what is sent again after a restart gets the answers of
-the first time (Raft thesis 6.3). The host asks `check` first, so that in the usual case it is not even logged twice.
+A leader may commit a change and crash before it answers. The client then sends the change to the next leader, and the
+log may have it twice. A table of answers in the leader's memory would have died with that leader. So the answers are
+part of the replicated state: `Sessions` wraps the state machine, skips each repeated submit, and gives the stored
+answers instead. An answer is dropped when the client has acknowledged it.
 
-Pure: the state is that which the log says. What is in progress is known to `check` alone, and is no part of the state.
+For the same reason, sessions open and end by records in the log. Only `under_way` is local to the leader: by it,
+`check` keeps most repetitions out of the log.
+
+An *index* in this file counts commands. One entry of Raft or Paxos has many commands.
 """
 
 from __future__ import annotations
@@ -24,24 +27,24 @@ from zactor.replication.statemachine import Entry, Rewindable, StateMachine
 
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
 
-HOST = 0
-"""The session of the machine's host: it is never opened, and never ends."""
+LEADER_SESSION = 0
+"""The session of the leader's own changes. It is never opened, and never ends."""
 
 PART_SIZE = 256 << 10
 """Bytes of answers in one part of a snapshot, unless a single one is larger."""
 
 
 ANSWER_SIZE = 16
-"""Bytes of an answer in a part besides its content, about."""
+"""About the bytes that an answer takes in a snapshot beside its content."""
 
 
-# --- what is in the log
+# --- records of the log
 class Opened(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """A session begins; its id is the index of this record. Answer: the id."""
+    """Opens a session. The answer is the session's id, which is the index of this record."""
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Submit number `sequence` of a session: changes, each with an index of its own. Answer: the machine's to each."""
+    """Submit number `sequence` of a session. Each change takes an index, and gets an answer of the machine."""
 
     session: int
     sequence: int
@@ -50,21 +53,21 @@ class Changed(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Ended(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A session is over. Answer: None, also when it is not known."""
+    """Ends a session, if the session exists. The answer is None."""
 
     session: int
 
 
 class Own(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A change of the host. Answer: the machine's."""
+    """A change by the leader itself, outside of any session."""
 
     body: bytes
 
 
 class Skipped(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """So many indices are given to nobody: a log that was lost may have given them. Answer: None.
+    """Leaves out `count` indices, which a lost log may have used. The answer is None.
 
-    `is_rewind`: a machine that is `Rewindable` is told.
+    With `is_rewind`, a machine that is `Rewindable` is told.
     """
 
     count: int
@@ -72,7 +75,7 @@ class Skipped(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 SKIPPED = 1 << 36
-"""More changes than any log has lost, and few enough to lose many logs."""
+"""More changes than any log has lost, and few enough that 2^53 has room for many such skips."""
 
 Record: TypeAlias = Opened | Changed | Ended | Own | Skipped
 Answers: TypeAlias = tuple[bytes, ...]
@@ -95,7 +98,7 @@ def encode_end(session: int) -> bytes:
 
 
 def encode_own(body: bytes) -> bytes:
-    """Return the record of a change by the host itself."""
+    """Return the record of a change by the leader itself."""
     return encode(Own(body))
 
 
@@ -104,9 +107,9 @@ def encode_skip(count: int = SKIPPED) -> bytes:
     return encode(Skipped(count, is_rewind=True))
 
 
-# --- what is in a snapshot
+# --- parts of a snapshot
 class SessionPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """A session, or more answers of one."""
+    """A session with some of its answers. A session with many answers takes several parts."""
 
     session: int
     acknowledged_below: int
@@ -122,23 +125,29 @@ _decode_part = decoder(SessionPart | Rest)
 
 
 class Standing(enum.Enum):
-    """The state of a submit at the host that received it."""
+    """The state of a submit that has no answers yet."""
 
     NEW = "new"
-    """Log it."""
+    """The leader has to put the submit into the log."""
     UNDER_WAY = "in progress"
-    """The submit is in the log, or about to be: answer it when that one is answered."""
+    """An earlier attempt is in the log, or about to be. Both attempts get the same answers."""
 
 
 _MAKING: Answers = (b"it is being made",)
-"""A placeholder for the answers to changes that the machine is about to make."""
+"""Stands for the answers of a submit that is gathered for the machine's next `apply`."""
 
-Run: TypeAlias = list[tuple[int, "_Session | None", int, int]]
-"""Records whose changes the machine is given at once: place, session, sequence, count of changes."""
+
+class _Gathered(msgspec.Struct, frozen=True):
+    """A record whose `count` changes wait for the machine's next `apply`. `place` is its position in the batch."""
+
+    place: int
+    session: _Session | None  # None for a change of the leader
+    sequence: int
+    count: int
 
 
 class _Session:
-    """The state of a session: answers that are not acknowledged, by sequence."""
+    """The replicated side of a session: the answers that the client has not acknowledged, by sequence number."""
 
     __slots__ = ("acknowledged_below", "answers", "under_way")
 
@@ -154,7 +163,7 @@ class _Session:
             raise OutOfWindow(f"submit {sequence}; those from {low} to {low + WINDOW - 1} are open")
 
     def begins(self, sequence: int, acknowledged_below: int) -> bool:
-        """Return whether the changes of a logged submit must be made. They count as made from now on."""
+        """Return whether a submit of the log is new. From now on the submit counts as made."""
         below = acknowledged_below if acknowledged_below < sequence else sequence
         if below > self.acknowledged_below:
             self.acknowledge(below)
@@ -185,13 +194,12 @@ class Sessions:
         self._sessions: dict[int, _Session] = {}
 
     def ids(self) -> tuple[int, ...]:
-        """The sessions that are open, the oldest first."""
+        """Return the ids of the open sessions, the oldest first."""
         return tuple(self._sessions)
 
     # --- before the log
     def check(self, submit: Submit) -> Answers | Standing:
-        """Return the answers to a submit, or its state. A new submit must be logged, and counts as in progress from now
-        on.
+        """Return the stored answers to a submit, or else its standing. A `NEW` submit is under way from now on.
 
         Raises `SessionExpired`, `OutOfWindow`.
         """
@@ -201,7 +209,7 @@ class Sessions:
             return answer
         if submit.sequence in session.under_way:
             return Standing.UNDER_WAY
-        # The window moves with the submit itself: what it acknowledges is forgotten first when it is made.
+        # The submit's own acknowledgement moves the window here, though answers are dropped only when it is applied.
         session.refuse_outside(submit.sequence, min(submit.acknowledged_below, submit.sequence))
         session.under_way.add(submit.sequence)
         return Standing.NEW
@@ -220,13 +228,13 @@ class Sessions:
 
     # --- from the log
     def apply(self, index: int, time_ns: int, records: Sequence[bytes]) -> tuple[list[Answer], int]:
-        """Make what these records say, in order; the first change has that index, and all have that time.
+        """Apply one batch of records. The first command gets `index`, and all commands get `time_ns`.
 
-        Returns an answer for each record, and the index after that of the last change. Raises `Corrupt` for a record
-        that no version of this file has written.
+        Return an answer for each record, and the next free index. Consecutive changes reach the machine in one call.
+        Raises `Corrupt` for a record that cannot be decoded.
         """
         answers: list[Answer] = [None] * len(records)
-        run: Run = []
+        gathered: list[_Gathered] = []
         entries: list[Entry] = []
         sessions = self._sessions
         for place, payload in enumerate(records):
@@ -237,31 +245,31 @@ class Sessions:
                 bodies = record.bodies
                 session = sessions.get(number)
                 if session is not None and session.answers.get(sequence) is _MAKING:
-                    self._make(run, entries, answers)
+                    self._make(gathered, entries, answers)  # a repetition within this batch needs the real answers
                 if session is None or not session.begins(sequence, record.acknowledged_below):
                     answers[place] = self._known_answer(record)
                 else:
-                    run.append((place, session, sequence, len(bodies)))
+                    gathered.append(_Gathered(place, session, sequence, len(bodies)))
                     entries += [Entry(at, time_ns, number, body) for at, body in enumerate(bodies, index)]
                 index += len(bodies)
                 continue
             if isinstance(record, Own):
-                run.append((place, None, 0, 1))
-                entries.append(Entry(index, time_ns, HOST, record.body))
+                gathered.append(_Gathered(place, None, 0, 1))
+                entries.append(Entry(index, time_ns, LEADER_SESSION, record.body))
             elif isinstance(record, Skipped):
                 index += record.count
                 if record.is_rewind and isinstance(self.machine, Rewindable):
-                    self._make(run, entries, answers)
+                    self._make(gathered, entries, answers)
                     self.machine.rewound(index)
             else:
-                self._make(run, entries, answers)
+                self._make(gathered, entries, answers)
                 answers[place] = self._open_or_end(index, record)
             index += 1
-        self._make(run, entries, answers)
+        self._make(gathered, entries, answers)
         return answers, index
 
     def _known_answer(self, changed: Changed) -> Answers | Refused:
-        """The answers to changes that are not to be made."""
+        """Return the stored answers to a repeated submit, or the refusal of a submit that is out of date."""
         try:
             session = self._session(changed.session)
             answers = session.answers.get(changed.sequence)
@@ -272,20 +280,22 @@ class Sessions:
         assert answers is not None, "what is in the window and has no answers is to be made"
         return answers
 
-    def _make(self, run: Run, entries: list[Entry], answers: list[Answer]) -> None:
-        if not run:
+    def _make(self, gathered: list[_Gathered], entries: list[Entry], answers: list[Answer]) -> None:
+        """Apply the gathered `entries` in one call, put the machine's answers into `answers`, and gather anew."""
+        if not gathered:
             return
         made = self.machine.apply(entries)
-        at = 0
-        for place, session, sequence, count in run:
-            if session is None:
-                answers[place] = made[at]
+        first = 0
+        for record in gathered:
+            if record.session is None:
+                answers[record.place] = made[first]
             else:
-                answers[place] = its = tuple(made[at : at + count])
-                session.keep(sequence, its)
-            at += count
-        assert at == len(made), "the machine answers each change"
-        run.clear()
+                of_submit = tuple(made[first : first + record.count])
+                answers[record.place] = of_submit
+                record.session.keep(record.sequence, of_submit)
+            first += record.count
+        assert first == len(made), "the machine answers each change"
+        gathered.clear()
         entries.clear()
 
     def _open_or_end(self, index: int, record: Opened | Ended) -> int | None:
@@ -298,16 +308,17 @@ class Sessions:
 
     # --- snapshots
     def snapshot(self) -> Iterator[bytes]:
-        """The sessions with their answers and the machine as they are at this call, in parts; `close` gives it up."""
+        """Return the sessions and the machine as of this call, in parts. Close the iterator to give the snapshot up."""
         held = [
-            (number, known.acknowledged_below, list(known.answers.items())) for number, known in self._sessions.items()
+            SessionPart(number, known.acknowledged_below, dict(known.answers))
+            for number, known in self._sessions.items()
         ]
         parts = self._parts(held, self.machine.snapshot())
-        next(parts)  # to where `close` gives up the machine's
+        next(parts)  # a generator that has not begun would not run its `finally` when it is closed
         return parts
 
     @staticmethod
-    def _parts(held: list[tuple[int, int, list[tuple[int, Answers]]]], rest: Iterator[bytes]) -> Generator[bytes]:
+    def _parts(held: list[SessionPart], rest: Iterator[bytes]) -> Generator[bytes]:
         try:
             yield b""
             yield from _encode_sessions(held)
@@ -318,7 +329,7 @@ class Sessions:
                 close()
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Take over the state of a snapshot. Raises `Corrupt`, and is then of no use."""
+        """Replace the state by a snapshot. Raises `Corrupt`, after which the machine must not be used."""
         sessions: dict[int, _Session] = {}
         remaining = iter(parts)
         while isinstance(part := decoded(_decode_part, next(remaining, b"")), SessionPart):
@@ -328,9 +339,9 @@ class Sessions:
         self._sessions = sessions
 
     def digest(self) -> int:
-        """64 bits that are equal for equal states."""
+        """Return 64 bits that are equal for equal states."""
         held = [
-            (number, known.acknowledged_below, sorted(known.answers.items()))
+            SessionPart(number, known.acknowledged_below, dict(sorted(known.answers.items())))
             for number, known in self._sessions.items()
         ]
         digest = blake2b(self.machine.digest().to_bytes(8, "big"), digest_size=8)
@@ -339,16 +350,16 @@ class Sessions:
         return int.from_bytes(digest.digest(), "big")
 
 
-def _encode_sessions(held: list[tuple[int, int, list[tuple[int, Answers]]]]) -> Iterator[bytes]:
-    for number, acknowledged_below, answers in held:
+def _encode_sessions(held: list[SessionPart]) -> Iterator[bytes]:
+    for whole in held:
         part: dict[int, Answers] = {}
         size = 0
-        for sequence, some in answers:
+        for sequence, some in whole.answers.items():
             if size >= PART_SIZE:
-                yield encode(SessionPart(number, acknowledged_below, part))
+                yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
                 part = {}
                 size = 0
             part[sequence] = some
             size += sum(map(len, some)) + ANSWER_SIZE * len(some)
-        yield encode(SessionPart(number, acknowledged_below, part))
+        yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
     yield encode(Rest())

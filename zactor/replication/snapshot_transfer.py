@@ -1,8 +1,10 @@
-"""Snapshots of one peer: taken to shorten its log, sent to peers that lag, and received from a leader.
+"""The snapshots of one member: taken to shorten its log, sent to peers that lag, and received from a leader.
 
-A snapshot is a file that is read and written in chunks. A receiver goes on as before until the last chunk has come and
-the whole is durable. Then it ignores all peers while its state and its journal are replaced by those of the snapshot.
-The parts that differ between Raft and Paxos are a `Cutting`.
+A large state takes seconds to write, and a member that stopped for so long would cause an election. So the member holds
+still only while it freezes the state and switches to the next journal. Then it writes beside all other work.
+
+A receiver, too, goes on as before until the last chunk has come. Only while it checks the file and replaces its state
+does it ignore its peers. The parts that differ between Raft and Paxos are behind the protocol `Cutting`.
 """
 
 from __future__ import annotations
@@ -19,14 +21,15 @@ if TYPE_CHECKING:
     from .member import Member
 
 CHUNK_SIZE = 1 << 20
-"""Bytes of a chunk."""
 
 CHUNK_S = 5.0
 """Seconds that a chunk may take to the disk of its receiver."""
 
 SHARE = 2
-"""A snapshot is taken when the journal has come to this part of the last one, or to what the setting says if that is
-more: so snapshots write at most so many times what the journals do."""
+"""A journal grows to at least half the size of the last snapshot.
+
+Else a large state would be rewritten all the time.
+"""
 
 JOURNAL_SIZE_MAX = 512 << 20
 """Bytes of a journal after which a snapshot is taken in any case, since the log is in memory, too."""
@@ -47,7 +50,7 @@ class SentHead(Protocol):
 
     @property
     def index(self) -> int:
-        """The index of the last entry that it replaces."""
+        """The index of the last entry that the snapshot replaces."""
 
 
 H = TypeVar("H", bound=SentHead)
@@ -69,7 +72,7 @@ class SnapshotFiles(Protocol[H_contra]):
 
     @property
     def snapshot_size(self) -> int:
-        """Its bytes."""
+        """The bytes of the newest complete snapshot."""
 
     async def prepare(self) -> None:
         """Create the next journal. Raises `DiskFull`."""
@@ -84,11 +87,11 @@ class SnapshotFiles(Protocol[H_contra]):
         """Return bytes of a complete snapshot."""
 
     async def take_chunk(self, source: object, offset: int, chunk: bytes) -> int:
-        """Store bytes of another peer's snapshot. Return how many there are."""
+        """Store a chunk of the leader's snapshot, and return the offset that is wanted next."""
 
 
 class SnapshotPart(Protocol):
-    """A message with a part of a snapshot."""
+    """A message with a chunk of a snapshot."""
 
     @property
     def number(self) -> int:
@@ -96,37 +99,37 @@ class SnapshotPart(Protocol):
 
     @property
     def offset(self) -> int:
-        """Where the part begins."""
+        """The place of the chunk in the snapshot's file."""
 
     @property
     def size(self) -> int:
-        """Bytes of the whole."""
+        """The bytes of the whole file."""
 
     @property
     def data(self) -> bytes:
-        """The part."""
+        """The bytes of the chunk."""
 
 
 class Cutting(Protocol[H]):
-    """The part of a log that works with snapshots."""
+    """The algorithm's side of snapshots: how Raft or Paxos cuts its log at a snapshot."""
 
     rule: str
-    """The section of the paper with this rule."""
+    """The paper's section on snapshots, for log events."""
 
     def head(self) -> H:
         """Return the head of a snapshot of the machine as it is now."""
 
     async def switch(self, head: H) -> None:
-        """Go on in the next journal, with what follows on that snapshot. Raises `DiskFull`."""
+        """Go on in the next journal, with the entries after the snapshot `head`. Raises `DiskFull`."""
 
     def compact(self, index: int) -> None:
-        """Delete the log up to there, since a durable snapshot replaces it."""
+        """Discard the log up to about `index`, which a durable snapshot replaces."""
 
     def chunk(self, number: int, offset: int, size: int, data: bytes) -> Message[int] | None:
         """Return the message for a chunk, or None if this peer no longer leads."""
 
     def target(self, name: str) -> Ref[Any]:
-        """Return the member of that name. Raises `Refused`."""
+        """Return the ref of the member that the core calls `name`. Raises `Refused`."""
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot was sent to a peer, or could not be."""
@@ -136,21 +139,21 @@ class Cutting(Protocol[H]):
 
 
 class Snapshots(Generic[H]):
-    """Takes, sends and receives snapshots. `is_installing`: its state is being replaced."""
+    """Takes, sends and receives the snapshots of one member. `is_installing`: the state is being replaced."""
 
     def __init__(self, actor: Member[Any], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
         self._storage = storage
         self._log = log
         self._is_taking = False
-        self._due = 0  # bytes of journals
+        self._due = 0  # after a failure: the bytes of journals at which to try again
         self._storing = 0  # chunks that are in flight to the disk
-        self._sending: dict[str, bool] = {}  # by peer: whether it has come to need a later snapshot meanwhile
+        self._sending: dict[str, bool] = {}  # by peer: whether the core has asked again during the transfer
         self.is_installing = False
 
-    # --- taken
+    # --- taking
     def look(self) -> None:
-        """Take a snapshot if the journal is long, unless one is being sent, which the next would replace."""
+        """Begin a snapshot if the journal is long. Wait while the last snapshot is being sent: its file would go."""
         usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // SHARE)
         due = max(self._due, min(usual, JOURNAL_SIZE_MAX))
         if self._storage.grown > due and not self._is_busy:
@@ -172,7 +175,7 @@ class Snapshots(Generic[H]):
             await self._write()
             self._due = 0
         except DiskFull as error:
-            # The journals hold it all. The next try is when they have grown as much again.
+            # Nothing is lost, since the journals stay. Try again when they have grown as much again.
             self._due = self._storage.grown + self._actor.snapshot_bytes
             self._actor.log.warning("snapshot_failed", because=str(error))
 
@@ -213,15 +216,16 @@ class Snapshots(Generic[H]):
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
         return head.index
 
-    # --- sent
+    # --- sending
     def send(self, name: str) -> None:
         """Begin to send the snapshot to a peer that needs it."""
-        is_sending = self._sending[name] = name in self._sending
+        is_sending = name in self._sending
+        self._sending[name] = is_sending
         if not is_sending:
             self._actor.after(0.0, SendSnapshot(peer=name))
 
     async def send_to(self, name: str) -> None:
-        """Send the snapshot chunk by chunk, each after the one before was stored."""
+        """Send the snapshot to a peer, with one chunk in flight at a time."""
         try:
             await self._send_chunks(name)
         except Failure as error:
@@ -247,7 +251,7 @@ class Snapshots(Generic[H]):
                 raise Refused("this peer leads no more, or has a newer snapshot")
             offset = await actor.ask(target, actor.roster.stamped(chunk), timeout_s=CHUNK_S)
 
-    # --- taken over
+    # --- installing
     def check(self) -> None:
         """Check whether a chunk can be stored now. Raises `Refused`."""
         if not self._actor.has_group or self._is_taking or self.is_installing:

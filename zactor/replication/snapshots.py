@@ -1,8 +1,9 @@
-"""Snapshots as files on an actor's disk: `snapshot.N`, whole or not there.
+"""The file of a snapshot, `snapshot.N`, which is either whole or absent.
 
-A snapshot is a run of journal records: a head, which says what it stands for, its parts, and an end, which counts
-them. It is written under another name, made durable, and renamed; so whatever bears its name is whole, or was damaged
-since. What the head says is for who keeps the log.
+A snapshot is a row of journal records: a head, the parts of the state, and a trailer. Each record has a checksum, but a
+file that is cut between two records would pass those; so the trailer counts the parts. The file is written under
+another name, synced, and then renamed. So a flaw in a file with the final name is damage, and never the trace of a
+crash.
 """
 
 from __future__ import annotations
@@ -21,13 +22,15 @@ READ_SIZE = 1 << 20
 JOURNAL = "journal."
 SNAPSHOT = "snapshot."
 UNFINISHED = "snapshot.tmp"
+
+# The first byte of each record says what the record is.
 _HEAD = b"h"
 _PART = b"p"
 _END = b"e"
 
 
 class SnapshotTrailer(msgspec.Struct, frozen=True, array_like=True):
-    """How a whole snapshot ends: so many parts with so many bytes."""
+    """The last record of a snapshot: the count of its parts, and their bytes."""
 
     parts: int
     size: int
@@ -43,7 +46,7 @@ class Snapshot(msgspec.Struct):
     def hand_over(self) -> Iterator[bytes]:
         """Yield the parts, which are large, and free each one when the next is needed."""
         while self.parts:
-            yield self.parts.popleft()[1:]
+            yield self.parts.popleft()[len(_PART) :]
 
 
 _decode_end = decoder(SnapshotTrailer)
@@ -59,9 +62,9 @@ class Incoming:
         self._size = 0
 
     async def take(self, source: object, offset: int, chunk: bytes) -> int:
-        """Take bytes of a snapshot; those of another `source` before are forgotten. Returns how many there are now.
+        """Store a chunk of the snapshot `source`, and return the offset that is wanted next.
 
-        So the next ones are wanted from there. Raises `DiskFull`; then there are none.
+        The first chunk of another `source` discards all earlier chunks. Raises `DiskFull`, which discards them, too.
         """
         if source != self._source:
             if offset:
@@ -69,7 +72,7 @@ class Incoming:
             self._source = source
             self._size = 0
             await self._disk.remove(self._file)
-        if source != self._source or offset != self._size:
+        if source != self._source or offset != self._size:  # another chunk may have come during the await
             return self._size
         self._size += len(chunk)
         try:
@@ -102,11 +105,11 @@ async def read_snapshot(disk: Disk, file: str) -> Snapshot:
         size += found.size
         if found.damaged:
             break
-    if rest or len(payloads) < 2 or payloads[0][:1] != _HEAD or payloads[-1][:1] != _END:
+    if rest or len(payloads) < 2 or not payloads[0].startswith(_HEAD) or not payloads[-1].startswith(_END):
         raise Corrupt(f"{file} is not whole: it can be read up to {size} bytes")
-    head = payloads.popleft()[1:]
-    end = _decode_end(payloads.pop()[1:])
-    if end != SnapshotTrailer(len(payloads), sum(map(len, payloads)) - len(payloads)):
+    head = payloads.popleft().removeprefix(_HEAD)
+    end = _decode_end(payloads.pop().removeprefix(_END))
+    if end != SnapshotTrailer(len(payloads), sum(len(payload) - len(_PART) for payload in payloads)):
         raise Corrupt(f"{file} has other parts than it says")
     return Snapshot(head, payloads, size)
 
@@ -114,12 +117,13 @@ async def read_snapshot(disk: Disk, file: str) -> Snapshot:
 async def write_snapshot(disk: Disk, number: int, head: bytes, parts: Iterable[bytes]) -> int:
     """Write a snapshot part by part, durably. Returns its bytes. Raises `DiskFull`."""
     await disk.remove(UNFINISHED)
-    count = size = 0
+    count = 0
+    size = 0
     written = await _write(disk, _HEAD, head)
     for part in parts:
         written += await _write(disk, _PART, part)
-        count = count + 1
-        size = size + len(part)
+        count += 1
+        size += len(part)
     written += await _write(disk, _END, encode(SnapshotTrailer(count, size)))
     await disk.synced()
     await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
@@ -134,7 +138,7 @@ async def _write(disk: Disk, kind: bytes, payload: bytes) -> int:
 
 
 async def remove_older(disk: Disk, oldest: int) -> None:
-    """Remove the snapshots and journals before that number, and what never became a snapshot."""
+    """Remove the snapshots and journals with numbers below `oldest`, and an unfinished snapshot."""
     names = await disk.list()
     for kind in (SNAPSHOT, JOURNAL):
         for older in numbers(names, kind):
@@ -145,6 +149,6 @@ async def remove_older(disk: Disk, oldest: int) -> None:
 
 
 def numbers(names: Iterable[str], kind: str) -> list[int]:
-    """The numbers of the files of one kind, in order."""
+    """Return the numbers of the files whose names begin with `kind`, in ascending order."""
     ends = [name.removeprefix(kind) for name in names if name.startswith(kind)]
     return sorted(int(end) for end in ends if end.isascii() and end.isdigit())

@@ -1,8 +1,8 @@
-"""The shape of a replicated state machine: what is ordered by a log, and by nothing else.
+"""The protocols of a replicated state machine.
 
-The algorithm that orders the log (Raft, Paxos) sees only bytes. The machine sees entries, one after the other,
-and comes to the same state wherever it has seen the same ones: it has no clock, no rng and no disk. The only time
-that it knows is that of its entries, which never goes back along the log and is for people to read.
+Replicas do not exchange their states. They agree on a log, and each applies the same entries in the same order. That
+works only if the machine is deterministic: a look at a clock, a random number or a file would make the replicas differ
+without any error. So the machine knows only its entries. Each entry has a time, which never goes back.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import msgspec
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
-    """One entry of the log. `index` counts from 1, `time_ns` are nanoseconds since 1970, set by who proposed it.
+    """One command for a state machine. `index` counts from 1, and `time_ns` is the log's time since 1970.
 
-    `session` is who asked for it; 0 is whoever runs the machine. The machine's answer is for that session alone.
+    `session` is the session of the client that gets the answer; 0 stands for the leader itself.
     """
 
     index: int
@@ -26,26 +26,24 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class WatchAnswer(msgspec.Struct, frozen=True):
-    """An event: the answer to a watch, by the token that it was given."""
+    """An event that answers the watch with this `token`."""
 
     token: int
     answer: bytes
 
 
 class StateMachine(Protocol):
-    """A state machine, which applies the entries of a log. `apply` never gets more than one batch of the log at once:
-    its entries have one time.
-    """
+    """A deterministic state machine, which applies the entries of a log."""
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
-        """Make the changes of these entries, in order; an answer for each. What cannot be done is an answer, too.
+        """Apply the entries in order, and return an answer for each. Report a refusal as an answer, and do not raise.
 
-        An entry of the host with an empty body says no more than what time it is.
+        All entries of one call have the same time. An empty body from session 0 only tells the machine that time.
         """
         ...
 
     def end_session(self, session: int) -> None:
-        """A session is over: give up what it held. Comes at the same place of the log everywhere."""
+        """Free all that a session holds. Every replica calls this at the same place of the log."""
         ...
 
     def query(self, body: bytes) -> bytes:
@@ -57,38 +55,41 @@ class StateMachine(Protocol):
         ...
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state as it is at this call, in parts, while `apply` goes on. One at a time; `close` it to give it up."""
+        """Return the state as of this call, in parts. `apply` goes on while the parts are read.
+
+        Only one snapshot is open at a time. The iterator is closed if the snapshot is given up.
+        """
         ...
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Take over the state of a snapshot, in the place of one's own. Raises `Corrupt`."""
+        """Replace the state by the parts of a snapshot. Raises `Corrupt`."""
         ...
 
     def digest(self) -> int:
-        """64 bits that are equal for equal states."""
+        """Return 64 bits that are equal for equal states."""
         ...
 
 
 @runtime_checkable
 class Timed(Protocol):
-    """A machine in which something ends by itself, such as a lease: at a time of the log, with the next entry."""
+    """A state machine in which things expire, such as leases. They expire with the first entry after their time."""
 
     @property
     def due_ns(self) -> int:
-        """When something ends: an entry is wanted then, if only an empty one. 0: nothing will."""
+        """The time of the next expiry, or 0. The leader then proposes an entry, if only an empty one."""
         ...
 
 
 @runtime_checkable
 class Watched(Protocol):
-    """A machine that can be asked what has changed. What is watched is no part of the state: a `restore` ends it."""
+    """A state machine whose changes clients can watch. Watches are no part of the state, and `restore` ends them."""
 
     def watch(self, token: int, body: bytes) -> bytes | None:
-        """Answer now, or later by a `WatchAnswer` in `events`. Raises `Refused`."""
+        """Return the answer now, or return None and put a `WatchAnswer` into `events` later. Raises `Refused`."""
         ...
 
     def unwatch(self, token: int) -> None:
-        """Nobody waits for that answer any more. Nothing happens if it was given."""
+        """Forget the watch with this `token`. Do nothing if the watch was answered."""
         ...
 
 
@@ -97,8 +98,8 @@ class Rewindable(Protocol):
     """A machine that has to know when its state went back in time, by `recover` or `restore`."""
 
     def rewound(self, index: int) -> None:
-        """Note that clients may have seen changes that are lost. `index` is above the indices of all of them.
+        """Note that clients may have seen changes that are lost. `index` is above the indices of all those changes.
 
-        It comes at the same place of the log everywhere, and later entries have higher indices.
+        Every replica calls this at the same place of the log, and later entries have higher indices.
         """
         ...

@@ -1,7 +1,7 @@
 """The roles of single-decree Paxos as actors: a `Shell` connects each pure core with messages, disk and time.
 
-`pace` is the time that each takes for a message, about. It is slow enough for a reader, and for proposers to preempt
-each other.
+An actor thinks for about `pace` before it handles a message. That lets a reader follow, and lets proposers preempt each
+other.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class LessonAcceptor(Actor):
 
     @property
     def memory(self) -> AcceptorState:
-        """The state that it would still have after a crash."""
+        """The state that the acceptor would still have after a crash."""
         return self._shell.saved or AcceptorState()
 
     def status(self) -> str:
@@ -82,11 +82,10 @@ class LessonAcceptor(Actor):
 
 
 class LessonProposer(Actor):
-    """A proposer of one value. It proposes its own `value` when it starts, if it has one, and values of `Propose`
-    messages.
+    """A proposer of one value.
 
-    `phase1`, `phase2`: how many acceptors have to promise, and to accept; 0 is a majority. `patience`: how long a
-    ballot may take before it tries another.
+    It proposes `value` when it starts, if that is set, and later the value of each `Propose`. `phase1`, `phase2`: how
+    many acceptors have to promise, and to accept; 0 is a majority. `patience`: how long the first ballot may take.
     """
 
     acceptors: Refs[Prepare | Accept] = link(overflow="drop")
@@ -116,9 +115,10 @@ class LessonProposer(Actor):
         """Propose a user's value. The answer comes when any value is chosen. Raises `Refused` if too many wait."""
         if len(self._asked) >= ASKED_MAX:
             raise Refused(f"{ASKED_MAX} others wait already until something is chosen: are enough acceptors up?")
-        self._asked.append(self.later())
+        later: Later[str] = self.later()
+        self._asked.append(later)
         self._shell.do(self._proposer.propose(message.value))
-        return self._asked[-1]
+        return later
 
     @on
     async def promise(self, message: Promise, envelope: Envelope) -> None:
@@ -157,10 +157,9 @@ class LessonProposer(Actor):
 
 
 class LessonLearner(Actor):
-    """A learner of one value: it finds out which one is chosen, and tells the proposers and the senders of
-    `WhatChosen`.
+    """A learner of one value: it finds out which value is chosen, and tells the proposers.
 
-    `phase1`, `phase2`: as the proposers have them.
+    `phase1` and `phase2` must be the same as at the proposers.
     """
 
     acceptors: Refs[WhatAccepted] = link(overflow="drop")

@@ -32,7 +32,8 @@ class OneValue:
             return None
         for proposal, names in self._accepted.items():
             if self._quorums.has_phase2(names):
-                chosen = self._chosen = self._chosen or proposal
+                chosen = self._chosen or proposal
+                self._chosen = chosen
                 if proposal.value != chosen.value:
                     first = f"{chosen.value} in ballot {chosen.ballot}"
                     return f"P2: two values are chosen, {first} and {proposal.value} in ballot {proposal.ballot}"
@@ -42,9 +43,10 @@ class OneValue:
 def judge_answers(operations: Sequence[Operation]) -> Verdict:
     """Judge the answers to users: all name the same value, or say that none is known."""
     told = [each for each in operations if each.outcome == "ok" and each.call.result is not None]
-    for operation in told:
-        if operation.call.result != told[0].call.result:
-            return Verdict("violation", "users were told of two values", (told[0], operation))
     if not told:
         return Verdict("unknown", "nobody was told of a value")
-    return Verdict("ok", f"{len(told)} answers name {told[0].call.result!r}, and none another")
+    first, *others = told
+    for operation in others:
+        if operation.call.result != first.call.result:
+            return Verdict("violation", "users were told of two values", (first, operation))
+    return Verdict("ok", f"{len(told)} answers name {first.call.result!r}, and none another")

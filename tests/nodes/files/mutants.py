@@ -165,15 +165,15 @@ MUTANTS = (
     Mutant(
         "a change that found no room counts as in progress",
         REPLICA,
-        "            if change.key is not None:\n                self.sessions.withdraw(*change.key)\n",
+        "            if change.submit_id is not None:\n                self.sessions.withdraw(*change.submit_id)\n",
         "",
         7,
     ),
     Mutant(
         "a snapshot forgets which changes were made",
         SESSIONS,
-        "(number, known.acknowledged_below, list(known.answers.items()))",
-        "(number, known.acknowledged_below, [])",
+        "(number, known.acknowledged_below, dict(known.answers))",
+        "(number, known.acknowledged_below, {})",
     ),
     Mutant(
         "a change is sent again under another number",
@@ -197,18 +197,17 @@ MUTANTS = (
     Mutant(
         "a session whose end found no room in the log has no lease any more",
         REPLICA,
-        "            if isinstance(answer, Failure):  # it goes on, and ends by its lease if nobody says more\n"
-        "                self._heard[session] = heard_ns\n",
+        "                self._heard[session] = heard_ns  # the session lives on, until its lease ends it\n",
         "",
     ),
     Mutant(
         "a session that could not be opened is being opened for ever",
         CLIENT,
         "            try:\n"
-        "                # One whose answer is lost holds nothing, and ends by itself.\n"
+        "                # A retry may open a second session, which holds nothing and ends by its lease.\n"
         "                self._session = _Session(await self.ask(OpenSession()))\n"
         "            finally:\n                self._opening = False\n",
-        "            # One whose answer is lost holds nothing, and ends by itself.\n"
+        "            # A retry may open a second session, which holds nothing and ends by its lease.\n"
         "            self._session = _Session(await self.ask(OpenSession()))\n"
         "            self._opening = False\n",
     ),
@@ -349,9 +348,11 @@ MUTANTS = (
     Mutant(
         "a replica that reaches no leader answers from its own names",
         READS,
-        "            self._fail_fetched(asked, error)\n",
-        "            for _, message, later in asked:\n                self._answer(message,"
-        " later) if actor.peers else self._fail([(message, later)])\n",
+        "                parked.later.fail(unavailable)\n",
+        "                if self._actor.peers:\n"
+        "                    self._answer(parked.message, parked.later)\n"
+        "                else:\n"
+        "                    self._fail([(parked.message, parked.later)])\n",
         1,
     ),
     Mutant(

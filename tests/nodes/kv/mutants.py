@@ -90,8 +90,8 @@ MUTANTS = (
     Mutant(
         "members that were cut from the log stay (thesis 4.1)",
         LOG,
-        "        while self._members[-1][0] >= index:\n",
-        "        while self._members[-1][0] > self.last_index + 99:\n",
+        "        while self._configurations[-1].index >= index:\n",
+        "        while self._configurations[-1].index > self.last_index + 99:\n",
     ),
     Mutant(
         "what does not agree with the leader's log is kept (5.3)",
@@ -132,8 +132,8 @@ MUTANTS = (
     Mutant(
         "what was cut while it was written counts as durable (R3)",
         CORE,
-        "        self._saves = deque([(number, min(last, first_index - 1)) for number, last in self._saves])\n",
-        "",
+        "min(save.last_index, first_index - 1)",
+        "save.last_index",
     ),
     Mutant(
         "an entry of an earlier term is committed by counting (5.4.2)",
@@ -174,8 +174,8 @@ MUTANTS = (
     Mutant(
         "what had no room on the disk is written without its beginning",
         SAVING,
-        "        for number, write in refused:\n",
-        "        for number, write in refused[1:]:\n",
+        "        for save in refused:\n",
+        "        for save in refused[1:]:\n",
     ),
     Mutant(
         "what is read of a journal is taken to be on the disk, too (fsyncgate)",
@@ -293,7 +293,7 @@ MUTANTS = (
         "what the leader said is as fresh as its answer",
         READS,
         "self._known = asked_ns, index",
-        "self._known = actor.now_ns(), index",
+        "self._known = self._actor.now_ns(), index",
     ),
     Mutant(
         "a bounded read does not wait for what the leader said",
@@ -318,8 +318,8 @@ MUTANTS = (
     Mutant(
         "a read of the session that waits is answered one command too early",
         READS,
-        "            self._for_commands.add(message.at_least, self._actor.now_ns() + WAIT_NS, message, later)\n",
-        "            self._for_commands.add(message.at_least - 1, self._actor.now_ns() + WAIT_NS, message, later)\n",
+        "self._for_commands.add(message.at_least,",
+        "self._for_commands.add(message.at_least - 1,",
     ),
     Mutant(
         "a client forgets what it saw in watches",
@@ -349,14 +349,14 @@ MUTANTS = (
     Mutant(
         "a question is answered one round of heartbeats too early (thesis 6.4)",
         LEADER,
-        "while self._barriers and self._barriers[0][0] <= confirmed:",
-        "while self._barriers and self._barriers[0][0] <= confirmed + 1:",
+        "while self._barriers and self._barriers[0].round <= confirmed:",
+        "while self._barriers and self._barriers[0].round <= confirmed + 1:",
     ),
     Mutant(
         "who has just begun to lead reads what it knew to be committed before (thesis 6.4)",
         LEADER,
-        "            raft.answer_reads(tokens, max(index, self._first_index))\n",
-        "            raft.answer_reads(tokens, index)\n",
+        "max(barrier.commit_index, self._first_index)",
+        "barrier.commit_index",
     ),
     Mutant(
         "a leader tells others what is committed without asking whether it still leads",
@@ -373,8 +373,8 @@ MUTANTS = (
     Mutant(
         "a follower answers before it has what the leader named",
         READS,
-        "                self._for_index.add(index, until_ns, message, later)\n",
-        "                self._answer(message, later)\n",
+        "                self._for_index.add(index, parked)\n",
+        "                self._answer(parked.message, parked.later)\n",
     ),
     # --- sessions, watches, locks
     Mutant(

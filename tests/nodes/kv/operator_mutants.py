@@ -25,8 +25,9 @@ SHARED = (
     Mutant(
         "remove: a peer counts as alive again one timeout after it has ended",
         REGROUPING,
-        "heard_ns > max(since_ns, self._down_ns.get(node, since_ns))",
-        "(heard_ns > since_ns or node in self._down_ns) and self._down_ns.get(node, 0) < max(heard_ns, since_ns)",
+        "contact.heard_ns > max(since_ns, self._down_ns.get(contact.node, since_ns))",
+        "(contact.heard_ns > since_ns or contact.node in self._down_ns)"
+        " and self._down_ns.get(contact.node, 0) < max(contact.heard_ns, since_ns)",
     ),
     Mutant(
         "replicas: a running peer links only first members",

@@ -50,8 +50,8 @@ MUTANTS = (
     Mutant(
         "an acceptance leaves before it is durable",
         CORE,
-        "                self._send_after.append((source, accepted))\n",
-        "                self._send_now.append((source, accepted))\n",
+        "            self._send_after.append((source, accepted))\n",
+        "            self._send_now.append((source, accepted))\n",
     ),
     Mutant(
         "a leader counts its own acceptor before that has it durably",

@@ -121,8 +121,8 @@ MUTANTS = (
         "to accept a proposal is no promise",
         Acceptor,
         "on_accept",
-        "self.promised, self.accepted = proposal.ballot, proposal",
-        "self.accepted = proposal",
+        "self.promised = proposal.ballot",
+        "pass",
         is_deep=True,
     ),
 )

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from nodes.raft.core import HardState, Raft, RaftReady, RaftSave, RaftSettings, Sent
+from nodes.raft.core import HardState, PendingSave, Raft, RaftReady, RaftSave, RaftSettings, Sent
 from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry
@@ -34,7 +34,7 @@ SILENT: dict[str, Any] = {"roles": [], "_because": ""}
 CLOCKS = {
     "now_ns": 0,
     "heard_ns": 0,
-    "_leader_heard_ns": 0,
+    "leader_heard_ns": 0,
     "_election_ns": CHECK_NS,
     "_heartbeat_ns": BEAT_NS,
     "_transfer_ns": TRANSFER_NS,
@@ -94,8 +94,7 @@ def thaw(frozen: Frozen, core: Raft | None = None) -> Any:
 
 _LEFT_OUT_OF: dict[str, list[tuple[str, Any]]] = {
     "Raft": [
-        (name, (SAME | SILENT | CLOCKS)[name])
-        for name in (*SAME, "roles", "now_ns", "_leader_heard_ns", "_election_ns")
+        (name, (SAME | SILENT | CLOCKS)[name]) for name in (*SAME, "roles", "now_ns", "leader_heard_ns", "_election_ns")
     ],
     "VoteTally": [("_because", "")],
     "RaftLeadership": [(name, CLOCKS[name]) for name in ("_heartbeat_ns", "_transfer_ns", "_check_ns")],
@@ -111,7 +110,7 @@ def started(name: str, hard_state: HardState, entries: tuple[LogEntry, ...]) -> 
 
 
 def turn(peer: Peer, what: Callable[[Raft], object]) -> tuple[Peer, tuple[Sent, ...]]:
-    """Let a core do something, and be its host for a turn. Returns what it is then, and what it sent."""
+    """Let a core do something, and be its actor for a turn. Returns what it is then, and what it sent."""
     core: Raft = thaw(peer.core)
     what(core)
     return _settled(core, peer.hard_state, peer.entries, peer.saves, ())
@@ -173,11 +172,11 @@ def _counted_from_one(
     """Call the oldest write in progress the first, and let heartbeats have no other number than reads wait for."""
     before = core._number - len(saves)
     core._number = len(saves)
-    core._saves = deque((number - before, last) for number, last in core._saves)
+    core._saves = deque(PendingSave(save.number - before, save.last_index) for save in core._saves)
     if core.election is not None and core.election._own_number:
         core.election._own_number -= before
     if core.leadership is not None:
-        last = max((number for number, _, _ in core.leadership._barriers), default=0)
+        last = max((barrier.round for barrier in core.leadership._barriers), default=0)
         core.leadership._round = last
         for progress in core.leadership.progress.values():
             progress.round = min(progress.round, last)

@@ -239,7 +239,7 @@ def test_a_disk_too_full_for_a_snapshot_leaves_the_journals(room: int) -> None:
 def test_the_state_of_another_machine_is_refused() -> None:
     peer = begun()
 
-    with pytest.raises(Corrupt, match=r"is of the machine test\.ledger, this peer hosts other\.one"):
+    with pytest.raises(Corrupt, match=r"is of the machine test\.ledger, this peer runs other\.one"):
         run(RaftStorage(peer.disk, "other.one").recover(lambda _: None))
 
 
