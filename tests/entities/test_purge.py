@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from collections import Counter
 from collections.abc import Iterator
@@ -10,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.entities.customers import Deliver, GetAddress, Leave, Pass, Register
+from tests.entities.customers import AddLetter, Deliver, GetAddress, Leave, Pass, Register
 from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import Served, served
 from zactor import AnswerErased, AsyncClient, Client, Forbidden, PurgeIncomplete, UserError
+from zactor.cli.commands.help import found
 from zactor.entities.purge_messages import PurgeEntities, PurgeRecordings
 
 pytestmark = pytest.mark.live
@@ -93,6 +95,32 @@ def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, c
     eventually(lambda: not grep(shop, "Numbat"))
     eventually(lambda: len(shop.events("recordings_purged")) == purges + 3)
     assert client.erase("people:Numbat", purge=True).erased == ()
+
+
+@pytest.mark.extra
+def test_a_purge_under_load_costs_others_no_answer(shop: Served) -> None:
+    async def work() -> None:
+        async with AsyncClient("served") as busy:
+
+            async def write(key: int) -> None:
+                for count in itertools.takewhile(lambda _: not purges.done(), itertools.count(1)):
+                    assert await busy.ask(f"people:busy{key}", AddLetter(text="x"), PATIENCE_S) == count
+
+            async def purge() -> None:
+                for _ in range(3):
+                    await busy.ask("people:Koala", Register(address="Koala Way"), PATIENCE_S)
+                    await busy.erase("people:Koala", purge=True)
+
+            purges = asyncio.gather(purge(), purge())
+            await asyncio.gather(purges, *map(write, range(16)))
+
+    asyncio.run(work())
+
+    assert grep(shop, "Koala") == []
+
+
+def test_the_manual_has_a_page_for_gdpr() -> None:
+    assert "## Where data lies, and for how long" in found("GDPR")
 
 
 def test_a_purge_names_the_messages_that_an_entity_has_told_and_loses_none(shop: Served, client: Client) -> None:

@@ -95,7 +95,7 @@ async def erase(
     return erasure
 
 
-def _keys_by_node(client: AsyncClient, entities: Iterable[str | Ref[Any]]) -> dict[str, list[str]]:
+def _keys_by_node(client: AsyncClient, entities: Iterable[object]) -> dict[str, list[str]]:
     """Check all addresses before anything is erased. Raises `UserError`, `Forbidden`."""
     book = client.book
     found: dict[str, dict[str, None]] = {}

@@ -13,6 +13,7 @@ are as old as the erasures. A router repeats an ask within seconds, and by then 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.durability.delivery import Channel
@@ -124,7 +125,22 @@ class ShardErasures:
     # --- the timer
     def _set_timer(self, span_ns: int) -> None:
         self._has_timer = True
-        self._kernel.waits.sleep(self._shard.cell, min(span_ns, self._part_ns)).notify = self._on_timer
+        span_ns = min(span_ns, self._part_ns)
+        if span_ns > AFTER_START_NS and self.older_processes():
+            look = partial(self._look_for_upgrade, span_ns - AFTER_START_NS)
+            self._kernel.waits.sleep(self._shard.cell, AFTER_START_NS).notify = look
+        else:
+            self._kernel.waits.sleep(self._shard.cell, span_ns).notify = self._on_timer
+
+    def _look_for_upgrade(self, left_ns: int, _wait: object) -> None:
+        """Sweep soon after the last older process was restarted: only that completes the start of the node."""
+        if not self._shard.is_running:
+            return
+        if self.older_processes():
+            self._set_timer(left_ns)
+        else:
+            self._next = self._collect(Residue.OVERDUE)
+            self._set_timer(AFTER_START_NS)
 
     def _on_timer(self, _wait: object) -> None:
         if not self._shard.is_running:

@@ -41,6 +41,9 @@ FORMER_NAMES = {
 }
 """The present topic for each name that a page or a section had in an earlier version."""
 
+SYNONYMS = {"gdpr": "erasing"}
+"""The page for each word that people look for, and that is the name of no page or section."""
+
 WIDTH_MAX = 110
 """Characters of a line, however wide the window is."""
 
@@ -91,7 +94,7 @@ def found(topic: str) -> str:
     """Return the text for a topic, in Markdown. Raises `UserError` when there is nothing about it."""
     known = pages()
     word = topic.strip("`").removesuffix("()").removeprefix("@")
-    name = word.removesuffix(".md")
+    name = SYNONYMS.get(slug(word), word.removesuffix(".md"))
     if slug(name) in FORMER_NAMES:
         return found(FORMER_NAMES[slug(name)])
     if name in known:
