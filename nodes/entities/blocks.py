@@ -1,13 +1,18 @@
-"""The sorted file: rows in checksummed blocks, with an index at its end. Pure; DESIGN.md has the format.
+"""The sorted file: rows in checksummed blocks, with an index at the end. Pure; DESIGN.md has the format.
 
-The index has the checksum of each block. So a block is copied to the next file as it is, and a read of another place
-is found out. Only the rows of entities are written once: all else has a *twin* at another place of the file.
+A disk may flip a bit, or return another place of the file. A checksum inside each block would miss the second fault,
+since the wrong block is whole in itself. So the index has the checksums. A block then depends on no offset, and a merge
+takes an unchanged block over without decoding it.
 
-`BlockMerge` makes the next file from the one before and the changes since; start there.
+A damaged block of entities fails only these entities, but a shard cannot run without its other rows. So each other
+block, and the index, has a *twin* at another place of the file.
+
+`BlockMerge` makes the next file from the last one and the changes since; start there. `keys` are row keys here.
 """
 
 from __future__ import annotations
 
+import math
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping, Sequence
@@ -32,9 +37,11 @@ PIECE_BLOCKS = 16
 """Blocks that a merge makes before it lets other work run. They take about half a millisecond."""
 
 STEP_ROWS = 512
-"""Most changes that a merge takes in one step."""
+"""Most changes that a merge takes between two chances to yield a piece."""
 
 ROW_OVERHEAD = 4
+"""Bytes of msgpack around a row key and its value, about."""
+
 MAGIC = b"zrows\0\0\1"
 """The first bytes of a locator. The last of them is the format of the file."""
 
@@ -50,9 +57,9 @@ ReadAt: TypeAlias = Callable[[int, int], bytes]
 
 
 class RowBlock(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A block with `count` rows, from the key `first` to `last`. `twin`: the offset of its second copy, or 0.
+    """A block with `count` rows, from the row key `first` to `last`. `twin` is the offset of the twin, or 0.
 
-    `is_lost`: a merge has found it damaged, and has carried on what it read.
+    `is_lost`: a merge has found the block damaged, and has written the damaged bytes into the next file.
     """
 
     first: bytes
@@ -66,17 +73,17 @@ class RowBlock(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def offsets(self) -> tuple[int, ...]:
-        """The places of its copies."""
+        """The offsets of the block and of its twin."""
         return (self.offset, self.twin) if self.twin else (self.offset,)
 
     @property
     def span(self) -> RowSpan:
-        """The rows that it may have."""
+        """The range of row keys that the block covers."""
         return RowSpan(self.first, self.last)
 
     @property
     def is_vital(self) -> bool:
-        """Whether its shard cannot run without it: it has other rows than those of entities."""
+        """Whether the shard needs this block to run. Only the blocks of entities are not vital."""
         return not self.first.startswith(ENTITY)
 
     def is_in(self, content: bytes) -> bool:
@@ -85,7 +92,7 @@ class RowBlock(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class BlockIndex(msgspec.Struct, frozen=True, array_like=True):
-    """The index of a file. `head` says what the file stands for, and belongs to who wrote it."""
+    """The index of a file. `head` is the encoded head of a Raft snapshot, or empty for imported rows."""
 
     head: bytes = b""
     blocks: list[RowBlock] = []
@@ -134,13 +141,13 @@ async def is_frame_whole(size: int, read: Callable[[int, int], Awaitable[bytes]]
         return False
     _, offset, _, index_size, checksum = _LOCATOR.unpack_from(locator)
     end = await read(offset, size - offset)
-    return end[2 * index_size :] == locator and crc32c(end[:index_size]) == checksum == crc32c(
-        end[index_size:-LOCATOR_SIZE]
-    )
+    index = end[:index_size]
+    twin = end[index_size:-LOCATOR_SIZE]
+    return end[2 * index_size :] == locator and crc32c(index) == checksum and crc32c(twin) == checksum
 
 
 def describe_damage(file: str, block: RowBlock, span: RowSpan | None = None) -> str:
-    """Name a damaged block, and the keys of its entities, or else its rows. `span`: only a part of them is missing."""
+    """Describe a damaged block by its first and last entity, or row. `span` narrows that to the missing rows."""
     first_row, last_row = span or block.span
     ends = first_row, last_row + b"\0"  # a gap may end just before a head
     what = "keys" if all(row[:1] == ENTITY and b"\0\0" in row for row in ends) else "rows"
@@ -171,7 +178,7 @@ class BlockWriter:
         return len(self._piece) >= PIECE_BLOCKS
 
     def add(self, keys: list[bytes], values: list[bytes]) -> None:
-        """Add rows that follow on all before."""
+        """Add rows whose row keys are higher than all before."""
         self._keys += keys
         self._values += values
         self._open_size += sum(map(len, keys)) + sum(map(len, values)) + ROW_OVERHEAD * len(keys)
@@ -187,7 +194,7 @@ class BlockWriter:
         self._put(block.first, block.last, block.count, content, block.checksum, is_lost=is_lost)
 
     def take(self) -> bytes:
-        """Return the bytes that follow on those taken before."""
+        """Return the next piece of the file."""
         self._put_twins()
         piece = b"".join(self._piece)
         self._piece = []
@@ -223,10 +230,12 @@ class BlockWriter:
     def _split(self, keys: list[bytes], values: list[bytes]) -> None:
         """Put rows into as few blocks of equal size as hold them."""
         ends = list(accumulate([size + ROW_OVERHEAD for size in map(add, map(len, keys), map(len, values))]))
-        begin = before = 0
+        begin = 0
+        before = 0  # the bytes of the rows before `begin`
         while begin < len(keys):
             rest = ends[-1] - before
-            share = rest / -(-rest // self._block_size)
+            blocks_left = math.ceil(rest / self._block_size)
+            share = rest / blocks_left
             end = min(bisect_left(ends, before + share) + 1, len(keys))
             if end - 1 > begin and ends[end - 1] - before > self._block_size:
                 end -= 1
@@ -265,7 +274,7 @@ class BlockMerge:
     def through(self, block: RowBlock, content: bytes) -> Iterator[bytes]:
         """Merge all up to the end of a block, and yield the pieces that are ready.
 
-        A damaged block stays damaged. The changes of its rows go with it, since nobody can read them.
+        A damaged block stays damaged. The changes in its range are dropped, since no scan gets past the damage.
         """
         writer = self._writer
         yield from self._new_rows(bisect_left(self._keys, block.first, self._next))
@@ -315,9 +324,9 @@ class BlockMerge:
         changes = self._changes
         writer = self._writer
         while self._next < end:
-            step = self._keys[self._next : min(end, self._next + STEP_ROWS)]
-            self._next += len(step)
-            for key in step:
+            portion = self._keys[self._next : min(end, self._next + STEP_ROWS)]
+            self._next += len(portion)
+            for key in portion:
                 value = changes[key]
                 place = bisect_left(keys, key)
                 if place < len(keys) and keys[place] == key:
@@ -328,7 +337,7 @@ class BlockMerge:
                 elif value is not None:
                     keys.insert(place, key)
                     values.insert(place, value)
-            done = len(keys) if self._next == end else bisect_right(keys, step[-1])
+            done = len(keys) if self._next == end else bisect_right(keys, portion[-1])
             writer.add(keys[:done], values[:done])
             del keys[:done], values[:done]
             if writer.is_due:

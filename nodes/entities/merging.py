@@ -1,9 +1,16 @@
-"""The snapshots of a copy. To take one is to merge the table's file with the changes since, beside all other work."""
+"""Decides when a copy merges, and sends and receives sorted files. A merge is the copy's way to take a snapshot.
+
+Without snapshots the journal would grow for ever, and each start would read all of it. A Raft peer writes its state
+from memory, but a shard may be larger than the memory. So a merge streams the last sorted file through the changes
+since, beside all other work. Each merge writes the whole shard, so a larger shard waits for a longer journal.
+
+Damage (`scrubbing.py`) and erased entities (`reclaiming.py`) ask for a merge earlier, by `rewrite`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from nodes.raft.snapshots import RaftSnapshots
 from nodes.raft.storage import RaftHead
@@ -23,6 +30,13 @@ ENTRIES_MAX = 4096
 
 class DamagedSnapshot(Refused):
     """The file that a copy has received fails its checks, so the file of its sender may be damaged."""
+
+
+class _Refusal(NamedTuple):
+    """The reason why a snapshot was not installed. `identity` is the snapshot's sender, number and size."""
+
+    identity: tuple[str, int, int]
+    error: Refused
 
 
 class ShardCutting(RaftSnapshots):
@@ -48,22 +62,22 @@ class ShardSnapshots(Snapshots[RaftHead]):
     """Merges, sends and receives the sorted files of one copy."""
 
     _actor: ShardCopy
-    _is_suspect = False  # a file is damaged, or another copy has found it so
-    _refused: tuple[object, Refused] | None = None  # the last snapshot that was not installed, and why
+    _must_rewrite = False  # a file is damaged, or has erased entities
+    _refused: _Refusal | None = None
 
     def look(self) -> None:
-        """Merge if the journal is long, or the file has to be checked. The parts of one record are not separated."""
+        """Begin a merge if the journal is long or a rewrite is wanted, unless a snapshot is in progress."""
         watcher = self._actor.storage.watcher
         if watcher is not None:
             watcher.on_applied()
-        if (self._is_suspect or self._is_long) and not self._is_busy:
-            self._is_suspect = False
+        if (self._must_rewrite or self._is_long) and not self._is_busy:
+            self._must_rewrite = False
             self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())
 
     def rewrite(self) -> None:
         """Merge as soon as possible, however short the journal is."""
-        self._is_suspect = True
+        self._must_rewrite = True
         self.look()
 
     @property
@@ -71,10 +85,12 @@ class ShardSnapshots(Snapshots[RaftHead]):
         actor = self._actor
         storage = actor.storage
         enough = actor.snapshot_bytes
-        if storage.grown <= max(self._due, storage.snapshot_size // SHARE) or actor.records.joiner.first_index:
+        if storage.grown <= max(self._due, storage.snapshot_size // SHARE):
+            return False
+        if actor.records.joiner.first_index:  # the next journal would have to carry the parts of an unfinished record
             return False
         if not storage.snapshot_number:
-            # Shards grow alike. Their first merges are spread, or all would have their most in memory at one time.
+            # Shards grow alike. Without this spread, all journals of a process would peak in memory together.
             enough = enough * (actor.shard + 1) // actor.host.sharding.shards
         return storage.grown > enough or actor.applied_index - storage.snapshot_index > ENTRIES_MAX
 
@@ -102,7 +118,7 @@ class ShardSnapshots(Snapshots[RaftHead]):
     async def _write_now(self) -> int:
         actor = self._actor
         storage = self._actor.storage
-        self._is_suspect = False
+        self._must_rewrite = False
         grown = storage.grown
         table = storage.table
         if storage.watcher is not None:
@@ -112,9 +128,9 @@ class ShardSnapshots(Snapshots[RaftHead]):
             async with actor.saving.hold():
                 residue = table.residue
                 head = self._log.head()
-                changes = table.begin_merge()
+                changes, row_keys = table.begin_merge()
                 await self._log.switch(head)
-            await storage.merge(head, *changes)
+            await storage.merge(head, changes, row_keys)
         finally:
             table.give_up_merge()
         if residue is Residue.PURGED:
@@ -128,31 +144,31 @@ class ShardSnapshots(Snapshots[RaftHead]):
         return head.index
 
     async def send_to(self, name: str) -> None:
-        """Send the file. If it comes damaged, merge: that reads each block, and repairs it or finds it lost."""
+        """Send the sorted file. If the receiver finds damage, merge: a merge reads and repairs each block."""
         await super().send_to(name)
-        if self._is_suspect:
+        if self._must_rewrite:
             self.look()
 
     async def _send_chunks(self, name: str) -> None:
         try:
             await super()._send_chunks(name)
         except DamagedSnapshot:
-            self._is_suspect = True
+            self._must_rewrite = True
             raise
 
     async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
         """Store a chunk, and return the offset of the next one. Raises `Refused`, `DiskFull`.
 
-        To check a large file may take longer than its sender waits. So its next attempt gets the refusal, too.
+        The check of a large file may outlast the sender's timeout. So the sender's next attempt gets the refusal, too.
         """
         identity = source, chunk.number, chunk.size
         refused = self._refused
         self._refused = None
-        if refused is not None and refused[0] == identity:
-            raise refused[1]
+        if refused is not None and refused.identity == identity:
+            raise refused.error
         try:
             return await super().take_chunk(chunk, source)
         except Refused as error:
             kind = DamagedSnapshot if isinstance(error.__cause__, Corrupt) else Refused
-            self._refused = identity, kind(str(error))
+            self._refused = _Refusal(identity, kind(str(error)))
             raise kind(str(error)) from None

@@ -1,8 +1,11 @@
-"""Records of a shard as entries of the log: how they are proposed, and how each copy applies them to its table.
+"""Puts the records of a shard into the Raft log, and applies committed entries to the table of each copy.
 
-An entry has all records that waited, as one set of changes. Changes that are too large for one entry take several
-in a row, and count when the last of them is applied. Records are never refused: they wait in order until the log takes
-them, or the term ends. So no record is committed without those before it. One batch of records is in flight at a time.
+A shard runs ahead of the commit, so each record builds on all records before. A Raft peer refuses a client's change
+when the disk is full or the leader changes. A shard could not undo one refused record in the middle. So records are
+never refused: they wait in order until the log takes them, or the end of the term discards them all.
+
+One *batch* is in flight at a time, with the changes of all records that waited. A batch that is too large for one entry
+takes several entries in a row, and counts when the last one is applied.
 """
 
 from __future__ import annotations
@@ -31,8 +34,9 @@ if TYPE_CHECKING:
 PART_SIZE = 1 << 20
 """Most bytes of changes in one entry."""
 
-LAST, MORE = b"\0", b"\1"
-"""The first byte of an entry: whether the changes end in it."""
+LAST = b"\0"
+MORE = b"\1"
+"""The first byte of an entry: the batch ends in this entry, or goes on in the next."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(dict[bytes, bytes | None]).decode
@@ -46,10 +50,11 @@ def bodies_of(changes: RowChanges) -> list[bytes]:
 
 
 class PartJoiner:
-    """Joins the entries of the log to changes. `first_index`: where the changes begin that have not ended, or 0."""
+    """Joins the entries of the log to batches. `first_index` is the first entry of an unfinished batch, or 0."""
 
     def __init__(self) -> None:
-        self.first_index = self._term = 0
+        self.first_index = 0
+        self._term = 0
         self._parts: list[bytes] = []
 
     def note_term(self, term: int) -> None:
@@ -60,7 +65,10 @@ class PartJoiner:
             self._parts = []
 
     def take(self, index: int, term: int, body: bytes, known: RowChanges | None = None) -> RowChanges | None:
-        """Return the changes that end with this entry, if any do; they may be `known`. Raises `Corrupt`."""
+        """Return the changes of the batch that ends with this entry, or None. Raises `Corrupt`.
+
+        A leader passes its own batch as `known`, and saves the decoding.
+        """
         self.note_term(term)
         if body[:1] == MORE:
             self.first_index = self.first_index or index
@@ -102,6 +110,13 @@ class Confirmations(Reads):
         self._turn.append((None, cast("Any", answer)))
 
 
+class _Batch(msgspec.Struct):
+    """The changes of several records, with the function that each record calls after the commit."""
+
+    changes: RowChanges
+    dones: list[Callable[[], None]]
+
+
 class RecordService(Service):
     """The records of one copy, in the place of the changes of clients."""
 
@@ -116,18 +131,18 @@ class RecordService(Service):
         self.discard()
 
     def discard(self) -> None:
-        """Forget the records that are not committed: the shard has ended. Those in the log may still be applied."""
+        """Forget the uncommitted records, since the shard has ended. Entries in the log may still be applied."""
         self._changes: RowChanges = {}  # of the records that wait
         self._dones: list[Callable[[], None]] = []
-        self.may_propose = False  # it is their turn
-        self._batch: tuple[RowChanges, list[Callable[[], None]]] | None = None  # the records in flight
+        self.may_propose = False  # the pacer has given this shard its turn
+        self._batch: _Batch | None = None  # the records in flight
         self._bodies: deque[bytes] = deque()  # of that batch, which the log has not taken yet
         self._began_ns = 0
 
     @property
     def has_erasure(self) -> bool:
         """Whether a record that is not committed yet erases something."""
-        in_flight, _ = self._batch or ({}, [])
+        in_flight = {} if self._batch is None else self._batch.changes
         return bool(residue_of(self._changes) or residue_of(in_flight))
 
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> bool:
@@ -137,12 +152,12 @@ class RecordService(Service):
         return len(self._dones) == 1 and self._batch is None
 
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
-        """Put the waiting records into the log, as far as it takes them."""
+        """Put the waiting records into the log, until the log takes no further entry."""
         if no_space is not None:
             return
         if self.may_propose:
             self._bodies += bodies_of(self._changes)
-            self._batch = (self._changes, self._dones)
+            self._batch = _Batch(self._changes, self._dones)
             self._began_ns = self._copy._cell.kernel.now_ns
             self._changes = {}
             self._dones = []
@@ -151,17 +166,20 @@ class RecordService(Service):
             self._bodies.popleft()
 
     def apply(self, index: int, mark: object, body: bytes) -> None:
-        """Apply an entry to the table. While this copy serves, each entry is of its batch."""
-        known, dones = self._batch or (None, [])
+        """Apply an entry to the table. While this copy serves, each entry belongs to the batch in flight."""
+        batch = self._batch
+        known = None if batch is None else batch.changes
         changes = self.joiner.take(index, cast("int", mark), body, known)
         if changes is None:
             return
         self._copy.table.apply(changes)
         self.applied += 1
         self._batch = None
-        if known is not None and self._dones:
+        if batch is None:
+            return
+        if self._dones:
             self._copy.committer.commit_after_rest(self._began_ns)
-        for done in dones:
+        for done in batch.dones:
             done()
 
     def has_applied(self, index: int) -> None:
@@ -172,7 +190,7 @@ class RecordService(Service):
 
     @property
     def whole_index(self) -> int:
-        """The index of the log that the table stands for. Entries behind it may be the parts of one record."""
+        """The last entry whose changes the table has. Later applied entries are parts of an unfinished batch."""
         return self.joiner.first_index - 1 if self.joiner.first_index else self.applied_index
 
     def restored(self, head: InstalledHead) -> None:

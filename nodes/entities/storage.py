@@ -1,7 +1,10 @@
 """The files of a copy: the journals of a Raft peer, and snapshots that are sorted files. DESIGN.md has the format.
 
-A snapshot is never read whole, except to check one that another copy has sent. The `table` always uses the newest
-snapshot, and an older one is removed only after that.
+A Raft peer loads its snapshot at each start. For a shard that would take too long, and too much memory. So a start
+reads only the index, and the `table` reads blocks from the newest snapshot while it runs. Therefore a merge syncs and
+renames the next file, then switches the table to that file, and only then removes the older files.
+
+A read may go wrong while the file is whole. To call that damage could cost rows, so each failed read is repeated.
 """
 
 from __future__ import annotations
@@ -105,8 +108,10 @@ class ShardStorage(RaftStorage):
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
         """Raise `UserError` for the files of another sharding: they are not damaged, and must not be given up."""
         if machine != self._machine and machine.startswith(MACHINE):
-            (_, place, sort), (_, wanted_place, wanted_sort) = machine.split(), self._machine.split()
-            (shard, shards), (wanted_shard, wanted) = place.split("/"), wanted_place.split("/")
+            _, place, sort = machine.split()
+            _, wanted_place, wanted_sort = self._machine.split()
+            shard, shards = place.split("/")
+            wanted_shard, wanted = wanted_place.split("/")
             where = f"state/{self._folder}"
             if sort != wanted_sort:
                 was = "with keyed=True" if sort == "keyed" else "without keyed=True"
@@ -146,7 +151,7 @@ class ShardStorage(RaftStorage):
 
     async def _read_index(self, file: str) -> tuple[BlockIndex, int]:
         """Return the index of a file, and its size. Raises `Corrupt`."""
-        for _ in range(READS // 2 - 1):  # each attempt reads both copies
+        for _ in range(READS // 2 - 1):  # each attempt reads the index and its twin
             with suppress(Corrupt):
                 return await self._find_index(file)
         return await self._find_index(file)
@@ -170,7 +175,7 @@ class ShardStorage(RaftStorage):
     async def found(self, members: Members) -> RaftDiskState:
         """Begin the files of a new group, with `FIRST_ROWS` if that is there. Raises `DiskFull`, `Corrupt`.
 
-        If it does not return, the caller removes journal and snapshot before the folder is used again.
+        After a failure, the caller removes journal and snapshot before the folder is used again.
         """
         self.forget()
         if await self._disk.size(FIRST_ROWS) is None:
@@ -186,7 +191,8 @@ class ShardStorage(RaftStorage):
 
     async def use_first_rows(self) -> None:
         """Give the table the rows of `FIRST_ROWS`. Raises `Corrupt`."""
-        self.table.replace(FIRST_ROWS, (await self._read_index(FIRST_ROWS))[0].blocks)
+        index, _ = await self._read_index(FIRST_ROWS)
+        self.table.replace(FIRST_ROWS, index.blocks)
 
     # --- the log
     def save_now(self, hard_state: HardState, save: RaftSave) -> bool:
@@ -241,7 +247,7 @@ class ShardStorage(RaftStorage):
                 try:
                     self._on_damage(block)
                 except Corrupt as error:
-                    unsettled = unsettled or error  # it reads on, so that all damage is repaired at once
+                    unsettled = unsettled or error  # the merge reads on, so that all damage is repaired at once
             if unsettled is not None:
                 continue
             if is_whole and not (cleared and cleared_in(block, cleared)):
@@ -280,7 +286,7 @@ class ShardStorage(RaftStorage):
 
     # --- a snapshot from another copy
     async def check_taken(self) -> tuple[RaftHead, Iterator[bytes]]:
-        """Check each block of a received snapshot, and make it durable. Raises `Corrupt`. It has no parts."""
+        """Check and sync a received snapshot. Raises `Corrupt`. No parts are returned: the rows stay in the file."""
         self._incoming.end()
         index, size = await self._read_index(TAKEN)
         head = self._head_of(index, TAKEN)
@@ -311,12 +317,10 @@ class BlockReader:
         self._window = b""
 
     async def read(self, block: RowBlock) -> bytes:
-        """Return a block from the first of its copies that is whole; else the bytes that were read last."""
+        """Return the bytes of a block, or of its twin. If both are damaged, return the bytes of the last read."""
         if not self._offset <= block.offset <= self._offset + len(self._window) - block.size:
-            self._offset, self._window = (
-                block.offset,
-                await self._read(block.offset, max(block.size, self._window_size)),
-            )
+            self._window = await self._read(block.offset, max(block.size, self._window_size))
+            self._offset = block.offset
         begin = block.offset - self._offset
         content = self._window[begin : begin + block.size]
         same = 0  # damage reads alike each time, and reads that go wrong do not

@@ -1,9 +1,13 @@
-"""The rows of a shard: a sorted file, and in memory the changes since it was written. Pure, but for a given `read`.
+"""The rows of a shard: a sorted file, and in memory the changes since that file was written. Pure, but for `read`.
 
-The changes stay in memory while a merge writes them to the next file, so a merge that fails changes nothing here.
+A shard may be larger than the memory, and a handler must never wait for the disk. So a scan reads only blocks that the
+page cache has. For other blocks the scan raises `NotCached`, and the caller fetches them and scans again.
 
-A block that was found damaged has a patch in its place (`patches.py`). The rows of an entity that was *cleared* do not
-count in the file, so it can be erased without being read.
+A merge takes many turns, and may fail. If the merge took the changes away, scans would miss them meanwhile. So the
+changes stay here until `end_merge`, which drops only the changes that no later record has replaced.
+
+A damaged block has a patch in its place (`patches.py`). The file's rows of a *cleared* entity do not count, so a
+damaged entity can be erased without being read. In this file a `key` is a row key, not the key of an entity.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+import msgspec
 from sortedcontainers import SortedList
 
 from zactor.durability.entries import PARKED
@@ -48,13 +53,14 @@ def residue_of(changes: RowChanges) -> Residue:
 def rows_known_in(
     block: RowBlock, content: bytes, patches: Mapping[RowBlock, BlockPatch], cleared: Collection[bytes]
 ) -> tuple[dict[bytes, bytes], list[RowSpan]]:
-    """Return the rows of a block that was read, or else those of its patch, and its gaps; without cleared entities."""
+    """Return the rows and the gaps of a block, without cleared entities. A damaged block has only its patch."""
     gaps: list[RowSpan] = []
     if block.is_in(content):
         rows = dict(zip(*decode_block(content), strict=True))
     else:
-        patch = patches.get(block)
-        rows, gaps = ({}, [block.span]) if patch is None else (patch.rows, patch.gaps)
+        patch = patches.get(block) or BlockPatch({}, [block.span])
+        rows = patch.rows
+        gaps = patch.gaps
     heads = cleared_in(block, cleared)
     if heads:
         return {row: value for row, value in rows.items() if not row.startswith(heads)}, without_entities(gaps, heads)
@@ -66,8 +72,15 @@ def cleared_in(block: RowBlock, cleared: Collection[bytes]) -> tuple[bytes, ...]
     return tuple([head for head in cleared if head <= block.last and block.first < head + END])
 
 
+class _DecodedBlock(msgspec.Struct, frozen=True):
+    """The block that was read last. Scans of neighbouring entities mostly need the same one."""
+
+    block: RowBlock
+    rows: BlockRows
+
+
 class RowTable:
-    """Rows by their keys. `read` returns bytes of a file if that needs no waiting, and else None."""
+    """The rows of one copy. `read` returns bytes of a file, or None if the read would have to wait."""
 
     def __init__(self, read: Callable[[str, int, int], bytes | None]) -> None:
         self._read = read
@@ -76,13 +89,13 @@ class RowTable:
         self.replace("", ())
 
     def replace(self, file: str, blocks: Sequence[RowBlock]) -> None:
-        """Have the rows of that file, and no others."""
+        """Begin again with the rows of a file, and without changes."""
         self._merging: RowChanges | None = None
         self.residue = Residue.NONE
-        """The residue of the changes since the last merge has begun, or since the last one that has not failed."""
+        """The erasures that wait for a merge. A merge takes them over, and gives them back if it fails."""
         self._merging_residue = Residue.NONE
         self.cleared: dict[bytes, object] = {}
-        """The heads of cleared entities, each with an object that differs for each time."""
+        """The heads of cleared entities, each with a new mark, by which `end_merge` notices a second clearing."""
         self._merging_cleared: dict[bytes, object] = {}
         self._use(file, blocks, {})
 
@@ -91,19 +104,19 @@ class RowTable:
         self.blocks = blocks
         self.changes = changes
         self.patches = {each: BlockPatch({}, [each.span]) for each in blocks if each.is_lost}
-        """Each block that is known to be damaged, with what is known of its rows."""
+        """The damaged blocks that were found, each with the rows that other copies have given."""
         self.vital_loss = self._find_vital_loss()
         """The damage for which every scan fails, or ""."""
         self.merging_patches: dict[RowBlock, BlockPatch] = {}
         self._lasts = [block.last for block in blocks]
         self._sorted: SortedList[bytes] = SortedList()  # the keys of the changes; a copy that never scans never sorts
         self._unsorted = set(changes)
-        self._recent: tuple[RowBlock, BlockRows] | None = None
+        self._recent: _DecodedBlock | None = None
         self.fetched.clear()
 
     # --- damage
     def set_patch(self, block: RowBlock, patch: BlockPatch) -> None:
-        """Note that a block is damaged, and what is known of its rows."""
+        """Put a patch in the place of a damaged block."""
         self.patches[block] = patch
         self._recent = None
         if block.is_vital:
@@ -130,7 +143,7 @@ class RowTable:
         return [block for block in blocks if overlap(block.span, span)]
 
     def known_rows(self, span: RowSpan, contents: Mapping[RowBlock, bytes]) -> tuple[dict[bytes, bytes], list[RowSpan]]:
-        """Return the rows of a span as they are now, and its gaps. `contents` are its blocks, as they were read."""
+        """Return the present rows and the gaps of a span. `contents` has the bytes of the span's blocks."""
         both: RowChanges = {}
         gaps: list[RowSpan] = []
         for block, content in contents.items():
@@ -160,7 +173,7 @@ class RowTable:
             known[key] = value
 
     def _clear(self, head: bytes, changes: RowChanges) -> None:
-        """Remove all rows of an entity, except those that the same record gives it."""
+        """Remove all rows of an entity. The same record may store the entity again, and these rows stay."""
         for key in list(self._in_order().irange(head, head + END)):
             self._forget(key)
         self.cleared[head] = object()
@@ -189,7 +202,7 @@ class RowTable:
 
     # --- a merge
     def begin_merge(self) -> tuple[RowChanges, list[bytes]]:
-        """Return the changes as they are now, and their keys in order."""
+        """Return the changes so far for the next file, and their row keys in order."""
         self._merging = dict(self.changes)
         self._merging_cleared = dict(self.cleared)
         self._merging_residue = self.residue
@@ -209,7 +222,7 @@ class RowTable:
         self._merging = None
 
     def end_merge(self, file: str, blocks: Sequence[RowBlock]) -> None:
-        """Go on with the file that has the changes of `begin_merge`. Those that were made since stay in memory."""
+        """Go on with the file that has the changes of `begin_merge`. Later changes stay in memory."""
         merged = self._merging
         self._merging = None
         assert merged is not None, "a merge was begun"
@@ -230,9 +243,11 @@ class RowTable:
         blocks = self.blocks
         changed: Iterator[bytes] = self._in_order().irange(start, end, (True, False))
         key = next(changed, end)
-        first = number = bisect_left(self._lasts, start)
+        first = bisect_left(self._lasts, start)
+        number = first
         found: list[tuple[bytes, bytes]] = []
         while True:
+            # First come the changed rows before the next block, and then the block with the changes in its range.
             border = min(blocks[number].first, end) if number < len(blocks) else end
             while key < border and len(found) < limit:
                 if (value := changes[key]) is not None:
@@ -256,8 +271,10 @@ class RowTable:
                 both: RowChanges = dict(stored)
                 wanted = limit - len(found)
                 while key < end and key <= block.last and wanted:
-                    both[key] = value = changes[key]
-                    wanted -= value is not None
+                    value = changes[key]
+                    both[key] = value
+                    if value is not None:
+                        wanted -= 1
                     key = next(changed, end)
                 found += sorted([(each, value) for each, value in both.items() if value is not None])
             else:
@@ -270,30 +287,31 @@ class RowTable:
                 raise DamagedRows(describe_damage(self.file, block, gap), gap.first, gap.last)
 
     def _rows_of(self, block: RowBlock) -> BlockRows | None:
-        if self._recent is not None and self._recent[0] is block:
-            return self._recent[1]
+        if self._recent is not None and self._recent.block is block:
+            return self._recent.rows
         content = self.fetched.get(block) if self.fetched else None
         if self.patches and block in self.patches:
             if self.patches[block].is_awaited:
-                return None  # who fetches it waits for the other copies
+                return None  # the fetch waits for the rows of the other copies
             content = b""
         elif content is not None and not block.is_in(content):
             raise DamagedRows(describe_damage(self.file, block), block.first, block.last)
         elif content is None:
             content = self._read(self.file, block.offset, block.size)
             if content is None or not block.is_in(content):
-                return None  # who fetches it tries again, and tries its twin
+                return None  # the fetch reads the block again, and its twin
         if content and not self.cleared:
-            self._recent = block, decode_block(content)
+            self._recent = _DecodedBlock(block, decode_block(content))
         else:
             rows, _ = rows_known_in(block, content, self.patches, self.cleared)
             keys = sorted(rows)
-            self._recent = block, (keys, [rows[key] for key in keys])
-        return self._recent[1]
+            self._recent = _DecodedBlock(block, (keys, [rows[key] for key in keys]))
+        return self._recent.rows
 
     def _ahead(self, number: int, end: bytes, count: int) -> Iterator[RowBlock]:
-        """Yield the blocks from that one on that a scan needs for so many rows, if none of them is removed."""
-        size, count = 0, count + self.blocks[number].count  # the scan may begin at the end of the first one
+        """Yield the blocks from `number` on that hold `count` rows, so that one fetch serves the whole scan."""
+        size = 0
+        count += self.blocks[number].count  # the scan may begin at the end of the first block
         while number < len(self.blocks) and self.blocks[number].first < end and count > 0 and size < FETCH_SIZE_MAX:
             block = self.blocks[number]
             yield block

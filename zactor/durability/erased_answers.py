@@ -15,8 +15,9 @@ _NONE = b"\xc0"  # in msgpack
 
 def erased_answer(kept: Any, failure: type[Failure], text: str) -> Any:
     """Return a kept answer without its content, as that failure. The answer None has no content, and stays."""
-    if kept[0] == NotYet.wire:  # a router understands this one, and then asks the run for its result
+    kind, content, *_ = kept
+    if kind == NotYet.wire:  # a router understands this one, and then asks the run for its result
         return NotYet.wire, "ask again", ""
-    if len(kept) == 2 and kept[1] == _NONE:
+    if content == _NONE:
         return kept
     return failure.wire, text, ""

@@ -1,9 +1,11 @@
-"""Idempotency keys: an ask with a key takes effect once, whoever repeats it and whenever.
+"""An ask with an idempotency key takes effect once, whoever repeats the ask and whenever. Pure.
 
-Such an ask is number 0 of a session whose name is made from the key. No other session has that number. A process of
-zactor 0.1.0 takes it for an ask that it has forgotten, so it refuses the ask and runs no handler.
+A session protects an ask only while its client lives, so a program that asks again after a crash names the ask.
+A new field on the wire would not do: a process of zactor 0.1.0 would ignore the field, and run the handler twice. So
+the ask is number 0 of a session whose name is made from the idempotency key. No other session has that number. An old
+process takes the ask for a forgotten one, and refuses it.
 
-This module has the names of these sessions. `idempotent_answers.py` keeps the answers. Pure.
+This module has the names of these sessions. `idempotent_answers.py` keeps the answers.
 """
 
 from __future__ import annotations
@@ -13,10 +15,10 @@ from typing import NamedTuple
 from zactor.errors import Failure, Refused, UserError
 
 KEY_SIZE_MAX = 255
-"""Bytes of a key."""
+"""Bytes of an idempotency key."""
 
 PREFIX = "$-"
-"""The start of the name of a key's session. It sorts before all other sessions: see `FORGOTTEN` in `entries.py`."""
+"""The start of the names of these sessions. They sort before all others: see `FORGOTTEN` in `entries.py`."""
 
 DIGEST_SIZE = 16
 
@@ -55,7 +57,7 @@ for _kind in (IdempotencyKeyReused, AnswerErased):
 
 
 def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:
-    """Return the name of the session for a key and a message class. Raises `UserError` for a bad key.
+    """Return the name of the session for an idempotency key and a message class. Raises `UserError`.
 
     `owner` is the name of the client's key file, or ""; `Rights` checks it. Recordings see only a hash.
     """
@@ -71,7 +73,7 @@ def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:
 
 
 def parts_of(session: str) -> tuple[str, str]:
-    """Return the key with its owner, and the hash of the fingerprint or "", from the name of a session."""
+    """Return the hashed idempotency key with its owner, and the hash of the fingerprint or ""."""
     key, _, request = session.removeprefix(PREFIX).rpartition(" ")
     return key, request
 
