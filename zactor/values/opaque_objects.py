@@ -66,11 +66,12 @@ def labels_of(resource: object) -> list[tuple[str, str]]:
     if isinstance(resource, io.IOBase):
         path = getattr(resource, "name", None)
         return [("name", path)] if isinstance(path, str) else []
-    if is_of_python(resource.__class__):
+    kind: type = resource.__class__
+    if is_of_python(kind):
         return []
     attributes = attributes_in(resource)
     labels = []
-    for name in _parameters_without_credentials(resource.__class__):
+    for name in _parameters_without_credentials(kind):
         label = attributes.get(name, attributes.get(f"_{name}"))
         is_id = label.__class__ is int and name.rpartition("_")[2] == "id"
         if is_id or isinstance(label, str | PurePath | uuid.UUID | enum.Enum):

@@ -191,6 +191,8 @@ class _Trial:
     def _plan_more(self) -> None:
         """Plan one more run, and the faults that have not acted so far."""
         self._plan_run(0.01)
+        if not self._outcome.in_flight:
+            self._at(0.01, partial(self._fault, "pause", self._processes[0], 0.05))  # while that run is being started
         acted = classes(self._stage.sim.acted)
         for index, kind in enumerate(each for each in TROUBLES if each not in acted):
             self._at(0.1 * index, partial(self._fault, kind, self._processes[0], 0.3))
