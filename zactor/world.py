@@ -233,6 +233,19 @@ class Hear(msgspec.Struct, frozen=True):
     folder: str
 
 
+PORT_NOTICE = b""
+"""Stands in the place of a connection's name when a paced port tells of its readers. One of the next three follows."""
+
+READERS_BEHIND = b"behind"
+"""The further frames name all connections that should get no more answers for now."""
+
+READERS_FULL = b"full"
+"""No connection should get more answers for now."""
+
+READER_TOO_SLOW = b"too slow"
+"""The further frames are the name of a connection that the port has ended, and the reason."""
+
+
 class Say(msgspec.Struct, frozen=True):
     """Send messages by the port, each the name of a connection and frames. What cannot be sent is lost.
 

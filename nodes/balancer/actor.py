@@ -8,7 +8,6 @@ Messages pass undecoded. Clients link to the balancer as they would to a worker,
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Annotated, Any
 
 from msgspec import Meta, Raw
@@ -97,6 +96,8 @@ class Broker(Actor):
         self._drained: list[tuple[str, Later[None]]] = []
         self._is_ticking = False
         self._is_receiving = True
+        self._senders_behind: frozenset[str] = frozenset()
+        self._heavy_messages: tuple[str, ...] = ()  # those whose answers pile up
         self._gate = BalancerGateway(self)
         self.linked_workers = LinkedWorkers(self, self.new_queue(expiry_ns=0))
         self._follow()
@@ -177,11 +178,23 @@ class Broker(Actor):
     @on
     def readers_behind(self, message: ReadersBehind) -> None:
         """Keep back the requests of the callers whose answers pile up here, until they have read them."""
-        senders = frozenset(message.senders)
-        if senders:
-            self.log.info("requests_deferred", senders=len(senders), first=message.senders[0])
+        self._senders_behind = frozenset(message.senders)
+        self._heavy_messages = message.messages
+        if message.senders:
+            self.log.info("requests_deferred", senders=len(self._senders_behind), first=message.senders[0])
+        self.defer_requests()
+
+    def defer_requests(self) -> None:
+        """Sort the requests again, after a reader has fallen behind or has caught up."""
+        is_anybody_behind = self._senders_behind or self._gate.has_readers_behind
         for service in self.all_queues:
-            service.defer(partial(_is_of, senders, message.messages) if senders else None)
+            service.defer(self._waits_for_reader if is_anybody_behind else None)
+
+    def _waits_for_reader(self, request: Request) -> bool:
+        if request.asker.__class__ is not Later:
+            return self._gate.is_behind(request.asker)
+        is_heavy = request.message.name in self._heavy_messages
+        return is_heavy and not request.is_job and request.asker.sender in self._senders_behind
 
     # --- requests
     @on(batch=RUN_MAX)
@@ -244,7 +257,10 @@ class Broker(Actor):
             if service.has_keys:
                 request.key = _key(name, request.message)
             request.service = service
-            service.admit(request, request.arrived_ns)
+            if request.asker.__class__ is not Later and self._gate.is_behind(request.asker):
+                service.admit_deferred(request)  # for other askers the kernel keeps new requests back
+            else:
+                service.admit(request, request.arrived_ns)
         except Failure as error:
             self.fail_request(request, error)
 
@@ -280,6 +296,8 @@ class Broker(Actor):
             self.jobs_done += 1
         if is_opaque and (answer.blobs or len(answer.body) >= LARGE_BYTES):
             service.excuse(len(answer.body) + sum(map(len, answer.blobs)), now_ns)
+        elif not is_opaque and (size := sum(map(len, answer))) >= LARGE_BYTES:
+            service.excuse(size, now_ns)
         if request.asker.__class__ is Later:
             request.asker.reply(answer if is_opaque else opaque("", answer))
         else:
@@ -425,13 +443,6 @@ class Broker(Actor):
                 self._drained.append((name, later))
             else:
                 later.reply(None)
-
-
-def _is_of(senders: frozenset[str], messages: tuple[str, ...], request: Request) -> bool:
-    """Return whether one of these senders waits for the answer to a request, and that is one of these messages."""
-    if request.asker.__class__ is not Later or request.is_job:
-        return False
-    return request.message.name in messages and request.asker.sender in senders
 
 
 def _is_message(service: str) -> bool:

@@ -124,6 +124,8 @@ class Balancer:
         self._retries = RETRIES_MAX
         self._again: dict[int, Request] = {}  # retries: they go first, to other workers
         self._deferred: dict[int, Request] = {}  # requests whose callers are behind with their answers
+        self._deferred_size = 0  # their bytes, with those that were withdrawn since the last `defer`
+        self._size_max = settings.size_max
         self._is_deferred: Callable[[Request], bool] | None = None
         self._hanging: deque[Request] = deque()  # at workers that hang: idle workers may do them, too
         self._spare_ns = SPARE_NS_MAX
@@ -236,6 +238,14 @@ class Balancer:
         if self._retries < RETRIES_MAX:
             self._retries += RETRY_SHARE
 
+    def admit_deferred(self, request: Request) -> None:
+        """Keep a new request until the next `defer`. Raises `Overloaded` if as many are kept as the queue holds."""
+        size = self._deferred_size + request.size
+        if len(self._deferred) >= self.queue.count_max or size > self._size_max:
+            raise Overloaded(f"{len(self._deferred)} requests wait until their clients have read earlier answers")
+        self._deferred[request.number] = request
+        self._deferred_size = size
+
     def answered(self, request: Request, worker: PoolWorker, now_ns: int, load: Load | None = None) -> bool:
         """Note a worker's answer. Return whether to pass it on: not if another answer came first, or nobody waits."""
         if worker.sampled_ns == now_ns and worker.answered & 7:
@@ -308,6 +318,7 @@ class Balancer:
         """Queue a request before all others, whatever the limits are: it was admitted before, here or elsewhere."""
         if self._is_deferred is not None and self._is_deferred(request):
             self._deferred[request.number] = request
+            self._deferred_size += request.size
         else:
             self._queue_of(request).put_back(request)
         self._watch_deadline(request)
@@ -320,6 +331,7 @@ class Balancer:
         self._is_deferred = is_meant
         waiting = list(self._deferred.values())
         self._deferred = {}
+        self._deferred_size = 0
         if is_meant is not None:
             waiting += self.take_waiting(is_meant)
             for worker in self.workers.all.values():

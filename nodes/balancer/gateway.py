@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, Failure, Overloaded, TooLarge
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
+from zactor.world import PORT_NOTICE, READER_TOO_SLOW, READERS_FULL
 
 from .core import Balancer
 from .dialects import BARE, ERROR, ClientDialect, Frames, Said, WorkerDialect, envelope_size, learn
@@ -92,16 +93,46 @@ class BalancerGateway:
         self._tag_own = b"%b%x-" % (self._tag_start, broker.wall_ns() >> 16)
         self._said: list[Frames] = []
         self._is_beating = False
+        self._behind: frozenset[bytes] = frozenset()  # connections whose answers pile up
+        self._is_full = False  # the answers for all connections together do
+        self._deferrals = 0
 
     # --- in
     def heard(self, messages: Sequence[Sequence[bytes]]) -> None:
         """Handle messages that came by the port. A message of one frame reports the end of that connection."""
         now_ns = self._broker.now_ns()
         for message in messages:
-            if len(message) > 1:
+            if message[0] == PORT_NOTICE:
+                self._on_notice(*message[1:])
+            elif len(message) > 1:
                 self._on_message(message[0], message[1:], now_ns)
             else:
                 self._ended(message[0])
+
+    def _on_notice(self, kind: bytes, *frames: bytes) -> None:
+        """Handle what the port has found out about its readers."""
+        broker = self._broker
+        if kind == READER_TOO_SLOW:
+            name, because = frames
+            broker.log.warning("reader_too_slow", client=_shown((name,)), because=because.decode())
+            return
+        self._is_full = kind == READERS_FULL
+        self._behind = frozenset(frames)
+        if self.has_readers_behind:
+            self._deferrals += 1
+            if _is_loud(self._deferrals):
+                readers = ", ".join(_shown((name,)) for name in frames) or "all"
+                broker.log.info("reader_behind", reader=readers, count=self._deferrals)
+        broker.defer_requests()
+
+    @property
+    def has_readers_behind(self) -> bool:
+        """Whether the requests of any client have to wait until answers were read."""
+        return self._is_full or bool(self._behind)
+
+    def is_behind(self, asker: Asker) -> bool:
+        """Return whether the requests of a client have to wait until answers were read."""
+        return self._is_full or asker.address[0] in self._behind
 
     def _on_message(self, name: bytes, frames: Frames, now_ns: int) -> None:
         plain = self._plain.get(name)

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
+from zactor.kernel.delivery.deferring import EVERYBODY
 
 from .actor import Broker
 from .core import Balancer
@@ -42,7 +43,7 @@ class OrdersBeginOnce:
 
 
 class RequestsAddUp:
-    """Each admitted request has ended exactly once, or is still in the balancer."""
+    """Each admitted request has ended exactly once, or is still in the balancer. None waits in vain."""
 
     is_local = True
 
@@ -54,7 +55,19 @@ class RequestsAddUp:
                 ended = actor.answered + actor.refused + actor.given_up
                 if actor.asked != ended + here or here != len(actor.open_requests):
                     return f"{name} was asked for {actor.asked}, of which {ended} have ended and {here} are here"
+                if problem := self._waits_in_vain(actor):
+                    return f"{name} {problem}"
         return None
+
+    def _waits_in_vain(self, broker: Broker) -> str | None:
+        if any(request.has_ended for service in broker.all_queues for request in service._all_waiting()):
+            return "keeps a request waiting that has ended"
+        backlogs = broker._cell.kernel.backlogs
+        if not backlogs._deferring:
+            return None
+        behind = {link.process for link, reader in backlogs.readers.items() if reader.is_behind}
+        gone = backlogs._deferring.keys() - behind - {EVERYBODY}
+        return f"waits for {min(gone)}, which has no answers to read" if gone else None
 
 
 class JobsAddUp:

@@ -102,6 +102,7 @@ MUTANTS = (
         "zactor/kernel/delivery/peers.py",
         "        self._kernel.backlogs.forget(link)\n",
         "        if link.has_said_bye:\n            self._kernel.backlogs.forget(link)\n",
+        8,
     ),
 )
 

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,9 +14,11 @@ import zmq
 
 from tests.live.running import PATIENCE_S
 from zactor.errors import Refused
+from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
 from zactor.live import ports
+from zactor.live.port_readers import PortReaders
 from zactor.live.ports import Ports
-from zactor.world import Hear, Listen
+from zactor.world import PORT_NOTICE, READER_TOO_SLOW, READERS_BEHIND, Hear, Listen, ListenAs, Say
 
 pytestmark = pytest.mark.live
 
@@ -23,9 +26,9 @@ pytestmark = pytest.mark.live
 class Listener:
     """The ports of a process, and what its actors are told."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_paced: bool = False) -> None:
         self._told: asyncio.Queue[Any] = asyncio.Queue()
-        self.ports = Ports(lambda _token, value, error: self._told.put_nowait(error or value))
+        self.ports = Ports(lambda _token, value, error: self._told.put_nowait(error or value), lambda _: is_paced)
 
     async def listen(self, address: str) -> Any:
         self.ports.begin(1, Listen("actor", address, False))
@@ -111,3 +114,88 @@ def test_what_a_process_left_that_was_killed_is_replaced_and_an_actor_that_begin
     asyncio.run(main())
 
     assert not (runtime / "left").exists()
+
+
+async def _fall_behind(listener: Listener, program: zmq.Socket[bytes], address: str, bodies: list[bytes]) -> bytes:
+    """Send more to a program than it has room for. Return the name of its connection."""
+    program.set(zmq.RCVHWM, 10)
+    program.set(zmq.RCVTIMEO, int(PATIENCE_S * 1000))
+    program.connect(await listener.listen(address))
+    program.send(b"hello")
+    ((name, _),) = await listener.hear()
+    listener.ports.begin(0, Say("actor", [[name, body] for body in bodies]))
+    assert await listener.hear() == [[PORT_NOTICE, READERS_BEHIND, name]]
+    return name
+
+
+@pytest.mark.parametrize(("count", "size"), [(40, 1 << 20), (ports.HIGH_WATER + 30_000, 40)])
+def test_a_paced_port_drops_nothing_and_tells_who_is_behind(runtime, program, count, size) -> None:
+    bodies = [number.to_bytes(size) for number in range(count)]
+
+    async def main() -> None:
+        listener = Listener(is_paced=True)
+        await _fall_behind(listener, program, f"ipc://{runtime / 'paced'}", bodies)
+        assert all(program.recv() == body for body in bodies)
+        assert await listener.hear() == [[PORT_NOTICE, READERS_BEHIND]]
+        listener.ports.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_tcp", [False, True])
+def test_a_paced_port_ends_a_reader_that_is_too_slow(runtime, program, monkeypatch, is_tcp) -> None:
+    async def main() -> None:
+        listener = Listener(is_paced=True)
+        address = "tcp://127.0.0.1:*" if is_tcp else f"ipc://{runtime / 'paced'}"
+        name = await _fall_behind(listener, program, address, [bytes(1 << 20)] * 80)
+        monkeypatch.setattr(ports, "time", SimpleNamespace(monotonic_ns=lambda: 1 << 62))
+        heard = []
+        while [name] not in heard:
+            heard += await listener.hear()
+        assert [each[:3] for each in heard[:2]] == [[PORT_NOTICE, READER_TOO_SLOW, name], [PORT_NOTICE, READERS_BEHIND]]
+        listener.ports.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("rate", "is_ended"), [(RATE_MIN, False), (RATE_MIN // 2, True)])
+def test_a_program_is_judged_by_its_rate_and_not_by_what_waits(rate, is_ended) -> None:
+    readers = PortReaders()
+    flags = [SimpleNamespace(done=False) for _ in range(300)]
+    for flag in flags:
+        readers.mark(b"slow", flag, 1 << 20, 0)
+    ended = readers.look(0)
+    assert (readers.behind, readers.is_full, readers.is_overfull) == ({b"slow"}, False, True)
+
+    for second in range(600):
+        for flag in flags[: second * rate >> 20]:
+            flag.done = True
+        ended |= readers.look(second * SECOND_NS)
+
+    assert bool(ended) is is_ended
+
+
+def test_a_subscriber_that_reads_nothing_is_logged_and_holds_up_no_other(runtime, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(ports._TopicPort, "_unsent_max", 50)
+
+    async def main(deaf: zmq.Socket[bytes], other: zmq.Socket[bytes]) -> None:
+        listener = Listener()
+        listener.ports.begin(1, ListenAs("actor", f"ipc://{runtime / 'pub'}", socket="PUB"))
+        address = await listener._told.get()
+        for each in (deaf, other):
+            each.set(zmq.RCVHWM, 1)
+            each.set(zmq.RCVTIMEO, int(PATIENCE_S * 1000))
+            each.subscribe(b"")
+            each.connect(address)
+            while not each.poll(10):
+                listener.ports.begin(0, Say("actor", [[b"hello", b""]]))
+        for number in range(200):
+            listener.ports.begin(0, Say("actor", [[b"%d" % number, bytes(50_000)]]))
+            keys = (key for key, _ in iter(other.recv_multipart, None) if key != b"hello")
+            assert next(keys) == b"%d" % number
+        listener.ports.close()
+
+    with zmq.Context() as context, context.socket(zmq.SUB) as deaf, context.socket(zmq.SUB) as other:
+        asyncio.run(main(deaf, other))
+
+    assert "gets a gap of unknown size: 1 so far" in caplog.text

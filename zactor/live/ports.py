@@ -3,16 +3,21 @@
 Clients connect from this machine only, and none of their messages is trusted. The first message of a connection has
 its descriptor, which the socket's monitor also reports at its end. So the end of a client is known within a
 millisecond.
+
+The ROUTER of an actor that can wait for its readers, as a balancer can, is *paced*: it drops nothing.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 import os
 import socket
 import stat
+import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -25,9 +30,20 @@ from zactor.live.datagrams import LiveUdpPort
 from zactor.live.net.openfiles import PLENTY, AcceptLimiter, is_full, listen, raise_limit
 from zactor.live.net.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
+from zactor.live.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.units import parse_address
-from zactor.world import Hear, Listen, ListenAs, PortOperation, Say
+from zactor.world import (
+    PORT_NOTICE,
+    READER_TOO_SLOW,
+    READERS_BEHIND,
+    READERS_FULL,
+    Hear,
+    Listen,
+    ListenAs,
+    PortOperation,
+    Say,
+)
 
 MESSAGES_MAX = 512
 """Messages that are read from a port at once. More would gain nothing, and delay other actors."""
@@ -36,7 +52,10 @@ PARTS_MAX = 256
 """Most parts of a message; longer messages are dropped."""
 
 HIGH_WATER = 100_000
-"""Most messages that wait for one connection; further ones are dropped."""
+"""Most messages that wait for one connection; further ones are dropped, unless the port is paced."""
+
+COUNT_S = 0.01
+"""Seconds between two counts of a paced port, while messages wait. libzmq wakes nobody when it has written one."""
 
 MENDS = {
     errno.EACCES: "; a port below 1024 takes root, or the right CAP_NET_BIND_SERVICE",
@@ -51,9 +70,10 @@ Complete = Callable[[int, Any, BaseException | None], None]
 
 
 class Ports:
-    """The ports of one process, by the folder of their actor."""
+    """The ports of one process, by the folder of their actor. `is_paced` gets the token of a `Listen`."""
 
-    def __init__(self, complete: Complete) -> None:
+    def __init__(self, complete: Complete, is_paced: Callable[[int], bool] = lambda _token: False) -> None:
+        self._is_paced = is_paced
         self._complete = complete
         self._context: zmq.Context[Socket] | None = None
         self._ports: dict[str, _Port | LiveUdpPort] = {}
@@ -80,7 +100,7 @@ class Ports:
     def _open(self, token: int, operation: Listen, tries: int) -> None:
         del self._opening[token]
         try:
-            port = self._opened(operation)
+            port = self._opened(token, operation)
         except UserError as problem:
             self._complete(token, None, Refused(str(problem)))
         except (zmq.ZMQError, OSError) as problem:
@@ -93,14 +113,15 @@ class Ports:
             self._ports[operation.folder] = port
             self._complete(token, port.address, None)
 
-    def _opened(self, operation: Listen) -> _Port | LiveUdpPort:
+    def _opened(self, token: int, operation: Listen) -> _Port | LiveUdpPort:
         if operation.address.startswith("udp://"):
             return LiveUdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
         self._context = self._context or zmq.Context(1)
         if isinstance(operation, ListenAs):
             kind = zmq.PUB if operation.socket == "PUB" else zmq.SUB
             return _TopicPort(self._context, parse_address(operation.address), self._complete, kind)
-        return _Port(self._context, parse_address(operation.address), self._complete)
+        port_class = _PacedPort if self._is_paced(token) else _Port
+        return port_class(self._context, parse_address(operation.address), self._complete)
 
     def cancel(self, token: int) -> None:
         """Close the port of an actor that has ended, by the token of its operation."""
@@ -125,6 +146,8 @@ class Ports:
 class _Port:
     """The ZeroMQ port of an actor. `hearing`: the token of the operation that waits for messages; 0: there is none."""
 
+    _unsent_max = HIGH_WATER
+
     def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete, kind: int = zmq.ROUTER) -> None:
         self._complete = complete
         self._loop = asyncio.get_running_loop()
@@ -132,7 +155,7 @@ class _Port:
         self._ended: dict[bytes, int] = {}  # ended connections to report, with their descriptors
         self._names: dict[int, bytes] = {}  # connections by their descriptors
         self._known: set[bytes] = set()
-        self._unread_count = 0
+        self._losses: Counter[str] = Counter()  # by their text for the log
         self._place = _Place(address.removeprefix("ipc://")) if address.startswith("ipc://") else None
         self._socket = router = context.socket(kind)
         if kind == zmq.ROUTER:
@@ -140,7 +163,9 @@ class _Port:
             router.set(zmq.ROUTER_HANDOVER, 1)
         elif kind == zmq.SUB:
             router.set(zmq.SUBSCRIBE, b"")
-        router.set(zmq.SNDHWM, HIGH_WATER)
+        else:
+            router.set(zmq.XPUB_NODROP, 1)
+        router.set(zmq.SNDHWM, self._unsent_max)
         router.set(zmq.RCVHWM, HIGH_WATER)
         router.set(zmq.MAXMSGSIZE, 2 * MESSAGE_SIZE_MAX)
         router.set(zmq.LINGER, 100)
@@ -193,6 +218,8 @@ class _Port:
                     message.append(receive())
                 if len(message) <= PARTS_MAX:
                     heard.append(message)
+                else:
+                    self._note_loss(f"has sent a message of more than {PARTS_MAX} frames, which is dropped")
                 if len(heard) == 1 and not Bare.get(socket, EVENTS) & POLLIN:
                     return True  # asking costs less than an `Again` error
         except zmq.Again:
@@ -228,17 +255,20 @@ class _Port:
                     send(part, NOBLOCK | SNDMORE)
                 send(last, NOBLOCK, len(last) < BORROWED_BYTES)
             except zmq.Again:
-                self._note_unread()
+                self._on_no_room(message)
             except zmq.ZMQError:  # it has gone
                 continue
         self._look_again()
 
-    def _note_unread(self) -> None:
-        """Count a message that was dropped since its peer does not read. Log whenever that number has doubled."""
-        self._unread_count += 1
-        if not self._unread_count & (self._unread_count - 1):
-            text = "a program at %s has %d messages to read, so further ones are dropped: %d so far"
-            logging.getLogger("zactor.port").warning(text, self.address, HIGH_WATER, self._unread_count)
+    def _on_no_room(self, _message: Sequence[bytes]) -> None:
+        self._note_loss(f"has {self._unsent_max} messages to read, so further ones are dropped")
+
+    def _note_loss(self, text: str) -> None:
+        """Count a loss, and log it whenever the number of its kind has doubled."""
+        self._losses[text] += 1
+        count = self._losses[text]
+        if not count & (count - 1):
+            logging.getLogger("zactor.port").warning("a program at %s %s: %d so far", self.address, text, count)
 
     def close(self) -> None:
         """Stop listening, and close the socket."""
@@ -250,8 +280,117 @@ class _Port:
             self._place.leave()
 
 
+class _PacedPort(_Port):
+    """A ROUTER that drops nothing. It tells its actor which readers are behind, and ends those that are too slow."""
+
+    _unsent_max = 0  # no limit, for libzmq
+
+    def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete) -> None:
+        super().__init__(context, address, complete)
+        self._readers = PortReaders()
+        self._unmarked_bytes: dict[bytes, int] = {}  # by connection
+        self._told = [PORT_NOTICE, READERS_BEHIND]
+        self._notices: list[list[bytes]] = []
+        self._timer: asyncio.TimerHandle | None = None
+
+    def hear(self, token: int) -> None:
+        self.hearing = token
+        if self._notices:
+            self._loop.call_soon(self._look)
+        else:
+            self._look_again()
+
+    def _take(self, heard: list[list[bytes]]) -> bool:
+        heard += self._notices
+        self._notices = []
+        if self._readers.is_overfull:
+            Bare.get(self._socket, EVENTS)  # else its descriptor stays readable
+            return False
+        return super()._take(heard)
+
+    def _on_ended(self, _event: int, descriptor: int, _address: bytes) -> None:
+        name = self._names.get(descriptor, b"")
+        self._readers.forget(name)
+        self._unmarked_bytes.pop(name, None)
+        super()._on_ended(_event, descriptor, _address)
+
+    def say(self, messages: Sequence[Sequence[bytes]]) -> None:
+        send = partial(Bare.send, self._socket)
+        unmarked_bytes = self._unmarked_bytes
+        has_marked = False
+        for message in messages:
+            *parts, last = message
+            name = message[0]
+            size_bytes = unmarked_bytes.pop(name, 0) + sum(map(len, message)) + MESSAGE_BYTES
+            try:
+                for part in parts:
+                    send(part, NOBLOCK | SNDMORE)
+                if size_bytes < MARK_BYTES:
+                    send(last, NOBLOCK, len(last) < BORROWED_BYTES)
+                    unmarked_bytes[name] = size_bytes
+                else:
+                    self._send_mark(name, last, size_bytes)
+                    has_marked = True
+            except zmq.ZMQError:  # it has gone
+                continue
+        if has_marked:
+            self._count()
+        self._look_again()
+
+    def _send_mark(self, name: bytes, last: bytes, size_bytes: int) -> None:
+        frame = zmq.Frame(last, track=True, copy=False)
+        self._socket.send(frame, NOBLOCK, copy=False)
+        self._readers.mark(name, frame.tracker, size_bytes, time.monotonic_ns())
+
+    def _count(self) -> None:
+        """Count the messages that wait, and tell the actor what has changed."""
+        readers = self._readers
+        was_overfull = readers.is_overfull
+        for name, because in readers.look(time.monotonic_ns()).items():
+            self._notices.append([PORT_NOTICE, READER_TOO_SLOW, name, because.encode()])
+            self._shut(name)
+        if readers.is_full:
+            notice = [PORT_NOTICE, READERS_FULL]
+        else:
+            notice = [PORT_NOTICE, READERS_BEHIND, *sorted(readers.behind)]
+        if notice != self._told:
+            self._told = notice
+            self._notices.append(notice)
+        if self._notices or was_overfull:
+            self._loop.call_soon(self._look)
+        if readers.waiting_bytes and self._timer is None:
+            self._timer = self._loop.call_later(COUNT_S, self._count_again)
+
+    def _count_again(self) -> None:
+        self._timer = None
+        self._count()
+
+    def _shut(self, name: bytes) -> None:
+        """End a connection. libzmq then notices that, and frees its messages."""
+        self._monitor.drain()  # the descriptor of a connection that has ended may be another file now
+        for descriptor in [each for each, owner in self._names.items() if owner == name]:
+            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as connection:
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._readers.look(time.monotonic_ns())
+        if self._readers.waiting_bytes:
+            text = "%s is closed, and programs there have not read %d bytes"
+            logging.getLogger("zactor.port").warning(text, self.address, self._readers.waiting_bytes)
+        super().close()
+
+
 class _TopicPort(_Port):
     """A PUB or SUB socket, whose connections have no names."""
+
+    def _on_no_room(self, message: Sequence[bytes]) -> None:
+        """Send to all other subscribers. libzmq then leaves the full one out until it has read half of its queue."""
+        self._note_loss(f"has {self._unsent_max} messages to read, and gets a gap of unknown size")
+        self._socket.set(zmq.XPUB_NODROP, 0)
+        self._socket.send_multipart(message, NOBLOCK)
+        self._socket.set(zmq.XPUB_NODROP, 1)
 
     def _take(self, heard: list[list[bytes]]) -> bool:
         for _ in range(MESSAGES_MAX):

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.clocks import hlc
+from zactor.kernel.delivery.deferring import ReadersBehind
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
@@ -122,7 +123,7 @@ class LiveWorld:
         self._book_server = BookServer(self)
         self.kernel.peers.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
-        self._ports = Ports(self._port_done)
+        self._ports = Ports(self._port_done, self._waits_for_readers)
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
         self._faults: ProcessFaults | None = None
         if log is not None:
@@ -267,6 +268,10 @@ class LiveWorld:
     def _call_done(self, token: int, value: Any, error: BaseException | None) -> None:
         if not self._closed:
             self.kernel.complete(token, value, error)
+
+    def _waits_for_readers(self, token: int) -> bool:
+        """Return whether the actor of an operation keeps requests back for readers that are behind."""
+        return ReadersBehind in self.kernel.pending[token].cell.handlers
 
     def _port_done(self, token: int, value: Any, error: BaseException | None) -> None:
         self._take_in(self.kernel.complete, token, value, error)

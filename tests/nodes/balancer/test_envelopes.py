@@ -16,6 +16,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Refused
 from zactor.message import Message
 from zactor.testing import Stage
+from zactor.world import PORT_NOTICE, READERS_BEHIND, READERS_FULL
 
 OLD, NEW = b"MDPC01", b"MDPC02"
 WORKER, NEW_WORKER = b"MDPW01", b"MDPW02"
@@ -349,3 +350,27 @@ def test_a_plain_request_may_begin_like_a_header(outside, body):
     outside.say(b"w", b"READY")
 
     assert outside.say(b"c", b"", body)[0][-1] == body
+
+
+@pytest.mark.parametrize(("notice", "is_other_served"), [((READERS_BEHIND, b"slow"), True), ((READERS_FULL,), False)])
+def test_requests_wait_in_their_order_while_their_reader_is_behind(virtual, notice, is_other_served) -> None:
+    outside = Outside(virtual)
+    outside.say(b"slow", b"first")
+    outside.say(PORT_NOTICE, *notice)
+    outside.say(b"slow", b"second")
+
+    assert [outside.say(worker, b"READY") for worker in (b"u", b"v", b"w")] == [[], [], []]
+    assert bool(outside.say(b"other", b"third")) is is_other_served
+    assert outside.hear(10) == []
+    assert [body for *_, body in outside.say(PORT_NOTICE, READERS_BEHIND)][:2] == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("limit", [{"queue": 2}, {"queue_bytes": 8}])
+def test_a_reader_that_is_behind_is_refused_beyond_the_limits_of_the_queue(virtual, limit) -> None:
+    outside = Outside(virtual, **limit)
+    outside.say(PORT_NOTICE, READERS_BEHIND, b"slow")
+
+    first, second, (third,) = [outside.say(b"slow", b"four") for _ in range(3)]
+
+    assert (first, second, third[:2]) == ([], [], (b"slow", b"!error"))
+    assert outside.say(b"other", b"four") == []

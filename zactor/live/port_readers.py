@@ -1,0 +1,108 @@
+"""The messages that wait for the programs at a paced port: who is behind, and who reads too slowly.
+
+libzmq keeps the messages, and does not say how many bytes wait for one connection. So now and then a message is a
+*mark*: libzmq reports when it has written that message, and with it all earlier ones. The bounds are those of links
+(`zactor.kernel.delivery.backlogs`), and so is the rule of progress.
+
+This module is pure. Its owner sends the marks, and looks from time to time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import NamedTuple, Protocol
+
+from zactor.kernel.connections.progress import ReaderProgress
+from zactor.kernel.delivery.backlogs import BEHIND_BYTES, FULL_BYTES, SHARE_BYTES
+
+MARK_BYTES = 256 << 10
+"""Bytes for one connection after which a message is a mark."""
+
+MESSAGE_BYTES = 256
+"""Bytes that a waiting message takes in libzmq besides its frames."""
+
+OVERFULL_BYTES = 256 << 20
+"""Bytes for all connections from which on the port reads no requests, since even their refusals would pile up."""
+
+
+class WrittenFlag(Protocol):
+    """Tells whether libzmq has written a message."""
+
+    @property
+    def done(self) -> bool:
+        """Whether libzmq no longer has the message."""
+
+
+class _Mark(NamedTuple):
+    """A marked message. `size_bytes` counts it and all messages since the mark before."""
+
+    flag: WrittenFlag
+    size_bytes: int
+
+
+class _Reader:
+    """The messages that wait for one connection."""
+
+    def __init__(self, now_ns: int) -> None:
+        self.marks: deque[_Mark] = deque()
+        self.waiting_bytes = 0
+        self.taken_bytes = 0
+        self.progress = ReaderProgress(now_ns)
+
+    def count(self) -> None:
+        """Note the marks that were written."""
+        while self.marks and self.marks[0].flag.done:
+            size_bytes = self.marks.popleft().size_bytes
+            self.waiting_bytes -= size_bytes
+            self.taken_bytes += size_bytes
+
+
+class PortReaders:
+    """The connections of one port for which messages wait. All results are those of the last `look`.
+
+    `behind` names the connections that should get no further answers. With `is_full` none should.
+    """
+
+    def __init__(self) -> None:
+        self.behind: frozenset[bytes] = frozenset()
+        self.is_full = False
+        self.waiting_bytes = 0
+        self._readers: dict[bytes, _Reader] = {}
+
+    @property
+    def is_overfull(self) -> bool:
+        """Whether the port should read no requests."""
+        return self.waiting_bytes > OVERFULL_BYTES
+
+    def mark(self, name: bytes, flag: WrittenFlag, size_bytes: int, now_ns: int) -> None:
+        """Note a mark for a connection, which stands for so many bytes."""
+        reader = self._readers.get(name)
+        if reader is None:
+            reader = self._readers[name] = _Reader(now_ns)
+        reader.marks.append(_Mark(flag, size_bytes))
+        reader.waiting_bytes += size_bytes
+
+    def forget(self, name: bytes) -> None:
+        """Forget a connection that has ended."""
+        self._readers.pop(name, None)
+
+    def look(self, now_ns: int) -> dict[bytes, str]:
+        """Count again. Forget and return the connections that read too slowly, each with the sentence for the log."""
+        too_slow = {}
+        for name, reader in list(self._readers.items()):
+            reader.count()
+            if not reader.marks:
+                self.forget(name)
+            elif reader.progress.is_too_slow(now_ns, reader.taken_bytes, reader.marks[0].size_bytes):
+                too_slow[name] = reader.progress.because(reader.waiting_bytes)
+                self.forget(name)
+        sizes = {name: reader.waiting_bytes for name, reader in self._readers.items()}
+        self.waiting_bytes = sum(sizes.values())
+        self.behind = frozenset(name for name, size in sizes.items() if size > self._bound_of(name))
+        full_bytes = FULL_BYTES - SHARE_BYTES // 2 if self.is_full else FULL_BYTES
+        self.is_full = sum(min(size, SHARE_BYTES) for size in sizes.values()) > full_bytes
+        return too_slow
+
+    def _bound_of(self, name: bytes) -> int:
+        """Return the bytes beyond which a connection is behind. It has caught up at half of the bound."""
+        return BEHIND_BYTES // 2 if name in self.behind else BEHIND_BYTES
