@@ -119,3 +119,13 @@ def test_a_subscription_that_is_older_than_its_publisher_has_missed_all_before_i
         each.begin_session(PublishedSoFar(life=1, count=4, is_exact=True))
 
     assert (first.count, continued.count) == (0, 4)
+
+
+def test_a_publisher_that_the_client_never_met_leaves_a_gap():
+    missed = MissedCount()
+    missed.begin_session(PublishedSoFar(life=1, count=0, is_exact=True), incarnation=1)
+    missed.end_session(0, is_orderly=True)
+
+    missed.begin_session(PublishedSoFar(life=9, count=4, is_exact=True), incarnation=3)
+
+    assert (missed.count, missed.uncounted_gaps, missed.is_exact) == (4, 1, False)

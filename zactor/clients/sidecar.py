@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from zactor.clients.aio import AsyncClient
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
+from zactor.clients.subscriptions import SubscriptionLosses as SubscriptionLosses
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import ActorStopped, Failure, Refused
 from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS

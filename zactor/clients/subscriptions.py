@@ -10,9 +10,10 @@ import asyncio
 import contextlib
 import functools
 import itertools
+import logging
 import weakref
 from collections import deque
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
@@ -26,6 +27,13 @@ from zactor.topics import PATTERN_LENGTH_MAX, Interest
 M = TypeVar("M", bound=Message[Any])
 
 _numbers = itertools.count(1)
+
+
+class SubscriptionLosses(NamedTuple):
+    """The messages that a subscription has missed, and the number of its gaps whose sizes nobody knows."""
+
+    missed: int = 0
+    uncounted_gaps: int = 0
 
 
 class AsyncSubscription(Generic[M]):
@@ -46,7 +54,8 @@ class AsyncSubscription(Generic[M]):
         self._cell: Any = None
         self._earlier: deque[M] = deque()  # unread messages of the run before
         self._missed_earlier = 0
-        self._was_exact = True  # for the feeds that have ended
+        self._gaps_earlier = 0  # the uncounted gaps of the feeds that have ended
+        self._has_warned = False
         self._has_begun = False
         self._news = asyncio.Event()
         self._has_ended = False
@@ -54,12 +63,29 @@ class AsyncSubscription(Generic[M]):
     @property
     def missed(self) -> int:
         """The number of messages that were lost: here, at their publishers, or while there was no connection."""
-        return self._missed_earlier + sum(feed.dropped + feed.missed.count for feed in self._feeds.values())
+        return self._losses().missed
 
     @property
     def is_missed_exact(self) -> bool:
         """Whether `missed` has all losses. It is only a lower bound after a publisher was killed, for instance."""
-        return self._was_exact and all(feed.missed.is_exact for feed in self._feeds.values())
+        return not self._gaps_earlier and all(feed.missed.is_exact for feed in self._feeds.values())
+
+    def _losses(self) -> SubscriptionLosses:
+        gaps = self._gaps_earlier
+        missed = self._missed_earlier
+        for feed in self._feeds.values():
+            gaps += feed.missed.uncounted_gaps
+            missed += feed.dropped + feed.missed.count
+        return SubscriptionLosses(missed, gaps)
+
+    def _warn_of_gaps(self) -> None:
+        if not self._has_warned and self._losses().uncounted_gaps:
+            self._has_warned = True
+            text = (
+                "the subscription to %s may have lost messages that nobody can count, as when a publisher is killed; "
+                "its `missed` is a lower bound from now on"
+            )
+            logging.getLogger("zactor.client").warning(text, self._node or ", ".join(self._publishers))
 
     async def ready(self) -> None:
         """Wait until all publishers know of it. Raises `UserError` if one does not publish these messages."""
@@ -86,13 +112,14 @@ class AsyncSubscription(Generic[M]):
         while not self._has_ended:
             if messages := self._take(count_max):
                 return messages
+            self._warn_of_gaps()
             await self._wait()
         return []
 
-    async def _messages_or_losses(self, count_max: int, missed: int) -> list[M] | None:
-        """Do `several`, but return no messages as soon as more than `missed` were lost. Returns None at the end."""
+    async def _messages_or_losses(self, count_max: int, known: SubscriptionLosses) -> list[M] | None:
+        """Do `several`, but return no messages as soon as there are new losses. Returns None at the end."""
         while not self._has_ended:
-            if (messages := self._take(count_max)) or self.missed > missed:
+            if (messages := self._take(count_max)) or self._losses() != known:
                 return messages
             await self._wait()
         return None
@@ -121,8 +148,9 @@ class AsyncSubscription(Generic[M]):
         if self._has_ended:
             return
         if self._cell is not None:
-            self._missed_earlier = self.missed + len(self._earlier)
-            self._was_exact = self.is_missed_exact
+            self._missed_earlier += len(self._earlier)
+            for feed in self._feeds.values():
+                self._keep_losses(feed)
             self._earlier = deque(mail.message for mail in self._cell.mailbox)
             self._leave.detach()
         self._cell = kernel.life.add(f"{kernel.process}/{next(_numbers)}", self._holder).cell
@@ -139,9 +167,7 @@ class AsyncSubscription(Generic[M]):
         subscribing = self._cell.kernel.subscribing
         self._publishers = publishers
         for name in sorted(self._feeds.keys() - publishers):
-            feed = self._feeds.pop(name)
-            self._missed_earlier += feed.dropped + feed.missed.count
-            self._was_exact = self._was_exact and feed.missed.is_exact
+            self._keep_losses(self._feeds.pop(name))
             subscribing.unsubscribe(self._cell, name)
             self._news.set()
         for name in publishers:
@@ -150,6 +176,12 @@ class AsyncSubscription(Generic[M]):
                 feed.news = self._news.set
                 feed.missed = MissedCount(is_continued=self._has_begun)
         self._has_begun = True
+
+    def _keep_losses(self, feed: SubscriptionFeed) -> None:
+        """Take over the counts of a feed that ends."""
+        feed.missed.end()
+        self._missed_earlier += feed.dropped + feed.missed.count
+        self._gaps_earlier += feed.missed.uncounted_gaps
 
 
 def _leave(loop: asyncio.AbstractEventLoop, cell: Cell) -> None:

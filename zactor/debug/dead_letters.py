@@ -42,7 +42,10 @@ class Losses:
         self.reasons: Counter[str] = Counter()
         """Dead letters by their reason, over all processes."""
         self.with_process: Counter[str] = Counter()
-        """Messages that had left for a process which died: so many may not have arrived. Also the jobs that it held."""
+        """Messages that had left for a process which died: so many may not have arrived."""
+        self.jobs: Counter[str] = Counter()
+        """The most jobs that a process had accepted and not finished when it died."""
+        self._ended: set[str] = set()
         self._jobs: dict[str, int] = {}  # the most that each process holds
         self._counts: dict[tuple[str, str], int] = {}
 
@@ -53,6 +56,20 @@ class Losses:
                 if loss is not None:
                     yield loss
 
+    def end_all(self) -> None:
+        """Note that the topology no longer runs. A launcher that was killed has logged no end of its processes."""
+        for process in list(self._jobs):
+            self._note_end(process)
+
+    def dead_senders(self) -> list[str]:
+        """Return the processes that have ended without a goodbye. Nobody has counted what they had not sent yet."""
+        return sorted(self._ended & self.with_process.keys())
+
+    def _note_end(self, process: str) -> None:
+        self._ended.add(process)
+        if held := self._jobs.pop(process, 0):
+            self.jobs[process] += held
+
     def _take(self, event: Event) -> DeadLetter | None:
         name, process = event.get("event"), str(event.get("process", ""))
         if name in ("dead_letter", "dead_letters"):
@@ -62,8 +79,8 @@ class Losses:
             return DeadLetter(at_ns=time_ns(event), process=process, **fields)
         if name == "jobs_held":
             self._jobs[process] = int(event["at_most"])
-        elif name in ENDINGS and process == "@launcher" and self._jobs.get(str(event["node"])):
-            self.with_process[str(event["node"])] += self._jobs.pop(str(event["node"]))
+        elif name in ENDINGS and process == "@launcher":
+            self._note_end(str(event["node"]))
         elif name == "books":
             self._jobs.pop(process, None)  # it has ended in order, and its dead letters have them
             for reason, count in event["dead_letters"].items():

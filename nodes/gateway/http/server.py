@@ -22,7 +22,7 @@ from zactor.clients.httpreaders import Fullness
 from zactor.clients.httprules import HttpFault
 from zactor.clients.httpserver import ServerOptions
 from zactor.clients.running import Ready
-from zactor.clients.sidecar import Rights
+from zactor.clients.sidecar import Rights, SubscriptionLosses
 from zactor.message import Opaque
 from zactor.topics import PATTERN_LENGTH_MAX
 from zactor.values.text import did_you_mean
@@ -315,7 +315,8 @@ class WebGateway:
             raise invalid(route.name, ("key",), f"a pattern of keys has at most {PATTERN_LENGTH_MAX} characters")
         if key != "*" and not route.contract.has_key:
             raise invalid(route.name, ("key",), "this message has no key")
-        exchange, missed = request.exchange, 0
+        exchange = request.exchange
+        told = SubscriptionLosses()
         if request.scope["method"] == "HEAD":
             _begin_events(request, b"")
             exchange.finish()
@@ -325,11 +326,11 @@ class WebGateway:
                 async with asyncio.timeout(SUBSCRIBE_S):
                     await subscription.ready()
             _begin_events(request, b": subscribed\n\n")
-            while (messages := await subscription._messages_or_losses(PUBLISHED_AT_ONCE, missed)) is not None:
+            while (messages := await subscription._messages_or_losses(PUBLISHED_AT_ONCE, told)) is not None:
                 exchange.push(await self._events(route, messages))
-                if subscription.missed > missed:
-                    exchange.push(b'event: missed\ndata: {"count":%d}\n\n' % (subscription.missed - missed))
-                    missed = subscription.missed
+                if (losses := subscription._losses()) != told:
+                    exchange.push(_missed_event(told, losses))
+                    told = losses
                 await (exchange.drained() if exchange.is_full else asyncio.sleep(0))
         raise unavailable("the gateway stops")
 
@@ -441,6 +442,14 @@ def _begin_events(request: WebRequest, events: bytes) -> None:
 def _as_events(values: list[Any]) -> bytes:
     """Return an event for each value. JSON has no line break, so no text of a user can begin an event."""
     return on_one_line(b"".join([b"data: %b\n\n" % to_json(each) for each in values]))
+
+
+def _missed_event(told: SubscriptionLosses, losses: SubscriptionLosses) -> bytes:
+    """Return the event for the losses that the caller does not know yet."""
+    fields = {"count": losses.missed - told.missed}
+    if losses.uncounted_gaps > told.uncounted_gaps:
+        fields["is_lower_bound"] = True
+    return b"event: missed\ndata: %b\n\n" % to_json(fields)
 
 
 def _is_json(headers: dict[bytes, bytes], body: bytes) -> bool:

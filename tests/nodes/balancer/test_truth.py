@@ -232,7 +232,13 @@ def test_the_log_bounds_the_jobs_that_are_lost_with_a_killed_balancer(seconds, l
 
     losses = Losses([*events, {"event": "process_restarting", "process": "@launcher", "node": "pool"}])
 
-    assert (list(losses), least <= losses.with_process["pool"] <= most, len(events) < 10) == ([], True, True)
+    assert (list(losses), least <= losses.jobs["pool"] <= most, len(events) < 10) == ([], True, True)
+
+    with_launcher = Losses(events)
+    list(with_launcher)
+    with_launcher.end_all()
+
+    assert with_launcher.jobs == losses.jobs
 
 
 def test_an_error_for_a_told_message_has_a_listener():

@@ -78,13 +78,16 @@ def lost(
     kept: dict[str, Sequence[ParkedMessage]] = {}
     home, where = home_and_run(topology, folder, run, only_logs=True)
     lock = None if home is None else home.running()
-    if home is not None and lock is not None and where == home.run_folder(lock.run):
+    is_running = home is not None and lock is not None and where == home.run_folder(lock.run)
+    if home is not None and is_running:
         asyncio.run(_look_at(home, kept))
     logged: dict[str, ParkedMessage] = {}
     with RunLog(where) as log:
         first_ns, last_ns = span_of(since, until)
         losses = Losses(_noting_aside(log.read(), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
+    if home is not None and not is_running:
+        losses.end_all()
     # A node that runs knows best, also of earlier runs.
     known = {name: each for name, each in logged.items() if parker_of(name) not in kept}
     aside = list((known | {each.id: each for each in itertools.chain(*kept.values())}).values())
@@ -94,6 +97,7 @@ def lost(
             print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})
         for loss in found:
             print_json(loss)
+        sys.stderr.writelines([*_bounds_of(losses), *_uncounted(losses)])
         return
     if found:
         now_ns = time.time_ns()
@@ -114,13 +118,28 @@ def lost(
     listed = sum(each.count for each in found)
     shown = f"; {listed} are shown" if listed < losses.reasons.total() else ""
     sys.stdout.write(f"dead letters: {counts or 'none'}{shown}\n")
-    for process, count in sorted(losses.with_process.items()):
-        if count:
-            sys.stdout.write(lost_line(process, count) + "\n")
+    sys.stdout.writelines(_bounds_of(losses))
     if aside:
         sys.stdout.write(f"{len(aside)} parked; give one back with: {command_name()} lost retry ID\n")
         lines = [(each.id, each.message, one_line(each.sender), one_line(each.target), each.because) for each in aside]
         print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
+    sys.stdout.flush()
+    sys.stderr.writelines(_uncounted(losses))
+
+
+def _bounds_of(losses: Losses) -> Iterator[str]:
+    """Yield a line for each loss of which only an upper bound is known."""
+    for process, count in sorted(losses.with_process.items()):
+        if count:
+            yield lost_line(process, count) + "\n"
+    for process, count in sorted(losses.jobs.items()):
+        yield f"up to {count} accepted jobs were lost when {process} died; they were only in its memory\n"
+
+
+def _uncounted(losses: Losses) -> Iterator[str]:
+    """Yield a line for the losses of which not even a bound is known."""
+    if processes := losses.dead_senders():
+        yield f"not counted: messages that had not left a process when it died ({', '.join(processes)})\n"
 
 
 @app.command()

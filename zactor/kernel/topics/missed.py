@@ -61,17 +61,19 @@ class MissedCount:
 
     def __init__(self, *, is_continued: bool = False) -> None:
         self.count = 0
+        self.uncounted_gaps = 0
+        """The number of times that messages may have been lost, and nobody will ever know how many."""
         self._is_continued = is_continued
         self._last: PublishedSoFar | None = None
         self._known = 0  # messages of that life that have come, or are counted as missed
         self._dropped = 0  # in this session
         self._has_gap = False  # a session was lost, and the publisher has not said yet what that has cost
-        self._is_lower_bound = False
+        self._incarnation = 0  # of the publisher's process in the last session
 
     @property
     def is_exact(self) -> bool:
         """Whether `count` has all messages that were lost so far."""
-        return not (self._has_gap or self._is_lower_bound)
+        return not (self._has_gap or self.uncounted_gaps)
 
     def dropped(self, count: int) -> None:
         """Note messages that the publisher has dropped in this session."""
@@ -84,18 +86,28 @@ class MissedCount:
         self._dropped = 0
         self._has_gap = self._has_gap or (not is_orderly and (self._last is not None or self._known > 0))
 
-    def begin_session(self, published: PublishedSoFar) -> None:
+    def end(self) -> None:
+        """Note that no session follows, in which the publisher could count a gap."""
+        if self._has_gap:
+            self._has_gap = False
+            self.uncounted_gaps += 1
+
+    def begin_session(self, published: PublishedSoFar, incarnation: int = 0) -> None:
         """Count what the publisher had for this subscription between its sessions."""
         last = self._last
         if last is not None and last.life == published.life:
             is_exact = last.is_exact and published.is_exact
             self.count += max(0, published.count - self._known) if is_exact else 0
         elif last is not None or self._is_continued:
-            is_exact = published.is_exact and not self._has_gap  # nobody knows what a killed process had not sent
+            # Nobody knows what a killed process had not sent, or what one has published that the client never met.
+            has_skipped = last is not None and incarnation > self._incarnation + 1
+            is_exact = published.is_exact and not self._has_gap and not has_skipped
             self.count += published.count
         else:
             is_exact = not self._has_gap
-        self._is_lower_bound = self._is_lower_bound or not is_exact
+        if not is_exact:
+            self.uncounted_gaps += 1
+        self._incarnation = incarnation
         self._has_gap = False
         self._last = published
         self._known = published.count

@@ -134,7 +134,7 @@ class Subscribing:
         """Handle a publisher's count of what it had for a client before this session."""
         feed = self.feeds.get((publisher, name))
         if feed is not None and feed.news is not None and feed.process == link.process:
-            feed.missed.begin_session(_published(letter.body))
+            feed.missed.begin_session(_published(letter.body), link.incarnation)
             feed.news()
 
     def on_dropped(self, link: PeerLink, name: str, publisher: str, letter: Letter) -> None:
