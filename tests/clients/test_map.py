@@ -9,9 +9,10 @@ import json
 import os
 import queue
 import sqlite3
+import subprocess
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 
 import pytest
 
@@ -133,6 +134,88 @@ def test_only_an_input_that_waits_and_needs_no_thread_gets_one_of_its_own(tmp_pa
         assert [waits_for_others(each) for each in waiting + others] == [True] * 5 + [False] * 4
 
 
+class Source:
+    def __iter__(self):
+        yield self.fetch()
+
+    def fetch(self):
+        return os.read(self.descriptor, 1)
+
+
+class Cursor:
+    def fetchone(self):
+        time.sleep(1)
+
+
+class Model:
+    __module__ = "django.db.models.base"
+
+
+class Customer(Model):
+    pass
+
+
+def imports_late():
+    from urllib.request import urlopen
+
+    yield urlopen
+
+
+@pytest.mark.parametrize(
+    ("make", "is_threaded"),
+    [
+        (lambda: iter(Source()), True),
+        (lambda: (each.result() for each in [Future()]), True),
+        (lambda: as_completed([]), True),
+        (lambda: (lock.acquire() for lock in [threading.Lock()]), True),
+        (lambda: (subprocess.check_output(words) for words in []), True),
+        (lambda: ([time.sleep(each) for each in some] for some in []), True),
+        (imports_late, True),
+        (lambda: iter(Cursor().fetchone, None), False),
+        (lambda: (Customer.objects.get(id=each) for each in iter(queue.Queue().get, None)), False),
+        (lambda: (Lookup(number=json.loads(line)) for line in []), False),
+    ],
+)
+def test_waits_and_ties_are_found_behind_methods_imports_and_base_classes(make, is_threaded):
+    assert waits_for_others(make()) is is_threaded
+
+
+def test_a_map_reads_the_answers_of_another_while_that_one_waits(client):
+    tasks = queue.Queue()
+    tasks.put(Lookup(number=1))
+    first = client.map("pool", iter(tasks.get, None))
+    second = client.map("pool", (Lookup(number=2 * answer) for answer in first))
+
+    assert next(second) == 2
+    tasks.put(None)
+    assert list(second) == []
+
+
+def test_an_input_that_keeps_the_thread_is_named_while_it_still_blocks(client, caplog, monkeypatch):
+    monkeypatch.setattr("zactor.clients.blocking_map.LATE_S", 0.01)
+
+    def tasks():
+        yield Lookup(number=threading.get_ident())
+        eventually(lambda: "input_in_thread=True" in caplog.text)
+
+    assert list(client.map("pool", tasks())) == [threading.get_ident()]
+
+
+def test_the_async_client_yields_answers_while_a_plain_input_waits_for_them(launched):
+    tasks = queue.Queue()
+    tasks.put(Lookup(number=0))
+
+    async def main():
+        answers = []
+        async with AsyncClient(launched.run_folder()) as client:
+            async for answer in client.map("pool", iter(tasks.get, None), window=1):
+                answers.append(answer)
+                tasks.put(Lookup(number=answer + 1) if answer < 5 else None)
+        return answers
+
+    assert asyncio.run(main()) == list(range(6))
+
+
 def test_the_async_client_yields_answers_while_its_input_waits_and_then_its_error(launched):
     async def main():
         wanted, answers = asyncio.Queue(), []
@@ -160,7 +243,7 @@ def test_the_async_client_sends_while_it_reads_a_slow_plain_input(launched):
     def tasks():
         for number in range(200):
             time.sleep(0.003)
-            read.append(number)
+            read.append(threading.get_ident())  # which ties it to the thread of the loop
             yield Lookup(number=number)
 
     async def main():

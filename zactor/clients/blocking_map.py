@@ -12,7 +12,6 @@ import contextlib
 import contextvars
 import logging
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
@@ -35,15 +34,14 @@ def blocking_map(
     exchange = _Exchange(loop, window, messages)
     is_threaded = waits_for_others(messages) if in_thread is None else in_thread
     never_blocks = is_collection(messages)
-    may_advise = in_thread is None
     try:
         if is_threaded:
             exchange.read_in_thread()
+        elif in_thread is None and not never_blocks:
+            exchange.watch_input()
         while True:
             while not is_threaded and exchange.wants_task and (never_blocks or not window.done):
-                if exchange.read_one() > LATE_S and window.done and may_advise:
-                    may_advise = False
-                    _advise_a_thread()
+                exchange.read_one()
             task = exchange.next_task(run)
             if task is None:
                 break
@@ -59,8 +57,32 @@ def blocking_map(
 
 def _advise_a_thread() -> None:
     logging.getLogger("zactor.client").warning(
-        "the input of map has blocked while answers were ready; with input_in_thread=True they are yielded meanwhile"
+        "the input of map blocks the caller's thread while answers are ready; write input_in_thread=True to get them "
+        "meanwhile, or input_in_thread=False if the input needs that thread"
     )
+
+
+class ThreadedInput:
+    """A plain input of `AsyncClient.map` that waits. In the event loop it would hold up all tasks and answers."""
+
+    def __init__(self, window: TaskWindow, messages: Iterator[Any]) -> None:
+        self._window = window
+        self._exchange = _Exchange(asyncio.get_running_loop(), window, messages)
+        self._has_begun = False
+        self._freed_count = 0
+
+    def read(self) -> None:
+        """Give the thread the places of the tasks that were yielded."""
+        if not self._has_begun:
+            self._has_begun = True
+            self._exchange.read_in_thread()
+        while self._freed_count < self._exchange.sent_count - self._window.open_count:
+            self._freed_count += 1
+            self._exchange.note_yielded()
+
+    def close(self) -> None:
+        """Let the thread end, when its input returns."""
+        self._exchange.stop_reading()
 
 
 class _End:
@@ -77,11 +99,14 @@ class _Exchange:
         self._loop = loop
         self._window = window
         self._messages = messages
+        self.sent_count = 0
         self._unsent: deque[Any] = deque()
         self._is_send_due = False
         self._is_reading = True
+        self._is_in_input = False
         self._read_count = 0
         self._yielded_count = 0
+        self._check: asyncio.TimerHandle | None = None
         self._room: threading.Semaphore | None = None  # the free places of the window, for the thread that reads
 
     # --- whoever reads the input
@@ -90,9 +115,9 @@ class _Exchange:
         """Whether the input goes on, and the window has room."""
         return self._is_reading and self._read_count - self._yielded_count < self._window.options.window
 
-    def read_one(self) -> float:
-        """Read a task or the end of the input, and hand it to the client's thread. Return the seconds that it took."""
-        began_s = time.monotonic()
+    def read_one(self) -> None:
+        """Read a task or the end of the input, and hand it to the client's thread."""
+        self._is_in_input = True
         try:
             task = next(self._messages)
             if isinstance(task, Message) and task._may_change:  # the input may change it for its next task
@@ -104,7 +129,7 @@ class _Exchange:
         else:
             self._read_count += 1
             self._hand_over(task)
-        return time.monotonic() - began_s
+        self._is_in_input = False
 
     def _end(self, error: BaseException | None) -> None:
         self._is_reading = False
@@ -131,6 +156,11 @@ class _Exchange:
             self._end(error)
 
     # --- the caller's thread
+    def watch_input(self) -> None:
+        """Have the client's thread warn if the input blocks this one. It may wait for an answer, and never return."""
+        with contextlib.suppress(RuntimeError):  # the client is closed
+            self._loop.call_soon_threadsafe(self._check_input, None)
+
     def next_task(self, run: Run) -> MapTask | None:
         """Return the next task that is done, or None after the last one."""
         if not self._window.done:
@@ -160,11 +190,20 @@ class _Exchange:
                     window.end_input(task.error)
                 else:
                     window.add(task)
+                    self.sent_count += 1
             except Exception as error:  # it is no message, or cannot be copied
                 self._is_reading = False
                 window.end_input(error)
         if window.done or not window.has_input:
             window.transport.wake()
+
+    def _check_input(self, blocked_before: int | None) -> None:
+        """Warn if the same read holds up answers as at the last check."""
+        blocked_at = self._read_count if self._is_in_input and self._window.done else None
+        if blocked_at is not None and blocked_at == blocked_before:
+            _advise_a_thread()
+        elif self._is_reading:
+            self._check = self._loop.call_later(LATE_S, self._check_input, blocked_at)
 
     async def _wait_for_answer(self) -> None:
         window = self._window
@@ -174,4 +213,6 @@ class _Exchange:
 
     async def close(self) -> None:
         """Cancel the tasks that are left."""
+        if self._check is not None:
+            self._check.cancel()
         self._window.close()

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import time
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from zactor.clients.blocking_map import LATE_S, ThreadedInput
 from zactor.clients.entities import is_routed, without_key
+from zactor.clients.waiting_inputs import waits_for_others
 from zactor.kernel.asking.mapping import Ended, PlainInput, TaskInput, TaskWindow
 from zactor.kernel.cell import Wait
 from zactor.kernel.formats.wire import PATIENT
@@ -64,7 +67,8 @@ class ClientTransport:
         """Return the reader for the input of an `async for`."""
         if isinstance(messages, AsyncIterable):
             return _AsyncInput(window, messages)
-        return _SlicedInput(window, messages)
+        plain = iter(messages)
+        return ThreadedInput(window, plain) if waits_for_others(plain) else _SlicedInput(window, plain)
 
     def news(self) -> Awaitable[Any]:
         """Wait for the next `wake`. Raises `ActorStopped` when the client is closed meanwhile."""
@@ -89,6 +93,7 @@ class _SlicedInput(PlainInput):
     """A plain iterator in the event loop. A slow one is read in slices, between which tasks leave and answers come."""
 
     _is_slow = False
+    _has_warned = False
 
     def read(self) -> None:
         window = self._window
@@ -101,7 +106,14 @@ class _SlicedInput(PlainInput):
             if time.monotonic() > end_s:
                 self._is_slow = True
                 window.transport.after(0, window.transport.wake)
+                self._warn_if_late(time.monotonic() - end_s)
                 return
+
+    def _warn_if_late(self, blocked_s: float) -> None:
+        if blocked_s > LATE_S and not self._has_warned:
+            self._has_warned = True
+            text = "the input of map has blocked the event loop for %.1f s; write it as an asynchronous iterator"
+            logging.getLogger("zactor.client").warning(text, blocked_s)
 
 
 class _AsyncInput:
