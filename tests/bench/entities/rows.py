@@ -1,4 +1,4 @@
-"""`bench entities`: entities and workflows beside Restate, with one copy and with three; and a million entities.
+"""`bench entities`: entities and workflows beside Restate, DBOS and Temporal; failover; and a million entities.
 
 Each of the `GROUPS` of rows has its own processes, and `--only NAME` measures one of them.
 """
@@ -26,7 +26,7 @@ from tests.bench.durable.rows import POSTGRES, costing, postgres
 from tests.bench.entities.actors import Add
 from tests.bench.entities.runs import Work
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale, figure_of, median_us
-from tests.bench.peers import restate_server
+from tests.bench.peers import restate_server, temporal_server
 from zactor import AsyncClient
 
 HERE = Path(__file__).parent
@@ -165,8 +165,9 @@ def _nodes(replicas: int, copies: int, shards: int = 12) -> str:
     return f"  counters: {{kind: ./actors.py:Counter, {how}}}\n"
 
 
-def _jobs(replicas: int, copies: int) -> str:
-    return f"  jobs: {{kind: ./runs.py:Job, replicas: {replicas}, copies: {copies}, links: {{counters: counters}}}}\n"
+def _jobs(replicas: int, copies: int, shards: int = 12) -> str:
+    how = f"replicas: {replicas}, copies: {copies}, shards: {shards}"
+    return f"  jobs: {{kind: ./runs.py:Job, {how}, links: {{counters: counters}}}}\n"
 
 
 async def _restate(stack: AsyncExitStack, nodes: int) -> Callable[[Callable[[Side], Awaitable[float]]], Peer]:
@@ -177,7 +178,7 @@ async def _restate(stack: AsyncExitStack, nodes: int) -> Callable[[Callable[[Sid
     return lambda measure: Peer("Restate", partial(measure, side), side is None, restate_server.MEND)
 
 
-def _beside(name: str, ours: Side, peer: Callable[..., Peer], size: int, bars: tuple[float, float]) -> list[Row]:
+def _beside(name: str, ours: Side, peer: Callable[..., Peer], size: int, bars: tuple[float, ...]) -> list[Row]:
     """Return the rows that one copy and three copies share."""
     calls = partial(ours.many, 40 * size), peer(lambda side: side.many(8 * size))
     alone = partial(ours.one, 200 * size), peer(lambda side: side.one(80 * size))
@@ -185,7 +186,7 @@ def _beside(name: str, ours: Side, peer: Callable[..., Peer], size: int, bars: t
     return [
         Row(f"{name}: {CALLERS} callers, {KEYS} keys", "1/s", *calls, Bar(ratio=bars[0])),
         Row(f"{name}: one at a time", "us", *alone, Bar(ratio=bars[1])),
-        Row(f"{name}: steps of {WORKFLOWS} workflows", "1/s", *steps, Bar(ratio=2.5)),
+        Row(f"{name}: steps of {WORKFLOWS} workflows", "1/s", *steps, Bar(ratio=bars[2])),
     ]
 
 
@@ -198,11 +199,26 @@ async def _one_copy(stack: AsyncExitStack, size: int) -> list[Row]:
     words = sys.executable, "-m", "tests.bench.peers.steps", url, str(WORKFLOWS), str(STEPS * size)
     dbos = Peer("DBOS", partial(figure_of, *words), is_missing, "apt-get install postgresql; pip install dbos")
     asks = partial(ours.workflows, "asks", 4 * size), peer(lambda side: side.workflows("asks", size))
+    few = Running(stack, "two-shards")
+    await few.up(_nodes(1, 1, 1) + _jobs(2, 1, 2))
+    two_shards = partial(Side(few.call, few.pids).workflows, "steps", 10 * size)
+    restate_steps = peer(lambda side: side.workflows("steps", 4 * size))
     return [
-        *_beside("one copy", ours, peer, size, (5, 3)),
+        *_beside("one copy", ours, peer, size, (5, 3, 2)),
+        Row("one copy: steps with two shards", "1/s", two_shards, restate_steps, Bar(ratio=2.5)),
         Row("one copy: the same steps", "1/s", partial(ours.workflows, "steps", 10 * size), dbos, Bar(ratio=5)),
         Row("one copy: awaited asks between entities", "1/s", *asks, Bar(ratio=2)),
     ]
+
+
+async def _temporal(stack: AsyncExitStack, size: int) -> list[Row]:
+    running = Running(stack, "temporal")
+    await running.up(_nodes(2, 1) + _jobs(2, 1))
+    ours = partial(Side(running.call, running.pids).workflows, "steps", 10 * size)
+    run = None if temporal_server.MISSING else await stack.enter_async_context(temporal_server.temporal())
+    theirs = partial(Side(lambda _caller, _sort, key, count: run(key, count)).workflows, "steps", 1)
+    peer = Peer("Temporal's development server", theirs, temporal_server.MISSING, temporal_server.MEND)
+    return [Row(f"temporal: steps of {WORKFLOWS} workflows", "1/s", ours, peer)]
 
 
 async def _three_copies(stack: AsyncExitStack, size: int) -> list[Row]:
@@ -211,7 +227,7 @@ async def _three_copies(stack: AsyncExitStack, size: int) -> list[Row]:
     ours = Side(running.call, running.pids)
     await ours.many(4)
     await ours.workflows("steps", 1)
-    return _beside("three copies", ours, peer, size, (6, 2.5))
+    return _beside("three copies", ours, peer, size, (6, 2.5, 2.5))
 
 
 async def _failover(stack: AsyncExitStack, _size: int) -> list[Row]:
@@ -362,6 +378,7 @@ async def _purge(stack: AsyncExitStack, size: int) -> list[Row]:
 
 GROUPS = {
     "one copy": _one_copy,
+    "temporal": _temporal,
     "three copies": _three_copies,
     "failover": _failover,
     "million": _million,

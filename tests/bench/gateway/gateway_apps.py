@@ -10,6 +10,12 @@ from collections.abc import AsyncIterator
 from zactor import Actor, on
 from zactor.message import Message, Stream
 
+PICTURE_BYTES = 1_000_000
+
+
+class Paint(Message[str]):
+    pass
+
 
 class Greet(Message[str]):
     name: str
@@ -31,6 +37,12 @@ class Greeter(Actor):
             yield "token"
             if message.pause:
                 await self.sleep(message.pause)
+
+
+class Painter(Actor):
+    @on(batch=32)
+    def paint(self, messages: list[Paint]) -> list[str]:
+        return ["x" * PICTURE_BYTES for _ in messages]
 
 
 def serve_fastapi(handle: int) -> None:

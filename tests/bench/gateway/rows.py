@@ -1,6 +1,7 @@
 """Gateways beside FastAPI on uvicorn without any actor: the CPU time of all servers for a request or an event.
 
 The callers run in this process, whose CPU time counts only in the row of the fast stream. Recording is on.
+The groups `increment` and `burst` have files of their own, and `--only NAME` measures one group.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ import zmq
 
 from nodes.gateway.actor import Endpoint
 from tests.bench import costs
-from tests.bench.gateway import gateway_apps
+from tests.bench.gateway import bursts, gateway_apps, increments
 from tests.bench.gateway.gateway_apps import Greet, Tokens
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale
 from zactor import AsyncClient, launch
@@ -98,48 +99,56 @@ async def _cpu_us(pids: list[int], work: Callable[[], Awaitable[int]], *, with_c
     return (spent_s() - before_s) / count * 1e6
 
 
+async def _actor(stack: AsyncExitStack, size: int) -> list[Row]:
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    nodes = {"greeter": {"kind": f"{gateway_apps.__file__}:Greeter"}}
+    for name, address in (("http", "127.0.0.1:0"), ("zeromq", "tcp://127.0.0.1:*")):
+        settings = {"listen": address, "expose": ["greeter.*"]}
+        nodes[name] = {"kind": f"gateway.{name}", "links": {"nodes": "greeter"}, "settings": settings}
+    (folder / "bench.yaml").write_text(json.dumps({"name": "bench-gateway", "nodes": nodes}))
+    client = await stack.enter_async_context(launch(folder / "bench.yaml", folder=folder))
+    url, address = [await client.ask(name, Endpoint(), 60) for name in ("http", "zeromq")]
+    port, book = int(url.rpartition(":")[2]), client.book
+    actor, http, zeromq = (book.processes[book.nodes[name]].pid for name in nodes)
+
+    missing, listener = importlib.util.find_spec("fastapi") is None, stack.enter_context(listen("127.0.0.1", 0))
+    theirs, pids = listener.getsockname()[1], []
+    if not missing:
+        words = [sys.executable, "-m", gateway_apps.__name__, str(listener.fileno())]
+        server = stack.enter_context(subprocess.Popen(words, pass_fds=[listener.fileno()]))  # noqa: ASYNC220
+        stack.callback(server.kill)
+        pids.append(server.pid)
+        await _requests(theirs, 4, 50)
+    await _requests(port, 4, 50)
+    loop = "uvloop" if importlib.util.find_spec("uvloop") else "asyncio"
+
+    def row(case: str, work: Callable[..., Awaitable[int]], most: float, *sizes: int) -> Row:
+        peer = partial(_cpu_us, pids, partial(work, theirs, *sizes))
+        ours = partial(_cpu_us, [actor, http], partial(work, port, *sizes))
+        return Row(
+            f"actor: {case}", "us", ours, Peer(f"FastAPI, {loop}", peer, missing, "pip install fastapi"), Bar(1 / most)
+        )
+
+    many = row(f"HTTP, {CONNECTIONS} connections", _requests, 0.4, CONNECTIONS, 100 * size)
+    items = partial(_cpu_us, [actor], partial(_items, client, 50_000 * size), with_caller=True)
+    asks = partial(_cpu_us, [actor], partial(_pipelined, client, 20_000 * size), with_caller=True)
+    by_zeromq = partial(_cpu_us, [actor, zeromq], partial(asyncio.to_thread, _by_zeromq, address, 10_000 * size))
+    return [
+        many,
+        row("HTTP, one connection", _requests, 1.3, 1, 2000 * size),
+        row(f"an event, {CONNECTIONS} streams of {EVENTS_PER_S} a second", _events, 1.4, 75 * size),
+        Row("actor: an item of a fast stream", "us", items, Peer("a pipelined ask", asks), Bar(2)),
+        Row(f"actor: ZeroMQ, {IN_FLIGHT} in flight", "us", by_zeromq, Peer(many.case, many.measure), Bar(1 / 0.6)),
+    ]
+
+
+GROUPS = {"actor": _actor, "increment": increments.rows, "burst": bursts.rows}
+
+
 @asynccontextmanager
 async def _open(scale: Scale) -> AsyncIterator[list[Row]]:
-    size = 1 if scale.quick else 3
     async with AsyncExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        nodes = {"greeter": {"kind": f"{gateway_apps.__file__}:Greeter"}}
-        for name, address in (("http", "127.0.0.1:0"), ("zeromq", "tcp://127.0.0.1:*")):
-            settings = {"listen": address, "expose": ["greeter.*"]}
-            nodes[name] = {"kind": f"gateway.{name}", "links": {"nodes": "greeter"}, "settings": settings}
-        (folder / "bench.yaml").write_text(json.dumps({"name": "bench-gateway", "nodes": nodes}))
-        client = await stack.enter_async_context(launch(folder / "bench.yaml", folder=folder))
-        url, address = [await client.ask(name, Endpoint(), 60) for name in ("http", "zeromq")]
-        port, book = int(url.rpartition(":")[2]), client.book
-        actor, http, zeromq = (book.processes[book.nodes[name]].pid for name in nodes)
-
-        missing, listener = importlib.util.find_spec("fastapi") is None, stack.enter_context(listen("127.0.0.1", 0))
-        theirs, pids = listener.getsockname()[1], []
-        if not missing:
-            words = [sys.executable, "-m", gateway_apps.__name__, str(listener.fileno())]
-            server = stack.enter_context(subprocess.Popen(words, pass_fds=[listener.fileno()]))  # noqa: ASYNC220
-            stack.callback(server.kill)
-            pids.append(server.pid)
-            await _requests(theirs, 4, 50)
-        await _requests(port, 4, 50)
-        loop = "uvloop" if importlib.util.find_spec("uvloop") else "asyncio"
-
-        def row(case: str, work: Callable[..., Awaitable[int]], most: float, *sizes: int) -> Row:
-            peer = partial(_cpu_us, pids, partial(work, theirs, *sizes))
-            ours = partial(_cpu_us, [actor, http], partial(work, port, *sizes))
-            return Row(case, "us", ours, Peer(f"FastAPI, {loop}", peer, missing, "pip install fastapi"), Bar(1 / most))
-
-        many = row(f"HTTP, {CONNECTIONS} connections", _requests, 0.4, CONNECTIONS, 100 * size)
-        items = partial(_cpu_us, [actor], partial(_items, client, 50_000 * size), with_caller=True)
-        asks = partial(_cpu_us, [actor], partial(_pipelined, client, 20_000 * size), with_caller=True)
-        by_zeromq = partial(_cpu_us, [actor, zeromq], partial(asyncio.to_thread, _by_zeromq, address, 10_000 * size))
-        yield [
-            many,
-            row("HTTP, one connection", _requests, 1.3, 1, 2000 * size),
-            row(f"an event, {CONNECTIONS} streams of {EVENTS_PER_S} a second", _events, 1.4, 75 * size),
-            Row("an item of a fast stream", "us", items, Peer("a pipelined ask", asks), Bar(2)),
-            Row(f"ZeroMQ, {IN_FLIGHT} in flight", "us", by_zeromq, Peer(many.case, many.measure), Bar(1 / 0.6)),
-        ]
+        yield await GROUPS[scale.group](stack, 1 if scale.quick else 3)
 
 
-BENCH = Bench(_open, wants_quiet=True)
+BENCH = Bench(_open, rounds_quick=1, wants_quiet=True, groups=tuple(GROUPS))
