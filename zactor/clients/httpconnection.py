@@ -13,9 +13,10 @@ import contextvars
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeAlias
+from typing import Any, ClassVar, Protocol, TypeAlias
 
 import httptools
+import msgspec
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 
 from zactor.clients.httpreaders import HttpReaders, TcpWire
@@ -51,7 +52,7 @@ Send: TypeAlias = Callable[[Any], Awaitable[None]]
 Shortcut = Callable[["HttpConnection", bytes], bool]
 """A function that is offered a small POST with its whole body, and saves the cost of ASGI and of a task.
 
-It reads `url` and `headers` of the connection. Either it calls `DirectExchange.of_shortcut` and returns True, or the
+It reads `url` and `headers` of the connection. Either it calls `take_request` and returns True, or the
 application gets the request.
 """
 
@@ -109,15 +110,17 @@ class ConnectionTables:
         return True
 
 
-class _ShortCycle:
+class _ShortCycle(msgspec.Struct, gc=False):
     """The state of a request that a `Shortcut` has taken, as far as uvicorn's connection uses it."""
 
-    more_body = response_started = response_complete = disconnected = False
-    message_event = asyncio.Event()  # nobody waits for it
-
-    def __init__(self, default_headers: list[tuple[bytes, bytes]], keep_alive: bool) -> None:
-        self.default_headers = default_headers
-        self.keep_alive = keep_alive
+    default_headers: list[tuple[bytes, bytes]]
+    keep_alive: bool
+    more_body: bool = False
+    response_started: bool = False
+    response_complete: bool = False
+    disconnected: bool = False
+    waiting_for_100_continue: bool = False
+    message_event: ClassVar[asyncio.Event] = asyncio.Event()  # nobody waits for it
 
 
 class HttpConnection(HttpToolsProtocol):
@@ -126,6 +129,9 @@ class HttpConnection(HttpToolsProtocol):
     wire: TcpWire
     running: Any = None
     """The cycle of the request that is being answered, or was last. uvicorn's `cycle` is that of the last one read."""
+
+    shortcut_note: Any = None
+    """A value that the `Shortcut` keeps from one request to the next."""
 
     on_lost: Callable[[], object] | None = None
     _fault: HttpFault | None = None  # once it is set, nothing more is read
@@ -447,14 +453,29 @@ class HttpConnection(HttpToolsProtocol):
             super().on_message_complete()
 
     # --- answering
-    def take_request(self) -> None:
-        """Let a `Shortcut` answer the request that it was offered, by `DirectExchange.of_shortcut`."""
+    def take_request(self, on_lost: Callable[[], object]) -> None:
+        """Let a `Shortcut` answer the request that it was offered, by `answer_shortcut` or by a `DirectExchange`."""
+        self.on_lost = on_lost
         keep_alive = self.parser.should_keep_alive() and self.deadline == math.inf
         cycle: Any = _ShortCycle(self.server_state.default_headers, keep_alive)
         self.cycle = self.running = cycle
         self.wire.path = self.url
         self._short_body = None
         self.tables.short.discard(self)
+
+    def answer_shortcut(self, status: int, lines: bytes, body: bytes) -> None:
+        """Send the whole answer to a request that was taken. The header `lines` have its size."""
+        cycle = self.running
+        cycle.response_started = cycle.response_complete = True
+        self.on_lost = None
+        if not cycle.keep_alive:
+            lines += b"connection: close\r\n"
+        if not self.transport.is_closing():
+            date = cycle.default_headers[0][1] if cycle.default_headers else b""
+            self.transport.write(b"%bdate: %b\r\n%b\r\n%b" % (STATUS_LINE[status], date, lines, body))
+            if not cycle.keep_alive:
+                self.close_soon()
+        self.on_response_complete()
 
     def take_long_way(self) -> None:
         """Give the application the request whose head was read, if nobody has it yet."""
@@ -543,7 +564,8 @@ class HttpConnection(HttpToolsProtocol):
             self._refuse(self._fault)
         else:
             self.tables.idle.setdefault(self, self.loop.time())
-            self.flow.resume_reading()
+            if self.flow.read_paused:
+                self.flow.resume_reading()
 
 
 def read_at_most(transport: asyncio.BaseTransport, size: int) -> None:

@@ -121,17 +121,18 @@ class DirectExchange(HttpExchange):
 
     @classmethod
     def of_shortcut(cls, connection: HttpConnection) -> DirectExchange:
-        """Take the request that a `Shortcut` was offered. The exchange cannot read or `write`, as ASGI is left out."""
-        connection.take_request()
+        """Go on with a request that a `Shortcut` has taken. Without ASGI, the exchange cannot read or `write`."""
         self = cls.__new__(cls)
-        self.transport, self._connection, self._cycle = connection.transport, connection, connection.cycle
+        self.transport = connection.transport
+        self._connection = connection
+        self._cycle = connection.running
         self.has_body = self.has_begun = self.is_streaming = self._is_head = False
         self._is_chunked = True
         return self
 
     def go_on_in_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run the rest of a shortcut's request as a task of the server."""
-        task = self._connection.loop.create_task(coroutine)
+        task = self._connection.loop.create_task(coroutine, context=self._connection.tables.context.copy())
         self._connection.tasks.add(task)
         task.add_done_callback(self._connection.tasks.discard)
 

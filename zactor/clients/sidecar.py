@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -16,11 +17,12 @@ from zactor.clients.aio import AsyncClient
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.clients.subscriptions import SubscriptionLosses as SubscriptionLosses
+from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import ActorStopped, Failure, Refused
 from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.addresses import NoLeader as NoLeader
-from zactor.kernel.cell import Mail
+from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.connections.progress import RATE_MIN as RATE_MIN
 from zactor.kernel.connections.rights import Right as Right
 from zactor.kernel.connections.rights import Rights as Rights
@@ -32,7 +34,7 @@ from zactor.live.book import Book
 from zactor.live.listeners import BACKLOG as BACKLOG
 from zactor.live.listeners import borrowed
 from zactor.live.world import LiveWorld
-from zactor.message import Message, Opaque
+from zactor.message import Message, Opaque, Ref
 from zactor.topics import Interest
 from zactor.units import to_ns
 from zactor.workflows.messages import GetResult as GetResult
@@ -146,6 +148,24 @@ class GatewayClient(_SidecarClient):
     def last_id(self) -> int:
         """The id of the message that was just asked or sent."""
         return self._here().kernel.sequence
+
+    def ask_directly(self, address: str, message: Opaque, timeout_ns: int) -> Wait:
+        """Ask a plain node that runs, an entity or a node with copies. The caller has checked the address.
+
+        This saves the cost of a future: the caller sets `notify` of the result, unless that is done already.
+        """
+        joined = self._here()
+        kernel = joined.kernel
+        if not kernel.armed:  # its stamp is that of its last pass, and a trace would show the pause as a wait
+            kernel.hlc = max(kernel.hlc, time.time_ns() & WALL_MASK)
+        target = joined.ref(address) if address in joined.book.nodes else Ref(address)
+        return kernel.ask(joined.cell, target, message, timeout_ns)
+
+    def future_of(self, wait: Wait) -> asyncio.Future[Any]:
+        """Return the future for a result of `ask_directly`, in the place of its `notify`."""
+        assert self._joined is not None, "it has asked"
+        wait.notify = None  # a result that is there may not have been passed on yet
+        return self._answer(self._joined, wait)
 
     def ask_once(
         self, node: str, message: Opaque, timeout_s: float, key: str, scope: str, fingerprint: bytes

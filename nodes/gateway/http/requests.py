@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any
 
+from zactor.clients import sidecar
 from zactor.clients.httpexchange import DirectExchange
 from zactor.clients.sidecar import RATE_MIN
 from zactor.message import MESSAGE_SIZE_MAX, format_id
@@ -27,6 +29,12 @@ EVENTS = (
     b"content-type: text/event-stream; charset=utf-8\r\n"  # without it, `requests` reads Latin-1
     b"cache-control: no-store, no-transform\r\nx-accel-buffering: no\r\n"
 )
+
+JSON = b"content-type: application/json\r\n"
+
+_JSON_TYPE = re.compile(rb"application/([a-z0-9.+-]+\+)?json[ \t]*(;.*)?", re.IGNORECASE)
+_TRACEPARENT = re.compile(rb"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][13579bdf]")
+"""The header of W3C Trace Context, if it has the flag `sampled`."""
 
 
 class MemoryBudget:
@@ -61,7 +69,7 @@ class WebRequest:
 
     def __init__(self, exchange: DirectExchange, scope: Any, headers: dict[bytes, bytes], budget: MemoryBudget) -> None:
         self.exchange, self.scope, self.headers, self.budget = exchange, scope, headers, budget
-        self.task: Any = None  # or the future of its answer, while it needs no task
+        self.task: Any = None  # or the future of its answer, until its task has begun
         self.lines = b""
         self.id = self.size = 0  # of its message, and of its body
         self.key: str | None = None  # the hash of its token, once it was admitted
@@ -123,3 +131,20 @@ class WebRequest:
             await self.answer(error.status, problem_lines(error) + lines, problem_json(error, self.id))
         else:
             exchange.finish(b"event: error\ndata: %b\n\n" % on_one_line(problem_json(error, self.id)))
+
+
+def is_json(headers: dict[bytes, bytes]) -> bool:
+    """Return whether a request declares its body as JSON."""
+    kind = headers.get(b"content-type", b"")
+    return kind == b"application/json" or _JSON_TYPE.fullmatch(kind) is not None
+
+
+def log_trace(headers: dict[bytes, bytes], path: str, message_id: int) -> None:
+    """Log the `traceparent` of a request with the id of its message, if it is valid and sampled."""
+    parent = headers.get(b"traceparent")
+    if parent is None or not (matched := _TRACEPARENT.match(parent)):
+        return
+    rest = parent[matched.end() :]
+    if not rest or (rest[:1] == b"-" and parent[:2] != b"00"):  # later versions may have more fields
+        fields = {"traceparent": matched[0].decode(), "trace_id": matched[0][3:35].decode(), "path": path}
+        sidecar.log("info", "request_traced", fields, message_id)

@@ -1,7 +1,7 @@
 """The ASGI application of `gateway.http`. Read `WebGateway._serve` first.
 
 A request has one task. It is cancelled when the connection ends, and that cancels the handler. The usual ask needs no
-task: see `WebGateway._shortcut`.
+task: see `shortcut.py`.
 """
 
 from __future__ import annotations
@@ -10,13 +10,10 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable, Sequence
-from functools import partial
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from zactor.actor import Down
-from zactor.clients import sidecar
-from zactor.clients.httpconnection import HttpConnection
 from zactor.clients.httpexchange import DirectExchange
 from zactor.clients.httpreaders import Fullness
 from zactor.clients.httprules import HttpFault
@@ -27,7 +24,6 @@ from zactor.message import Opaque
 from zactor.topics import PATTERN_LENGTH_MAX
 from zactor.values.text import did_you_mean
 
-from ..bodies import bounded_json
 from ..catalog import MessageRoute
 from ..errors import GatewayError, invalid, stopped, unavailable
 from ..service import NEEDS_NODE, GatewayService, plain_here
@@ -35,8 +31,9 @@ from .admission import Query, WebAdmission, is_preflight, query_of, token_in
 from .listener import serve_at
 from .openapi import document
 from .problems import error_of_fault, on_one_line, to_json
-from .requests import EVENTS, SMALL_BYTES, MemoryBudget, WebRequest
+from .requests import EVENTS, JSON, MemoryBudget, WebRequest, is_json, log_trace
 from .settings import WebSettings
+from .shortcut import AskShortcut, ShortAsk
 
 COMMENT_S = 15.0
 """Seconds between two comments in each stream of events, so that proxies keep the connection."""
@@ -50,20 +47,11 @@ SUBSCRIBE_S = 1.0
 
 PUBLISHED_AT_ONCE = 64
 
-JSON = b"content-type: application/json\r\n"
-
-_JSON_TYPE = re.compile(rb"application/([a-z0-9.+-]+\+)?json[ \t]*(;.*)?", re.IGNORECASE)
-_SPECIAL = re.compile(r"[^!-~]|[%?#]")
-"""Characters with which a path is not what it reads."""
-
-_SPECIAL_HEADERS = frozenset((b"prefer", b"idempotency-key", b"content-encoding"))
 _SINGLE_HEADERS = frozenset((b"authorization", b"content-type", b"idempotency-key", b"origin"))
 """Headers that are no lists. With two lines of one, a proxy and the gateway could each believe another."""
 
 _ASYNC = re.compile(rb"(^|,)[ \t]*respond-async[ \t]*(,|;|$)", re.IGNORECASE)
 _QUOTED = re.compile(rb'"(?:[^"\\]|\\.)*"?')
-_TRACEPARENT = re.compile(rb"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][13579bdf]")
-"""The header of W3C Trace Context, if it has the flag `sampled`."""
 
 
 class WebGateway:
@@ -77,7 +65,8 @@ class WebGateway:
         self._watches: dict[str, asyncio.Task[None]] = {}
         self._down: set[str] = set()
         self._documents: tuple[object, dict[tuple[Rights | None, bool], bytes]] = None, {}
-        service.report.in_flight = self._requests.__len__
+        self._shortcut = AskShortcut(service, self._admission, self._go_on)
+        service.report.in_flight = lambda: len(self._requests) + len(self._shortcut.asks)
         service.on_book(self._end_revoked)
 
     async def run(self, ready: Ready) -> None:
@@ -85,7 +74,7 @@ class WebGateway:
         keeping = asyncio.create_task(self._keep_open())
         self._watch_linked()
         options = ServerOptions(
-            has_many_clients=True, shortcut=self._shortcut, group_of=_message_in, on_full=self._on_full
+            has_many_clients=True, shortcut=self._shortcut.offer, group_of=_message_in, on_full=self._on_full
         )
         try:
             await serve_at(self._settings, self._answer, ready, self._end_requests, options)
@@ -107,53 +96,18 @@ class WebGateway:
         self._requests.add(request)
         await self._in_task(request, self._serve(request))
 
-    def _shortcut(self, connection: HttpConnection, body: bytes) -> bool:
-        """Begin an ask without a task, if nothing is wrong or special. Else `_serve` begins again, and says what is."""
-        service, admission, headers = self._service, self._admission, dict(connection.headers)
-        path = connection.url.decode("latin-1")
-        if path[:4] != "/v1/" or _SPECIAL.search(path):
-            return False
-        address, _, name = path[4:].rpartition("/")
-        try:
-            route = service.known_route(address, name)
-        except GatewayError:
-            return False
-        if route is None or route.decode_json is None or route.is_stream:
-            return False
-        is_special = len(headers) < len(connection.headers) or not _SPECIAL_HEADERS.isdisjoint(headers)
-        if is_special or not _is_json(headers, body):
-            return False
-        try:
-            key = admission.admit("POST", headers)
-            if key and not admission.may_ask(key, route.node):
-                return False
-            message_id, answer = service.ask(route, service.message_here(route, bounded_json(body), "json"))
-        except Exception:  # nothing was sent
-            return False
-        scope = {"method": "POST", "path": path, "client": connection.client}
-        request = WebRequest(DirectExchange.of_shortcut(connection), scope, headers, self._budget)
-        request.key, request.task = key, answer
-        if admission.origins:
-            request.lines = admission.cors(headers)
-        self._note_sent(request, message_id)
-        service.report.requests += 1
+    def _go_on(self, ask: ShortAsk, answer: asyncio.Future[Opaque]) -> None:
+        """Give a task to a request that the shortcut hands over."""
+        exchange = DirectExchange.of_shortcut(ask.connection)
+        scope = {"method": "POST", "path": ask.path, "client": ask.connection.client}
+        request = WebRequest(exchange, scope, ask.head.headers, self._budget)
+        request.key = ask.head.key
+        request.lines = ask.head.lines
+        request.task = answer
+        request.sent_as(ask.id)
         self._requests.add(request)
-        request.task.add_done_callback(partial(self._on_answer, request, route))
-        request.exchange.on_lost(request.task.cancel)
-        return True
-
-    def _on_answer(self, request: WebRequest, route: MessageRoute, answer: asyncio.Future[Opaque]) -> None:
-        """Send the answer of a shortcut, if that needs no wait. All other ends get a task."""
-        exchange = request.exchange
-        if not (request.ended or answer.cancelled() or answer.exception() or exchange.is_full):
-            output = answer.result()
-            is_small = route.contract.output is not None and not output.blobs and len(output.body) <= SMALL_BYTES
-            if is_small and (value := plain_here(route, output)) is not NEEDS_NODE:
-                exchange.send_head(200, request.lines + JSON, to_json(value))
-                exchange.finish()
-                self._requests.discard(request)
-                return
-        exchange.go_on_in_task(self._in_task(request, self._pass_on(request, route, answer)))
+        exchange.on_lost(answer.cancel)
+        exchange.go_on_in_task(self._in_task(request, self._pass_on(request, ask.route, answer)))
 
     async def _in_task(self, request: WebRequest, work: Awaitable[None]) -> None:
         """Do the work for a request, and give the caller its error."""
@@ -228,7 +182,7 @@ class WebGateway:
         if body and headers.get(b"content-encoding", b"").lower() not in (b"", b"identity"):
             request.lines += b"accept-encoding: identity\r\n"  # RFC 9110 12.5.3
             raise GatewayError(415, "UnsupportedMediaType", "this gateway takes no compressed body")
-        if not _is_json(headers, body):
+        if body and not is_json(headers):
             hint = "send the header Content-Type: application/json, as `curl --json` does"
             raise GatewayError(415, "UnsupportedMediaType", f"the body of a request is JSON: {hint}")
         key = _idempotency_key(headers[b"idempotency-key"], route, service) if b"idempotency-key" in headers else None
@@ -256,12 +210,7 @@ class WebGateway:
 
     def _note_sent(self, request: WebRequest, message_id: int) -> None:
         request.sent_as(message_id)
-        parent = request.headers.get(b"traceparent")
-        if parent is not None and (matched := _TRACEPARENT.match(parent)):
-            rest = parent[matched.end() :]
-            if not rest or (rest[:1] == b"-" and parent[:2] != b"00"):  # later versions may have more fields
-                fields = {"traceparent": matched[0].decode(), "trace_id": matched[0][3:35].decode()}
-                sidecar.log("info", "request_traced", fields | {"path": request.scope["path"]}, message_id)
+        log_trace(request.headers, request.scope["path"], message_id)
 
     # --- events
     async def _stream(self, request: WebRequest, route: MessageRoute, message: Opaque) -> None:
@@ -348,6 +297,7 @@ class WebGateway:
                     request.exchange.push(b":\n\n")
 
     def _end_revoked(self) -> None:
+        self._shortcut.hand_over_all()
         for request in self._requests:
             try:
                 if request.key is not None:
@@ -357,6 +307,7 @@ class WebGateway:
 
     async def _end_requests(self, is_time_over: bool) -> None:
         """End subscriptions when the gateway begins to stop, since they never finish; and all others at last."""
+        self._shortcut.hand_over_all()
         for request in self._requests:
             if is_time_over or request.scope["method"] == "GET":
                 request.end(stopped())
@@ -450,11 +401,6 @@ def _missed_event(told: SubscriptionLosses, losses: SubscriptionLosses) -> bytes
     if losses.uncounted_gaps > told.uncounted_gaps:
         fields["is_lower_bound"] = True
     return b"event: missed\ndata: %b\n\n" % to_json(fields)
-
-
-def _is_json(headers: dict[bytes, bytes], body: bytes) -> bool:
-    kind = headers.get(b"content-type", b"")
-    return not body or kind == b"application/json" or _JSON_TYPE.fullmatch(kind) is not None
 
 
 def _check_method(request: WebRequest, allowed: Sequence[str]) -> None:

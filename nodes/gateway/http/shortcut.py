@@ -1,0 +1,184 @@
+"""The usual ask of `gateway.http`, without ASGI, a task or a future. Read `AskShortcut.offer` first.
+
+The shortcut declines a request that is wrong or special, before anything is sent. It hands over a request that does
+not end with a small answer. So `server.py` alone words errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from zactor.clients.httpconnection import HttpConnection
+from zactor.clients.httprules import HeaderPairs
+from zactor.message import KEY_SIZE_MAX, Opaque, format_id
+from zactor.units import to_ns
+
+from ..bodies import bounded_json
+from ..catalog import MessageRoute
+from ..service import NEEDS_NODE, GatewayService, plain_here
+from .admission import WebAdmission
+from .problems import to_json
+from .requests import JSON, SMALL_BYTES, is_json, log_trace
+
+_PLAIN = r'[!"$&-9;->@-~]'
+"""A character that stands for itself in a path: printable ASCII, but for `#`, `%`, `:` and `?`."""
+
+_PATH = re.compile(rf'/v1/(({_PLAIN}+)(:[!"$&->@-~]{{1,{KEY_SIZE_MAX}}})?)/(\w+)', re.ASCII)
+"""The groups are the address, its node, its key with the colon, and the message."""
+
+_SPECIAL_HEADERS = frozenset((b"prefer", b"idempotency-key", b"content-encoding"))
+
+
+class AdmittedHead(msgspec.Struct, gc=False):
+    """Headers that were admitted under an address book. The next request of a connection often has the same ones."""
+
+    pairs: HeaderPairs
+    book: object
+    headers: dict[bytes, bytes]
+    key: str  # the hash of the token, or ""
+    lines: bytes  # those of CORS
+    is_json: bool
+
+
+class ShortAsk(msgspec.Struct, eq=False):
+    """A request that the shortcut has sent. It has the kernel's `wait`; or a `future`, if it needs a session."""
+
+    shortcut: AskShortcut
+    connection: HttpConnection
+    head: AdmittedHead
+    route: MessageRoute
+    path: str
+    id: int = 0
+    wait: Any = None
+    future: Any = None
+
+    def on_result(self, wait: Any) -> None:
+        """Take the answer or the error from the kernel."""
+        wait.notify = None
+        if wait.error is not None or not self._send(wait.value):
+            self.shortcut.hand_over(self)
+
+    def on_future(self, future: asyncio.Future[Opaque]) -> None:
+        """Take the answer or the error from the future."""
+        if self in self.shortcut.asks and (future.exception() or not self._send(future.result())):
+            self.shortcut.hand_over(self)
+
+    def cancel(self) -> None:
+        """Cancel the ask, since its caller has left."""
+        self.shortcut.release(self).cancel()
+
+    def _send(self, output: Opaque) -> bool:
+        """Send an answer, unless it is large or only its node can render it."""
+        if output.blobs or len(output.body) > SMALL_BYTES:
+            return False
+        lines = b"%bzactor-message-id: %b\r\n" % (self.head.lines, format_id(self.id).encode())
+        if self.route.contract.output is None:
+            self.connection.answer_shortcut(204, lines, b"")
+        elif (value := plain_here(self.route, output)) is not NEEDS_NODE:
+            body = to_json(value)
+            self.connection.answer_shortcut(200, b"%b%bcontent-length: %d\r\n" % (lines, JSON, len(body)), body)
+        else:
+            return False
+        self.shortcut.asks.remove(self)
+        return True
+
+
+class AskShortcut:
+    """Serves small asks. `asks` are those in flight. `go_on` gets each one that is handed over, with its future."""
+
+    def __init__(
+        self,
+        service: GatewayService,
+        admission: WebAdmission,
+        go_on: Callable[[ShortAsk, asyncio.Future[Opaque]], None],
+    ) -> None:
+        self.asks: set[ShortAsk] = set()
+        self._service = service
+        self._admission = admission
+        self._go_on = go_on
+        self._timeout_ns = to_ns(service.timeout_s)
+        self._note_book()
+        service.on_book(self._note_book)
+
+    def _note_book(self) -> None:
+        """Find the nodes that the kernel can ask by itself: they run, and need no session of the client."""
+        book = self._book = self._service.client.book
+        plain = book.nodes.keys() - {*book.durable, *book.stopped}
+        partly_stopped = {name.partition("/")[0] for name in book.stopped}
+        self._direct = plain | (book.sharded.keys() - partly_stopped)
+
+    def offer(self, connection: HttpConnection, body: bytes) -> bool:
+        """Take a POST, and return True; or decline it."""
+        path = connection.url.decode("latin-1")
+        matched = _PATH.fullmatch(path)
+        if matched is None:
+            return False
+        address, node, key, name = matched.groups()
+        service = self._service
+        route = service.catalog.routes.get((node, name))
+        if route is None or route.decode_json is None or route.is_stream:
+            return False
+        if self._book.sharded.get(node, False) is (key is None):  # the key is missing, or the node has none
+            return False
+        try:
+            head = connection.shortcut_note
+            if head is None or head.pairs != connection.headers or head.book is not self._book:
+                head = connection.shortcut_note = self._admit(connection.headers)
+            if head is None or (body and not head.is_json):
+                return False
+            if head.key and not self._admission.may_ask(head.key, node):
+                return False
+            message = service.message_here(route, bounded_json(body), "json")
+            ask = ShortAsk(self, connection, head, route, path)
+            if node in self._direct:
+                ask.wait = service.client.ask_directly(address, message, self._timeout_ns)
+                ask.id = ask.wait.id
+            else:
+                ask.id, ask.future = service.ask(route.to(address), message)
+        except Exception:  # nothing was sent
+            return False
+        self._begin(ask)
+        return True
+
+    def _admit(self, pairs: HeaderPairs) -> AdmittedHead | None:
+        """Return None for special headers. Raises `GatewayError`."""
+        headers = dict(pairs)
+        if len(headers) < len(pairs) or not _SPECIAL_HEADERS.isdisjoint(headers):
+            return None
+        admission = self._admission
+        key = admission.admit("POST", headers)
+        lines = admission.cors(headers) if admission.origins else b""
+        return AdmittedHead(pairs, self._book, headers, key, lines, is_json(headers))
+
+    def _begin(self, ask: ShortAsk) -> None:
+        ask.connection.take_request(ask.cancel)
+        self.asks.add(ask)
+        self._service.report.requests += 1
+        if b"traceparent" in ask.head.headers:
+            log_trace(ask.head.headers, ask.path, ask.id)
+        if ask.wait is None:
+            ask.future.add_done_callback(ask.on_future)
+        elif ask.wait.done:
+            self.hand_over(ask)
+        else:
+            ask.wait.notify = ask.on_result
+
+    def release(self, ask: ShortAsk) -> asyncio.Future[Opaque]:
+        """Forget an ask, and return the future of its answer."""
+        self.asks.remove(ask)
+        future: asyncio.Future[Opaque] = ask.future or self._service.client.future_of(ask.wait)
+        return future
+
+    def hand_over(self, ask: ShortAsk) -> None:
+        """Let an ask go on as an ordinary request."""
+        self._go_on(ask, self.release(ask))
+
+    def hand_over_all(self) -> None:
+        """Let all asks go on as ordinary requests, which can be ended from outside."""
+        for ask in list(self.asks):
+            self.hand_over(ask)
