@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
-from zactor.kernel.delivery.deferring import EVERYBODY
 
 from .actor import Broker
 from .core import Balancer
@@ -63,10 +62,10 @@ class RequestsAddUp:
         if any(request.has_ended for service in broker.all_queues for request in service._all_waiting()):
             return "keeps a request waiting that has ended"
         backlogs = broker._cell.kernel.backlogs
-        if not backlogs._deferring:
+        if backlogs._is_full or not backlogs._deferring:
             return None
         behind = {link.process for link, reader in backlogs.readers.items() if reader.is_behind}
-        gone = backlogs._deferring.keys() - behind - {EVERYBODY}
+        gone = backlogs._deferring.keys() - behind
         return f"waits for {min(gone)}, which has no answers to read" if gone else None
 
 
