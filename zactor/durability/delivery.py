@@ -20,12 +20,12 @@ from zactor.kernel.addresses import channel_of
 from zactor.kernel.asking.numbered import ask_as, ask_numbered
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.formats.wire import TOLD, IsDurable
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque, Ref
 
 if TYPE_CHECKING:
     from zactor.durability.shell import DurableShell
-    from zactor.kernel.scheduler import Kernel
 
 ANSWER_NS = 30_000_000_000
 """Time for an acknowledgement. A lost connection is noticed much sooner."""
@@ -70,7 +70,7 @@ class Delivery:
 
     def __init__(self, shell: DurableShell, receivers: KnownReceivers) -> None:
         self._shell = shell
-        self._kernel = shell.cell.kernel
+        self._kernel: RuntimeKernel = shell.cell.kernel
         self.receivers = receivers
         self.outboxes: dict[Channel, Outbox] = {}
         self.due: dict[Channel, None] = {}  # those that the next `flush` looks at
@@ -271,7 +271,7 @@ def note_plain(plain: dict[str, int], target: str, now_ns: int) -> None:
     plain[target] = now_ns + PLAIN_NS
 
 
-def readable_for(kernel: Kernel, target: str, message: Message[Any]) -> Message[Any]:
+def readable_for(kernel: RuntimeKernel, target: str, message: Message[Any]) -> Message[Any]:
     """Decode a kept message for a receiver in this process, so that recordings show it as it was told."""
     cell = kernel.cells.get(target)
     if cell is not None and isinstance(message, Opaque) and message.name in cell.wires:

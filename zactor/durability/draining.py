@@ -14,6 +14,7 @@ from typing import Protocol
 
 from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.cell import NOTHING, Cell, Wait
+from zactor.kernel.interface import RuntimeKernel
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.units import format_duration
 
@@ -71,7 +72,7 @@ class NodeSteps:
 
     def __init__(self, cell: Cell) -> None:
         self._cell = cell
-        self._kernel = cell.kernel
+        self._kernel: RuntimeKernel = cell.kernel
         self.others: Callable[[], list[str]] = list
         self._runners: dict[Drainable, _Drain | None] = {}
         self._cut: list[str] = []

@@ -23,6 +23,7 @@ from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, OutOfOrder, Sessi
 from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import Mail, Published, sender_name
 from zactor.kernel.formats.wire import TOLD
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
 from zactor.message import detached
 from zactor.values.plain import Unkeepable
@@ -42,7 +43,7 @@ class Receiving:
     def __init__(self, shell: DurableShell) -> None:
         self._shell = shell
         self._store = shell.store
-        self._kernel = shell.cell.kernel
+        self._kernel: RuntimeKernel = shell.cell.kernel
         self._last_done = 0  # the id of the last repeated call that had been done
         self.inbox = Inbox(shell.entries)
         self.publications = Publications(shell.cell, shell.entries)

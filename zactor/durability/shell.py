@@ -26,6 +26,7 @@ from zactor.durability.step_runner import StepRunner
 from zactor.errors import ActorFailed, Failure
 from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import Cell
+from zactor.kernel.interface import RuntimeKernel
 
 UNWRITTEN_MAX = 4096
 """Changes that may wait for the next record, since to lose them does no harm: acknowledgements, answers of reads."""
@@ -50,7 +51,7 @@ class DurableShell:
 
     def __init__(self, cell: Cell, store: StateStore, entries: Entries, receivers: KnownReceivers) -> None:
         self.cell = cell
-        self._kernel = cell.kernel
+        self._kernel: RuntimeKernel = cell.kernel
         self.store = store
         self.entries = entries
         self.must_write = False

@@ -21,6 +21,7 @@ from zactor.durability.idempotent_answers import IdempotentAnswers
 from zactor.entities import rows
 from zactor.entities.store import MERGE_REQUESTS, NotCached, Residue
 from zactor.errors import Corrupt
+from zactor.kernel.interface import RuntimeKernel
 
 if TYPE_CHECKING:
     from zactor.entities.shard import Shard
@@ -58,7 +59,7 @@ class ShardErasures:
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
         self._entries = shard.entries
-        self._kernel = shard.cell.kernel
+        self._kernel: RuntimeKernel = shard.cell.kernel
         self._part_ns = shard.host.sharding.erase_within_ns // PARTS
         self.keys: list[str] = []
         self._next: _Sweep | None = None

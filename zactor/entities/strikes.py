@@ -18,6 +18,7 @@ from zactor.entities.messages import ShareStrikes
 from zactor.entities.store import ELECTION_TIMEOUT_NS
 from zactor.errors import DiskFull, Failure
 from zactor.kernel.cell import NOTHING, Wait
+from zactor.kernel.interface import RuntimeKernel
 from zactor.message import Ref
 from zactor.world import Map
 
@@ -41,7 +42,7 @@ class Strikes:
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
-        self._kernel = host.cell.kernel
+        self._kernel: RuntimeKernel = host.cell.kernel
         self.crash_marker: Any = bytearray(CRASH_MARKER.size)
         self._file: Any = bytearray(KEPT * STRIKE.size + CRASH_MARKER.size)
         self._by_process: dict[str, tuple[Suspect, ...]] = {}

@@ -98,7 +98,8 @@ class Kernel:
     """The actors of one process, and the parts that serve them. Each part holds the kernel, to reach the others.
 
     `number` and `incarnation` of the process make the ids of messages unique. `run` is the id of the topology run, and
-    `key` is the secret that the processes show to each other.
+    `key` is the secret that the processes show to each other. Other packages may use only the members that
+    `interface.py` declares.
     """
 
     # With more than thirty attributes, access is slower without slots. `__dict__` lets a replay replace methods.
@@ -178,7 +179,7 @@ class Kernel:
         self.world = world
         self.process = process
         self.incarnation = incarnation
-        self.mail = Mail  # `Actor.tell` makes its mail by this attribute, since `actor.py` cannot import the kernel
+        self.mail: type[Mail] = Mail  # for `Actor.tell`, since `actor.py` cannot import the kernel
 
         # Set by the owner of the kernel.
         self.tap: Tap | None = None

@@ -11,8 +11,8 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, cast
 
+from zactor.kernel.interface import OwnedKernel
 from zactor.kernel.queries.inspection import degrading_warnings, early_warnings
-from zactor.kernel.scheduler import Kernel
 from zactor.live.diskwarnings import DiskWarnings
 
 LOOK_S = 1.0
@@ -32,7 +32,7 @@ FREE_SHARE_MIN, FREE_BYTES_MIN = 0.1, 5 << 30
 class HealthCheck:
     """Fills in `Kernel.warnings`. `state` is the folder of the nodes' files."""
 
-    def __init__(self, kernel: Kernel, state: Path, disk: DiskWarnings | None = None) -> None:
+    def __init__(self, kernel: OwnedKernel, state: Path, disk: DiskWarnings | None = None) -> None:
         self._kernel, self._state = kernel, state
         self._disk_warnings = disk or DiskWarnings()
         self._looks: dict[tuple[str, str], int] = {}

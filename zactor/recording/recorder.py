@@ -24,7 +24,7 @@ from zactor.errors import DiskFull
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.wire import split, split_answer
-from zactor.kernel.scheduler import Kernel
+from zactor.kernel.interface import OwnedKernel
 from zactor.kernel.versions import read_message
 from zactor.message import Opaque, encode, is_idempotent, is_stream
 from zactor.recording.boundlogs import without_cell
@@ -103,7 +103,7 @@ class Track:
 class Recorder:
     """The tap of one kernel. `about` is what a recording says of the nodes in it."""
 
-    def __init__(self, kernel: Kernel, sink: Sink, about: Callable[[], Any] = lambda: None) -> None:
+    def __init__(self, kernel: OwnedKernel, sink: Sink, about: Callable[[], Any] = lambda: None) -> None:
         self._kernel = kernel
         self._sink = sink
         self._keep = sink.keep
