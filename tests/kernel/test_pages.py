@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.kernel.pages import README, drawn
-from tests.kernel.ways import stations, table, way
+from tests.kernel.ways import ZACTOR, stations, table, way
 
 
 def test_what_the_readme_shows_is_what_the_code_does() -> None:
     text = README.read_text()
     assert drawn(text) == text, "python -m tests.kernel.pages writes it again"
+
+
+def test_the_reading_order_names_files_and_functions_that_exist() -> None:
+    order = (ZACTOR / "README.md").read_text().partition("## Reading order")[2].partition("\n## ")[0]
+    items = re.findall(r"^\d+\. `([\w/]+\.py)`: (.*(?:\n {3,}.*)*)", order, re.MULTILINE)
+    missing = []
+    for file, text in items:
+        path = ZACTOR.parent / file if file.startswith(("nodes/", "zactor/")) else ZACTOR / file
+        words = set(re.findall(r"\w+", path.read_text()))
+        missing += [f"{file}: {name}" for name in re.findall(r"`(?:\w+\.)?(?!py`)(\w+)`", text) if name not in words]
+
+    assert len(items) > 20
+    assert missing == []
 
 
 @pytest.mark.live

@@ -103,7 +103,7 @@ class Cycles:
         return None
 
     def _break(self, ring: Chain) -> None:
-        name, number = min(ring, key=lambda edge: edge[1])
+        number, name = min((number, name) for name, number in ring)
         text = _text([name for name, _ in ring])
         if name in self._kernel.cells:
             self.broken(number, text)

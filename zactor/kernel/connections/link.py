@@ -177,7 +177,7 @@ class PeerLink:
         self.is_client = process[:1] == "@"
         self.incarnation = incarnation
         self.session = session
-        self.protocol = us.protocols[1]  # the version that both speak
+        self.protocol = max(us.protocols)  # the version that both speak
         self.reads_objects = True  # until its greeting says otherwise
         self.key_format = KEY_FORMAT  # the same
         self.rights = rights  # the limits of a client key; None allows everything
