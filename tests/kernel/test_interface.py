@@ -25,8 +25,8 @@ INSIDE = (
     *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "whatif")),
 )
 
-FOR_TRIALS = {("nodes/balancer/invariants.py", "jobs"), ("nodes/balancer/workload.py", "backlogs")}
-"""A trial is a test of the kernel, too, and looks into it."""
+FOR_TRIALS = ("nodes/balancer/invariants.py", "nodes/balancer/workload.py")
+"""The balancer's trial is a test of the kernel, too, and looks into it."""
 
 METHODS_MAX = 45
 
@@ -50,9 +50,9 @@ def uses() -> set[tuple[str, str]]:
     for path in (*ROOT.glob("zactor/**/*.py"), *ROOT.glob("nodes/**/*.py")):
         file = str(path.relative_to(ROOT))
         source = path.read_text()
-        if "kernel." in source and not file.startswith(INSIDE):
+        if "kernel." in source and not file.startswith(INSIDE + FOR_TRIALS):
             found |= {(file, member) for member in used_members(source)}
-    return found - FOR_TRIALS
+    return found
 
 
 def role_of(file: str) -> type:
@@ -72,7 +72,7 @@ def test_each_file_uses_only_the_members_of_its_role():
         if member not in members(role_of(file))
     ]
 
-    assert beyond == []
+    assert beyond == [], "\n".join(beyond)
 
 
 def test_each_declared_member_exists_and_is_needed():

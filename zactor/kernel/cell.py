@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from zactor.kernel.delivery.deferring import DeferredWork
     from zactor.kernel.runtime import DurableRuntime
     from zactor.kernel.scheduler import Kernel
+    from zactor.kernel.streaming.stream_reader import StreamInflow
+    from zactor.kernel.streaming.streams import StreamRelay
+    from zactor.world import Operation
 
 MAILBOX_BYTES = 64 << 20
 """When a mailbox holds this many bytes from other processes, the senders are told to pause."""
@@ -47,8 +50,13 @@ GATEWAY = "@gateway-"
 """The prefix of the names of gateways. A tell has no flags, so `is_shielded` knows a gateway's tell by this prefix."""
 
 Command: TypeAlias = Literal["start", "stop", "leave", "cancel"]
-"""An order for an actor's next turn: call `on_start`; stop, for a reason; go on with a stop, since the last child has
-gone; cancel the work on the message with an id."""
+"""An order of the kernel for an actor's next turn.
+
+- start: call `on_start`.
+- stop: begin to stop. The argument is the reason.
+- leave: go on with the stop, since the last child has gone.
+- cancel: end the work on a message. The argument is the id.
+"""
 
 
 class Mail(msgspec.Struct):
@@ -110,7 +118,7 @@ class Wait(msgspec.Struct, eq=False):
     depth: int = 1  # the number of asks that wait for each other, this one included
     message: Message[Any] | None = None
     flags: int = 0
-    operation: Any = None
+    operation: Operation | None = None
     task: Task | None = None  # the handler that waits
     others: list[Task] | None = None  # further handlers that wait for the same result
     notify: Callable[[Wait], None] | None = None  # the callback of `Actor.then`, called if no handler waits
@@ -120,7 +128,7 @@ class Wait(msgspec.Struct, eq=False):
     value: Any = None
     error: BaseException | None = None
     chain: Chain | None = None  # the line of parents, cached by `chain_of`
-    reader: Any = None  # the reader, if the answer is a stream
+    reader: StreamInflow | StreamRelay | None = None  # if the answer is a stream
     process: ClassVar[str] = ""  # the asker's process, as in `RemoteAsk`; "" means this process
 
     def __await__(self) -> Generator[Wait, None, Any]:
@@ -215,11 +223,11 @@ def chain_of(ask: Wait | RemoteAsk | None) -> Chain:
         return ()
     chain = ask.chain
     if chain is None:
-        wait: Any = ask  # the chain of a `RemoteAsk` came with it
-        parent = wait.parent
-        link = (wait.cell.name, wait.id)
+        assert isinstance(ask, Wait), "a RemoteAsk comes with its chain"
+        parent = ask.parent
+        link = (ask.cell.name, ask.id)
         outer = () if parent is None else parent.chain or chain_of(parent)
-        chain = wait.chain = (*outer, link)
+        chain = ask.chain = (*outer, link)
     return chain
 
 

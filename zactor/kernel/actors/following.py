@@ -90,6 +90,6 @@ def _refs(value: Any) -> tuple[Ref[Any], ...]:
     return (value,) if isinstance(value, Ref) else tuple(value or ())
 
 
-def _value(cell: Cell, role: str, refs: tuple[Ref[Any], ...]) -> Any:
+def _value(cell: Cell, role: str, refs: tuple[Ref[Any], ...]) -> tuple[Ref[Any], ...] | Ref[Any] | None:
     """Return the value of a link's attribute: all refs, the only one, or None."""
     return refs if describe(cell.kind).links[role].many else next(iter(refs), None)

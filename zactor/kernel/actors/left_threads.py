@@ -11,7 +11,7 @@ may have the process restarted. None of this is an input or an output of the wor
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -161,6 +161,6 @@ class LeftThreads:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.worker))
 
 
-def name_of(function: Any) -> str:
+def name_of(function: object) -> str:
     """Return the name of a function that runs in a thread, for people."""
     return str(getattr(function, "__qualname__", type(function).__name__))

@@ -260,7 +260,7 @@ class AsyncMap(Generic[T]):
             self._input.close()
 
     async def aclose(self) -> None:
-        """Do a `close`, for `contextlib.aclosing`."""
+        """The same as `close`, for `contextlib.aclosing`."""
         self.close()
 
     def __del__(self) -> None:

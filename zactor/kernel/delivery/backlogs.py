@@ -14,7 +14,7 @@ Gateways judge their own callers, and processes of the topology are judged by he
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -131,7 +131,7 @@ class Backlogs:
         self._deferring: dict[str, dict[Cell, DeferredWork]] = {}  # by the process that they defer, or `EVERYBODY`
         self._is_judge_due = False
 
-    def answered(self, cell: Cell | None, link: PeerLink, large_bytes: int, asked: Any) -> None:
+    def answered(self, cell: Cell | None, link: PeerLink, large_bytes: int, asked: object) -> None:
         """Count an answer, and have the answering actor defer the reader if too many answers wait.
 
         `large_bytes` is 0 for a small answer on a crowded control lane. `asked` is the request, or the request's class.
@@ -218,7 +218,7 @@ class Backlogs:
             self._resume(EVERYBODY)
 
     # --- actors that wait
-    def _defer(self, cell: Cell, process: str, asked: Any) -> None:
+    def _defer(self, cell: Cell, process: str, asked: object) -> None:
         if cell.deferred is None:
             cell.deferred = DeferredWork(self._kernel, cell)
         cell.deferred.defer(process, asked)

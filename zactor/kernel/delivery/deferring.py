@@ -52,7 +52,7 @@ class DeferredWork:
         self._heavy: set[str] = set()  # wire names
         self._told = _NOBODY_IS_BEHIND
 
-    def defer(self, process: str, asked: Any) -> None:
+    def defer(self, process: str, asked: object) -> None:
         """Begin no more work for a process, and end the current turn. The class of `asked` is heavy from now on."""
         name = _name_of(asked)
         if process not in self._processes or name not in self._heavy:
@@ -244,7 +244,7 @@ class DeferredWork:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, cell.name))
 
 
-def _name_of(asked: Any) -> str:
+def _name_of(asked: object) -> str:
     """Return the wire name of a message or of a class of messages; "" for anything else."""
     name: str = asked.name if isinstance(asked, Opaque) else getattr(asked, "wire", "")
     return name

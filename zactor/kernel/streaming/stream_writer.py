@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 BURST_NS = 1_000_000
 """The time that a burst should take. The items of a generator that never awaits leave only between bursts."""
 
-_END: Any = object()
+_END = object()
 
 
 class StreamWriter:

@@ -1,8 +1,8 @@
-"""The count of the published messages that a client's subscription has missed, wherever they were lost. Pure.
+"""Counts the published messages that a client's subscription has missed, wherever the messages were lost.
 
-Within a session the publisher tells the client what it has dropped for it (`$dropped`). At the start of each session it
-tells how many matching messages it has published since its process began (`$published`). The client has had some of
-those, or was told of them; the rest it has missed. So the publisher keeps nothing for a client that is away.
+Within a session, the publisher tells the client of each drop (`$dropped`). But the publisher cannot count for a client
+that is away, since clients may never return. So the publisher only counts all messages, by topic key. At the start of a
+session, the client gets the total for the subscription (`$published`), and subtracts the messages already known.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ DROPPED = "$dropped"
 PUBLISHED = "$published"
 
 KEYS_MAX = 10_000
-"""Most keys of one topic and class that a publisher counts singly. All further ones have one count together."""
+"""The most topic keys of one topic and class with a separate count. All further keys share one count."""
 
 OTHER_KEYS = None
 """Stands for the keys that are not counted singly."""
@@ -27,9 +27,9 @@ KeyCounts = dict[str | None, int]
 
 
 class PublishedSoFar(msgspec.Struct, array_like=True, frozen=True):
-    """The messages that a publisher had for a subscription before this session. `life` names its process's life.
+    """The count of a subscription's messages before this session. `life` names the publisher's incarnation.
 
-    Without `is_exact` there were perhaps more, among the keys that it does not count singly.
+    Without `is_exact` there were perhaps more, among the topic keys without a separate count.
     """
 
     life: int
@@ -56,7 +56,7 @@ def count_matching(counts: Mapping[tuple[str, type], KeyCounts], interests: Inte
 class MissedCount:
     """The messages of one publisher that never reached a client. `count` is a lower bound unless `is_exact`.
 
-    `is_continued`: the subscription is older than the publisher, so it has missed all that came before its session.
+    `is_continued`: the subscription is older than the publisher, and has missed all earlier messages.
     """
 
     def __init__(self, *, is_continued: bool = False) -> None:

@@ -1,12 +1,15 @@
-"""The subscribers of one process: it tells publishers what they want, and puts what comes into their mailboxes.
+"""The subscribing side of topics: announces subscriptions, and puts published messages into mailboxes.
 
-A message is decoded once for all subscribers here. A full mailbox drops it, and pauses nobody. Each subscriber reports
-how many messages it is done with. So its publisher can say how many may be lost when this process dies.
+A publisher's process may restart and forget the subscribers. So a subscription lives here, and is announced again in
+each session, with the id of the last message, so that kept messages do not come twice.
+
+A full mailbox drops a published message. A `$pause` would slow the publisher's other messages to this process. And
+since a killed process cannot report the messages in its mailboxes, each subscriber reports its progress in advance. The
+publisher then knows how many messages may be lost.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -28,8 +31,10 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 HELD_BYTES = 2 * MAILBOX_BYTES
-"""Bytes in all mailboxes from which on only an empty one takes published messages. So subscribers that hang do not
-bring their process to the limit at which it holds up all senders."""
+"""Once all mailboxes hold this many bytes, only an empty mailbox takes published messages.
+
+So a subscriber that hangs cannot bring the process to `PROCESS_BYTES`, where all senders are held up.
+"""
 
 _because = decoder(str)
 _dropped = decoder(Annotated[int, msgspec.Meta(ge=0)])
@@ -37,18 +42,19 @@ _published = decoder(PublishedSoFar)
 
 
 class SubscriptionFeed(msgspec.Struct):
-    """One subscriber's side of its subscription at one publisher. `news` tells a client that something came."""
+    """One actor's subscription at one publisher. Only a client has `news`, which is called when something has come."""
 
     cell: Cell
     interests: Interests
     news: Callable[[], None] | None = None
-    process: str = ""  # the process that was told of it in the present session
+    process: str = ""  # the publisher's process, once told of the subscription in this session
     refusal: str | None = None  # the publisher's answer to a client: "" accepts
     last: int = 0  # the id of the last message
     came: int = 0  # messages of this session
     dropped: int = 0
     missed: MissedCount = msgspec.field(default_factory=MissedCount)  # those that never came, for a client
-    reported: tuple[int, int] = (0, 0)  # done and dropped
+    reported_done: int = 0
+    reported_dropped: int = 0
 
 
 class Subscribing:
@@ -62,7 +68,7 @@ class Subscribing:
         self._is_due = False
 
     def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> SubscriptionFeed:
-        """Subscribe an actor here until it stops, wherever the publisher runs now or later."""
+        """Subscribe a local actor until the actor stops, wherever the publisher runs now or later."""
         self._kernel.ledger.is_on = True
         feed = self.feeds.setdefault((publisher, cell.name), SubscriptionFeed(cell, interests))
         feed.interests = interests
@@ -80,14 +86,15 @@ class Subscribing:
     def unsubscribe(self, cell: Cell, publisher: str) -> None:
         """End the subscription of an actor at one publisher."""
         feed = self.feeds.pop((publisher, cell.name))
-        del self._publishers[cell.name][publisher], self._subscribers[publisher][cell.name]
+        del self._publishers[cell.name][publisher]
+        del self._subscribers[publisher][cell.name]
         if not self._publishers[cell.name]:
             del self._publishers[cell.name]
         self._report(publisher, feed)
-        self._tell(feed.process, publisher, cell.name, (), 0)
+        self._send_interests(feed.process, publisher, cell.name, (), 0)
 
     def renew(self) -> None:
-        """Subscribe wherever a publisher does not know of it: after a new book, and in a new session."""
+        """Announce the subscriptions that their publishers do not know, after a new book or in a new session."""
         for (publisher, _), feed in self.feeds.items():
             self._announce(publisher, feed)
 
@@ -105,12 +112,15 @@ class Subscribing:
 
     def _announce(self, publisher: str, feed: SubscriptionFeed) -> None:
         process = self._kernel.peers.process_of(publisher)
-        if process != feed.process and self._tell(process, publisher, feed.cell.name, feed.interests, feed.last):
+        if process != feed.process and self._send_interests(
+            process, publisher, feed.cell.name, feed.interests, feed.last
+        ):
             feed.process = process
             feed.came = 0
-            feed.reported = (0, feed.reported[1])
+            feed.reported_done = 0
 
-    def _tell(self, process: str, publisher: str, name: str, interests: Interests, after: int) -> bool:
+    def _send_interests(self, process: str, publisher: str, name: str, interests: Interests, after: int) -> bool:
+        """Give a publisher the interests of a subscriber. Return False if the process cannot be reached now."""
         kernel = self._kernel
         if process == kernel.process:
             kernel.publishing.subscribe(publisher, name, process, interests, after)
@@ -118,7 +128,7 @@ class Subscribing:
         link = kernel.peers.links.get(process)
         if link is None or link.is_over or link.has_said_bye or not link.is_reachable:
             return False
-        # As mail: a later message to the publisher does not overtake it.
+        # On the mail lane, so that a later message to the publisher cannot overtake the subscription.
         link.mail.post("$subscribe", publisher, name, (0, 0, 0, kernel.hlc), (interests, after))
         kernel.peers.touch(link)
         return True
@@ -131,14 +141,14 @@ class Subscribing:
             feed.news()
 
     def on_published(self, link: PeerLink, name: str, publisher: str, letter: Letter) -> None:
-        """Handle a publisher's count of what it had for a client before this session."""
+        """Handle a publisher's count of the matching messages before this session."""
         feed = self.feeds.get((publisher, name))
         if feed is not None and feed.news is not None and feed.process == link.process:
             feed.missed.begin_session(_published(letter.body), link.incarnation)
             feed.news()
 
     def on_dropped(self, link: PeerLink, name: str, publisher: str, letter: Letter) -> None:
-        """Handle a publisher's count of what it has just dropped for a client."""
+        """Handle a publisher's count of the messages that were just dropped for a client."""
         feed = self.feeds.get((publisher, name))
         if feed is not None and feed.news is not None and feed.process == link.process:
             feed.missed.dropped(_dropped(letter.body))
@@ -146,7 +156,7 @@ class Subscribing:
 
     # --- messages
     def take(self, link: PeerLink, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]) -> None:
-        """Deliver all messages of a letter, each of `size` bytes, to all subscribers that it names."""
+        """Deliver all messages of a letter, each of `size` bytes, to all subscribers in the letter's target."""
         kernel = self._kernel
         kind = names[letter.kind]
         publisher = names[letter.sender]
@@ -160,7 +170,7 @@ class Subscribing:
             feed = self.feeds.get((publisher, name))
             if feed is None:
                 self._drop("stopped", kind, publisher, name, letter.id, count)
-                self._tell(link.process, publisher, name, (), 0)
+                self._send_interests(link.process, publisher, name, (), 0)
                 continue
             feed.came += count
             feed.last = letter.id + letter.count
@@ -186,6 +196,7 @@ class Subscribing:
         self._report_soon()
 
     def _capacity(self, cell: Cell, size: int) -> int:
+        """Return how many more messages of this size fit into a mailbox."""
         if cell.waiters or (cell.bytes and self._kernel.held_bytes >= HELD_BYTES):
             return 0
         deferred = 0 if cell.deferred is None else cell.deferred.count
@@ -193,12 +204,10 @@ class Subscribing:
 
     def _deliver(self, feed: SubscriptionFeed, mail: list[Mail], size: int) -> None:
         cell = feed.cell
-        if cell.mailbox.__class__ is tuple:  # its first message
-            cell.mailbox = deque()
-            cell.limit = cell.capacity
-        if (
-            cell.deferred is not None and mail and cell.deferred.takes(feed.process, mail[0])
-        ):  # they keep their order with tells
+        if cell.mailbox.__class__ is tuple:
+            cell.open_mailbox()
+        # Published messages keep their order with the tells of the same process, so both are deferred together.
+        if cell.deferred is not None and mail and cell.deferred.takes(feed.process, mail[0]):
             for each in mail:
                 cell.deferred.add(feed.process, each)
         else:
@@ -233,17 +242,19 @@ class Subscribing:
         self._kernel.ledger.flush()  # a dropped message counts as done only when the log has it
         for (publisher, _), feed in self.feeds.items():
             self._report(publisher, feed)
-            if feed.process and feed.reported[0] < feed.came:
+            if feed.process and feed.reported_done < feed.came:
                 self._report_soon()
 
     def _report(self, publisher: str, feed: SubscriptionFeed) -> None:
+        """Tell a publisher how many messages are surely done. All waiting mail counts as that publisher's."""
         cell = feed.cell
         link = self._kernel.peers.links.get(feed.process)
-        waiting = cell.waiting_count() + sum(task.mail.sender == publisher for task in cell.tasks or ())
-        done = feed.came - waiting
-        if link is not None and done > feed.reported[0]:
-            body = done, feed.dropped - feed.reported[1]
-            feed.reported = done, feed.dropped
+        running = [task for task in cell.tasks or () if task.mail.sender == publisher]
+        done = feed.came - cell.waiting_count() - len(running)
+        if link is not None and done > feed.reported_done:
+            body = (done, feed.dropped - feed.reported_dropped)
+            feed.reported_done = done
+            feed.reported_dropped = feed.dropped
             self._kernel.mailroom.post_control(link, "$progress", publisher, cell.name, body, feed.last)
 
 
@@ -261,26 +272,28 @@ def _as_mail(messages: list[Any], publisher: str, letter: Letter, size: int) -> 
 def _decoded(
     handler: Handler | None, kind: str, layout: Layout | None, letter: Letter, bulk: tuple[bytes, ...]
 ) -> list[Any]:
-    """Return the messages of a letter, with None for each that cannot be decoded. Without a handler they are opaque."""
-    messages = [_one(handler, kind, layout, letter.body, bulk)]
+    """Return the messages of a letter, with None for each bad message. Without a handler, return `Opaque`s."""
+    messages = [_decode_one(handler, kind, layout, letter.body, bulk)]
     if letter.count:
         try:
-            messages += _more(handler, kind, layout, letter)[: letter.count]
+            messages += _decode_further(handler, kind, layout, letter)[: letter.count]
         except (msgspec.MsgspecError, RecursionError):  # no array of bodies
             pass
     return messages + [None] * (1 + letter.count - len(messages))
 
 
-def _more(handler: Handler | None, kind: str, layout: Layout | None, letter: Letter) -> list[Any]:
+def _decode_further(handler: Handler | None, kind: str, layout: Layout | None, letter: Letter) -> list[Any]:
     if handler is not None and handler.places is None:
         try:
             return decoder_of_several(handler.message)(letter.more)
         except Exception:  # noqa: S110 - each of them is tried alone, and counted
             pass
-    return [_one(handler, kind, layout, each.body, ()) for each in list(unfolded([letter]))[1:]]
+    return [_decode_one(handler, kind, layout, each.body, ()) for each in list(unfolded([letter]))[1:]]
 
 
-def _one(handler: Handler | None, kind: str, layout: Layout | None, body: msgspec.Raw, bulk: tuple[bytes, ...]) -> Any:
+def _decode_one(
+    handler: Handler | None, kind: str, layout: Layout | None, body: msgspec.Raw, bulk: tuple[bytes, ...]
+) -> Any:
     if handler is None:
         return Opaque(name=kind.partition(MARK)[0], body=body, blobs=bulk, layout=layout)
     try:
