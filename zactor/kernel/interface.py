@@ -69,6 +69,7 @@ class KernelCore(Protocol):
     # The actors.
     cells: dict[str, Cell]
     queue: deque[Cell]
+    pending: dict[int, Wait]
     handled: int
 
     # The parts.
@@ -95,7 +96,6 @@ class RuntimeKernel(KernelCore, Protocol):
     """The kernel of code that answers, logs and sends in the name of an actor, often after a commit."""
 
     clock: Clock
-    pending: dict[int, Wait]
     publishing: Publishing
     subscribing: Subscribing
 
@@ -114,7 +114,6 @@ class ClientKernel(KernelCore, Protocol):
     """The kernel of a program that is no actor, and sends and reads through a cell."""
 
     armed: bool
-    pending: dict[int, Wait]
     backlogs: Backlogs
     ledger: DeadLetterCounts
     streams: Streams
