@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from zactor.clients.erasure import Erasure, PurgeIncomplete
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
+    from zactor.cron import Cron
     from zactor.durability.attempts import Attempt
     from zactor.durability.idempotency import AnswerErased, IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.outcomes import NotStorable
@@ -57,6 +58,7 @@ if TYPE_CHECKING:
     from zactor.kernel.addresses import NoLeader
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
+    from zactor.limit import Limit
     from zactor.message import Bulk, Envelope, Keyed, Message, Opaque, Ref, Refs, Stream, field
     from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
@@ -92,6 +94,8 @@ moved.lend_names(
         "zactor.actor": "Actor Down LinkChanged Up Zone link on Need NodeConfig",
         "zactor.clients.blocking": "AsyncClient Client ClientClosed",
         "zactor.context": "Later",
+        "zactor.cron": "Cron",
+        "zactor.limit": "Limit",
         "zactor.durability.session": "Session",
         "zactor.durability.attempts": "Attempt",
         "zactor.durability.outcomes": "NotStorable",
@@ -152,6 +156,7 @@ __all__ = [
     "ClientClosed",
     "ConnectionLost",
     "Corrupt",
+    "Cron",
     "DeadlineExceeded",
     "Disk",
     "DiskFailed",
@@ -170,6 +175,7 @@ __all__ = [
     "Journal",
     "Keyed",
     "Later",
+    "Limit",
     "LinkChanged",
     "LocalAddress",
     "MachineName",

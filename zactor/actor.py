@@ -18,6 +18,7 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
+from zactor.cron import Cron, check_due_field
 from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
@@ -405,8 +406,8 @@ class Actor:
             cell = self._cell
             cell.kernel.publishing.publish(cell, topic, message)
 
-        def every(self, interval: TimeSpan, message: Message[Any]) -> int:
-            """Send this actor a message after each interval. Return the timer, for `cancel`.
+        def every(self, interval: TimeSpan | Cron, message: Message[Any]) -> int:
+            """Send this actor a message after each interval, or by a `Cron`. Return the timer, for `cancel`.
 
             The times do not drift. While the actor is behind, one message waits, and further ones are left out.
 
@@ -414,6 +415,11 @@ class Actor:
                 ValueError: The interval is not above 0.
             """
             cell = self._cell
+            if isinstance(interval, Cron):
+                check_due_field(type(message))
+                if cell.durable is not None:
+                    return cell.durable.stepping().timers.every(interval, message)
+                return cell.kernel.waits.by_cron(cell, interval, message)
             span_ns = to_ns(interval)
             if span_ns <= 0:
                 raise ValueError(f"every takes an interval above 0, not {interval!r}")
@@ -435,6 +441,7 @@ class Actor:
                 retries: Further attempts after an exception or a timeout. A `Refused` is final.
                 pause_s: The pause before the second attempt. It doubles, up to a minute.
                 timeout_s: The time for each attempt.
+                named: Keywords for the function. With `limit=` and a `Limit` link, each attempt waits for a permit.
 
             Returns:
                 The key of the step: a text that is the same in all its attempts, and in no other step.

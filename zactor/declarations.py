@@ -17,6 +17,7 @@ import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure
+from zactor.limit import Limit
 from zactor.message import BUILT_IN, Keyed, Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.table import Table
 from zactor.topics import Topic
@@ -98,6 +99,7 @@ class ActorLink(msgspec.Struct, frozen=True):
     own: bool = False
     follow: bool = False
     keyed: bool = False
+    is_limit: bool = False
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -485,6 +487,10 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     many = typing.get_origin(parts[0]) is tuple and typing.get_args(parts[0])[-1] is Ellipsis
     ref = typing.get_args(parts[0])[0] if many else parts[0]
     sort = typing.get_origin(ref) or ref
+    if sort is Limit:
+        if many or isinstance(default, _LinkOptions):
+            raise TypeError(f"the link {name} leads to one limit, and takes no options: write `{name}: Limit`")
+        return ActorLink(name, (), many, optional, drop=False, is_limit=True)
     if sort is not Ref and sort is not Keyed:
         return None
     said = default if isinstance(default, _LinkOptions) else _LinkOptions()

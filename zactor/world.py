@@ -352,6 +352,14 @@ class Recordings(Protocol):
 
 
 @runtime_checkable
+class InterruptibleCalls(Protocol):
+    """An optional part of a world: calls that are cancelled, and whose real end still matters."""
+
+    def interrupt(self, token: int) -> None:
+        """Cancel the coroutine of a call. Unlike after `cancel`, the call completes when its code has ended."""
+
+
+@runtime_checkable
 class Replaying(Protocol):
     """An optional part of a world: it repeats a recording."""
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
+from .limit.actor import StepLimiter
 from .placement import ShardPlacement
 
-KINDS: dict[str, type[Actor]] = {"entities.placement": ShardPlacement}
+KINDS: dict[str, type[Actor]] = {"entities.limit": StepLimiter, "entities.placement": ShardPlacement}
 INVARIANTS = {
     "entities.is_safe": "nodes.entities.invariants:CopiesAreSafe",
     "entities.at_rest": "nodes.entities.invariants:CopiesAreAtRest",

@@ -99,6 +99,12 @@ OF_SHARDS: tuple[tuple[str, str, Value], ...] = (
 )
 """The gauges of each process of a node with keys or copies. No metric has the key of an entity."""
 
+OF_LIMITS = {
+    "permits": "Permits of a limit that attempts have.",
+    "waiting": "Steps that wait for a permit of a limit.",
+    "keys": "Keys that a limit remembers.",
+}
+
 
 def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) -> Iterator[Metric]:
     processes = [({"process": about["process"]}, about) for about in answers if "process" in about]
@@ -112,6 +118,9 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
     sharded = [(labels, row) for labels, row in nodes if "entities" in row]
     for name, about_it, value in OF_SHARDS:
         yield Metric(name, "gauge", about_it, [(labels, value(row)) for labels, row in sharded])
+    limits = [(labels, row["limit"]) for labels, row in nodes if "limit" in row]
+    for name, about_it in OF_LIMITS.items():
+        yield Metric(f"zactor_limit_{name}", "gauge", about_it, [(labels, counts[name]) for labels, counts in limits])
     again = {row["process"]: row["process_restarts"] for row in rows}
     starts = [({"process": process}, count) for process, count in again.items()]
     yield Metric("zactor_process_restarts_total", "counter", "Times that a process was started again.", starts)

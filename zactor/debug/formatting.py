@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from zactor.durability.durable_asks import AskAnswered, WrappedValue
-from zactor.durability.step_runner import StepEnded
+from zactor.durability.step_jobs import StepEnded
 from zactor.durability.steps import StepDue
 from zactor.durability.stored_errors import error_text
 from zactor.kernel.envelopes import ENVELOPES

@@ -17,7 +17,8 @@ from zactor.durability.durable_asks import DurableAsk, serve_ask
 from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, name_of
 from zactor.durability.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
-from zactor.durability.step_runner import StepRunner, step_options
+from zactor.durability.step_jobs import step_options
+from zactor.durability.step_runner import StepRunner
 from zactor.durability.steps import begin_step
 from zactor.durability.strikes import CRASH_MARKER, MarkerFile
 from zactor.durability.timers import Timers

@@ -14,6 +14,7 @@ from crc32c import crc32c
 from zactor.durability.entries import ATTRIBUTES, CLASS, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries, Kept
 from zactor.durability.messages import PutCopy
 from zactor.durability.opening import rows_by_table
+from zactor.durability.timers import Timer
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
 from zactor.values.exact import ExactForm
@@ -37,6 +38,8 @@ class _Timer(msgspec.Struct, array_like=True):
     how: int = 0
     machine: int = 0
     set_ns: int = 0
+    line: str = ""
+    zone: str = ""
 
 
 _TYPES: dict[str, Any] = {
@@ -53,7 +56,7 @@ _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _T
 
 def _entry(key: str, content: msgspec.Raw) -> Any:
     value = _DECODERS[key[0]](content)
-    return msgspec.structs.astuple(value) if isinstance(value, _Timer) else value
+    return Timer(*msgspec.structs.astuple(value)).entry() if isinstance(value, _Timer) else value
 
 
 def write_copy(entries: Entries) -> bytes:

@@ -20,6 +20,7 @@ from zactor.durability.export import write_copy
 from zactor.durability.journal_state import JournalState
 from zactor.durability.kept_values import KeptCheck, changed_marks, kept_in, shapes_in
 from zactor.durability.messages import Due
+from zactor.durability.permits.process import limit_counts, limit_warnings
 from zactor.durability.shell import HELD
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.step_runner import StepRunner
@@ -89,6 +90,7 @@ class JournaledActor(DurableContext):
         self.state.open(values)
         self._attributes = Attributes(self._actor, self._given, self.entries)
         self.timers = Timers(self.cell, self.entries)
+        self.timers.gate = lambda: self.step_runner().gate
 
     def export(self) -> bytes:
         """Return attributes, timers and random state, as `zactor state save` writes them."""
@@ -229,7 +231,8 @@ class JournaledActor(DurableContext):
         troubles = [self._store.trouble] if self._store.trouble else []
         if self.cell.state != "ready":
             return {"set_aside": 0, "troubles": troubles}
-        return {"set_aside": len(self.shell.parked.numbers), "troubles": troubles + self.shell.delivery.troubles()[:3]}
+        troubles += self.shell.delivery.troubles()[:3]
+        return {"set_aside": len(self.shell.parked.numbers), "troubles": troubles, **limit_counts(self.cell.actor)}
 
     def logged(self, level: str, event: str) -> None:
         """Do nothing: the kernel's tap records this actor."""
@@ -244,7 +247,7 @@ class JournaledActor(DurableContext):
 
     def warnings(self) -> dict[str, str]:
         """Return the early warnings that the shell has."""
-        return self.shell.continuity.warnings()
+        return self.shell.continuity.warnings() | limit_warnings(self.cell)
 
     def checkpoint(self) -> Any:
         """Return all that the actor and its shell know while they wait for nothing."""

@@ -17,8 +17,10 @@ from zactor.actor import SYNC, Actor, Handler, describe
 from zactor.durability.durable_asks import AskProbe, DurableAsk
 from zactor.durability.journaled import JournaledActor
 from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, ReadKept, WentBack
-from zactor.durability.step_runner import StepEnded, StepsInterrupted
-from zactor.durability.steps import StepDue, step_due, step_ended, steps_interrupted
+from zactor.durability.permits.messages import PermitsWait, StepDueByPermit
+from zactor.durability.permits.process import permits_wait
+from zactor.durability.step_jobs import StepEnded, StepsInterrupted
+from zactor.durability.steps import StepDue, step_due, step_ended, step_permitted, steps_interrupted
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.kernel.cell import Cell
 from zactor.kernel.runtime import DurableRuntime, runtime_of
@@ -235,9 +237,11 @@ def _ignore(_actor: Actor, _message: Message[Any]) -> None:
 
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+_BUILT_IN[PermitsWait] = Handler(permits_wait, SYNC, PermitsWait, decoder(PermitsWait), False)
 
 _FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableAsk: _ignore, AskProbe: _ignore}
 _FUNCTIONS[StepsInterrupted] = steps_interrupted
+_FUNCTIONS[StepDueByPermit] = step_permitted
 _STEPS_AND_ASKS = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in _FUNCTIONS.items()}
 """Handlers that run as those of users do. The context itself unwraps a `DurableAsk`."""
 

@@ -1,153 +1,62 @@
-"""The runner makes the attempts of steps, for one durable actor or one term of a shard. It stores nothing.
+"""The runner makes the attempts of steps, for one durable actor or one term of a shard. The runner stores nothing.
 
-The owner of a step keeps it in its state, and a durable timer as a watchdog. In each turn of that timer it gives the
-step to `add` again: the runner knows it, unless a crash has lost the attempt. The end of an attempt comes to the owner
-as the message `StepEnded`. Invariant: an attempt begins only when the turn that gave it is committed, and not after
-its owner has taken a result or has withdrawn it. `draining.py` uses the runner for a stop or a handover.
+A crash loses the attempts in flight. A scan for lost steps at each start would have to read every entity. So the
+*owner* of a step (an actor, an entity or a run) stores the step with a timer, the *watchdog*. At each turn of the
+watchdog the owner gives the step to `add` again, which begins only an attempt that the runner does not know. The end
+of an attempt comes to the owner as the message `StepEnded`.
+
+Invariant: a function is called only when the turn that gave the attempt is committed, and never after the owner has
+taken a result or has withdrawn the step. An attempt goes through `add`, `_admit`, `_begin`, `_start`, `_call`,
+`_returned` and `_end`. With a limit or a `thread_pool_size`, the attempt waits before `_call`: see `permits/gate.py`.
 """
 
 from __future__ import annotations
 
 import functools
-import inspect
 from collections import deque
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
-from zactor.backoff import Backoff
+from zactor.durability.attempt_hooks import HookedFunction, hooks_of
 from zactor.durability.attempts import KEY_PARAMETER, Attempt, traits_of, with_attempt
 from zactor.durability.draining import steps_of
 from zactor.durability.library_errors import read_body
 from zactor.durability.lost_steps import HELD, SuspectSteps
 from zactor.durability.outcomes import stored_value
-from zactor.durability.stored_errors import LostClass, error_text, stored_error
+from zactor.durability.permits.gate import StepGate
+from zactor.durability.permits.lines import Release
+from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.permits.process import pool_size_of
+from zactor.durability.step_jobs import StepEnded, StepJob, StepsInterrupted
+from zactor.durability.stored_errors import LostClass, stored_error
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
-from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, without_ask
-from zactor.kernel.events import step_owner
+from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
+from zactor.kernel.events import StepOwner, step_owner
 from zactor.kernel.formats.wire import IsDurable
-from zactor.message import BUILT_IN, Message, Ref
-from zactor.units import TimeSpan, to_ns
-from zactor.values.secret import hidden
-from zactor.values.stored import loads
+from zactor.kernel.tap import Tap
+from zactor.limit import StepLimit
+from zactor.message import Message, Ref
 from zactor.world import Call, InThread, Threads
 
 RUNNING_MAX = 256
-"""Attempts of one actor or shard that run at once. Further ones wait, and their time has not begun."""
+"""Attempts without a limit that one actor or shard runs at once. Further attempts wait before their timeout begins."""
 
-WATCHDOG_NS_MIN, WATCHDOG_NS_MAX = 1_000_000_000, 10_000_000_000
-"""The times between two turns of a watchdog. It grows with the age of an attempt, since each turn writes a record."""
-
-PAUSE_NS_MAX = 60_000_000_000
-"""Pauses between attempts double up to this, unless the first one is longer."""
-
-SPAN_NS_MAX = 1 << 61
+WATCHDOG_NS_MIN = 1_000_000_000
+WATCHDOG_NS_MAX = 10_000_000_000
+"""The time between two turns of a watchdog grows with the age of an attempt, since each turn writes a record."""
 
 PLAIN_ASK_NS = 86_400_000_000_000
-"""The timeout of a workflow's ask of a plain actor, if it has none of its own."""
-
-
-class StepEnded(Message[None], wire=f"{BUILT_IN}StepEnded"):
-    """An attempt has ended. `body` is its result, or with `has_failed` its exception. `step` is a name, for traces."""
-
-    step: str
-    key: str
-    attempt: int
-    body: bytes
-    has_failed: bool = False
-    is_final: bool = False
-
-    def __repr__(self) -> str:
-        """Show the result or the error as a value: the log of a failed handler has this text."""
-        try:
-            if self.has_failed:
-                outcome = f"error={error_text(self.body)!r}"
-            else:
-                outcome = f"result={loads(self.body, lambda plain: plain, for_people=True)!r}"
-        except (ValueError, TypeError):  # a stranger has sent it
-            outcome = "..."
-        return f"StepEnded(step={self.step!r}, {hidden(outcome)}, key={self.key!r}, attempt={self.attempt})"
-
-
-class StepsInterrupted(Message[None], wire=f"{BUILT_IN}StepsInterrupted"):
-    """A stop has left these attempts without an end, or they have given up. `attempts` has their numbers by key."""
-
-    attempts: dict[str, int]
+"""The timeout of a workflow's ask of a plain actor, unless the ask has a timeout."""
 
 
 class StepsLeft(ZactorError):
     """Ends the waits of the attempts that a stop leaves, so that a recording has that as an input."""
 
 
-class StepOptions(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The options of `self.step`."""
-
-    retries: int
-    pause_ns: int
-    timeout_ns: int
-
-    def pause_after(self, attempt: int) -> int:
-        """Return the nanoseconds between a failed attempt and the next one."""
-        return Backoff(self.pause_ns, max(self.pause_ns, PAUSE_NS_MAX)).at(attempt - 1)
-
-
-@functools.lru_cache(256, typed=True)
-def step_options(retries: int, pause_s: TimeSpan, timeout_s: TimeSpan) -> StepOptions:
-    """Check the options of `self.step`. Raises TypeError and ValueError."""
-    if retries.__class__ is not int or not 0 <= retries < 1 << 62:
-        raise ValueError(f"self.step has retries={retries!r}; expected a whole number from 0 on")
-    timeout_ns = span_ns("timeout_s", timeout_s)
-    if not timeout_ns:
-        raise ValueError(f"self.step has timeout_s={timeout_s!r}; expected seconds above 0")
-    return StepOptions(retries, span_ns("pause_s", pause_s), timeout_ns)
-
-
-def span_ns(name: str, span: Any) -> int:
-    """Return a time between 0 and 73 years. Raises TypeError and ValueError."""
-    if isinstance(span, str | bytes) or span != span:
-        raise TypeError(f"{name} is {span!r}; expected seconds as a number, a timedelta or a Duration setting")
-    return SPAN_NS_MAX if span == float("inf") else max(0, min(to_ns(span), SPAN_NS_MAX))
-
-
-def step_name(function: Any) -> str:
-    """Return the name of a step's function. Raises TypeError for what is no function."""
-    if not callable(function):
-        if inspect.iscoroutine(function):
-            function.close()
-        hint = "write self.step(function, arguments), and do not call the function yourself"
-        raise TypeError(f"self.step takes a function, and got a {type(function).__name__}: {hint}")
-    while isinstance(function, functools.partial):
-        function = function.func
-    return getattr(function, "__name__", None) or type(function).__name__
-
-
-class StepJob(msgspec.Struct, eq=False):
-    """An attempt of a step of `owner`. With `target` it is a workflow's ask, and `function` is the message.
-
-    An ask without a message was begun before a crash. `deadline_ns` is 0 until the function is called.
-    """
-
-    owner: str
-    post: Callable[[Message[Any]], None]
-    name: str
-    key: str
-    attempt: int
-    function: Any
-    values: tuple[Any, ...] = ()
-    named: dict[str, Any] = {}
-    timeout_ns: int = 0
-    target: str = ""
-    is_alone: bool = False  # it outlives the entity `owner`, so it does not count among the steps of that
-    mail: Mail | None = None
-    wait: Wait | None = None
-    deadline_ns: int = 0
-    signals: Attempt | None = None
-    ended: Message[None] | None = None
-
-
 class StepRunner:
-    """The attempts that have not been taken by their owners, by their keys. `hold` waits for the commit."""
+    """The attempts whose ends no owner has taken yet, by idempotency key. `hold` waits for the commit."""
 
     def __init__(self, cell: Cell, hold: Callable[..., None]) -> None:
         self._cell = cell
@@ -155,6 +64,7 @@ class StepRunner:
         self._hold = hold
         self._jobs: dict[str, StepJob] = {}
         self._running: dict[StepJob, None] = {}
+        self._limited_count = 0  # among `_running`; their limits bound these attempts, and not `RUNNING_MAX`
         self._waiting: deque[StepJob] = deque()
         self._threads = Threads(f"steps of {cell.name}", RUNNING_MAX, shares_loop=True, on_error=read_body)
         self._look_ns = 0
@@ -163,15 +73,59 @@ class StepRunner:
         self._uncommitted: set[str] = set()  # the keys of ends that their owners have not kept yet
         self._is_draining = False
         self._of_node = steps_of(cell)
+        self._hooks = hooks_of(cell.kind)
+        self._has_pool = pool_size_of(cell) > 0
+        self._gate: StepGate | None = None
         self._of_node.add(self)
 
+    @property
+    def gate(self) -> StepGate:
+        """The gate for attempts that need a permit or a thread. Most runners never make a gate."""
+        if self._gate is None:
+            self._gate = StepGate(self._cell)
+            if self._is_draining:
+                self._gate.pause()
+        return self._gate
+
     def add(self, job: StepJob) -> None:
-        """Make an attempt when this turn is committed, unless it is known."""
+        """Make an attempt when this turn is committed, unless the runner knows the attempt."""
         known = self._jobs.setdefault(job.key, job)
         if known is job:
             self._hold(self._admit, job)
+            if job.limit is not None:
+                self.gate.expect(job.owner, job.key, job.limit, job.since_ns, is_async=traits_of(job.function).is_async)
         elif known.ended is not None:  # its owner has not taken the result: an outbox was full, for instance
             self._hold(known.post, known.ended)
+
+    def message_to_queue(self, owner: str, step: str, key: str, limit: StepLimit) -> StepDueByPermit | None:
+        """Return the timer message for a step whose attempt has waited long for a permit, or else None."""
+        waiter = self.gate.waiter_to_queue(owner, key)
+        since_ns = 0 if waiter is None else waiter.since_ns
+        is_async = int(waiter is not None and waiter.is_async)
+        if (tap := self._kernel.tap) is not None:  # a replay has no permits
+            since_ns = tap.reading(self._cell, since_ns)
+            is_async = tap.reading(self._cell, is_async)
+        if not since_ns:
+            return None
+        return StepDueByPermit(
+            step=step,
+            key=key,
+            limit=limit.node,
+            limit_key=limit.key,
+            priority=limit.priority,
+            since_ns=since_ns,
+            is_async=bool(is_async),
+        )
+
+    def drop_queued(self, key: str) -> None:
+        """Forget the attempt of a step that the owner has queued. The step keeps its place at the gate."""
+        job = self._jobs.pop(key, None)
+        if job is not None:
+            self.gate.keep_place(job.owner, key)
+            if job in self._running:
+                self._remove_running(job)
+            if job.wait is not None and job.wait.id in self._kernel.pending:
+                self._kernel.waits.forget(job.wait)
 
     def losses_after(self, owner: str, step: str, key: str, losses: int) -> int:
         """Return the new count of an attempt that was given to `add` before, or that is held. See `lost_steps.py`."""
@@ -181,21 +135,24 @@ class StepRunner:
         """Do `losses_after` outside of a handler, where no recording has a place for the count."""
         return self._losses_after(owner, step, key, losses, None)
 
-    def _losses_after(self, owner: str, step: str, key: str, losses: int, tap: Any) -> int:
+    def _losses_after(self, owner: str, step: str, key: str, losses: int, tap: Tap | None) -> int:
         kernel = self._kernel
         before = losses
         turn = self._kernel.current
 
-        def runs() -> bool:  # its job comes at the end of this handler
-            return kernel.current is turn or (key in self._jobs and self._jobs[key].ended is None)
+        def runs() -> bool:
+            if kernel.current is turn:  # the job comes at the end of this transaction
+                return True
+            if key in self._jobs:
+                return self._jobs[key].ended is None
+            return self._gate is not None and self._gate.has_waiter(owner, key)
 
         if key not in self._jobs and not self._is_draining:
             losses = self._suspects.after_loss(key, losses, kernel.now_ns - self._began_ns, runs)
         if tap is not None:  # a replay has no attempts
             losses = tap.reading(self._cell, losses)
         if losses == HELD != before:
-            fields = {"key": owner.partition(":")[2]} if ":" in owner else {}
-            kernel.log("warning", self._cell, "step_held", fields | {"step": step, "idempotency_key": key})
+            kernel.log("warning", self._cell, "step_held", _key_field(owner) | {"step": step, "idempotency_key": key})
         return losses
 
     def forget(self, key: str, attempt: int) -> None:
@@ -209,7 +166,7 @@ class StepRunner:
                 self._uncommitted.discard(key)
 
     def withdraw(self, key: str) -> None:
-        """Cancel a step. Its attempt never begins, or else hears of that through its `Attempt`, and goes on."""
+        """Cancel a step. A function that runs hears of that through its `Attempt`, and goes on with its permit."""
         job = self._jobs.get(key)
         if job is None or job.target or job.ended is not None:
             return
@@ -219,26 +176,35 @@ class StepRunner:
             self._drop(job)
 
     def keys_of(self, owner: str) -> list[str]:
-        """Return the keys of the attempts of an owner that run or wait."""
+        """Return the idempotency keys of the attempts of an owner that run or wait."""
         jobs = (job for job in self._jobs.values() if job.owner == owner)
         return [job.key for job in jobs if not (job.is_alone or job.target or job.ended)]
 
     def withdraw_waiting(self, owner: str) -> None:
-        """Cancel those steps of an owner that have not begun."""
+        """Cancel the steps of an owner that have not begun."""
         for key in self.keys_of(owner):
             if not self._jobs[key].deadline_ns:
                 self.withdraw(key)
 
     def _drop(self, job: StepJob) -> None:
         del self._jobs[job.key]
-        if job in self._running:  # the runner drains
-            del self._running[job]
+        if self._gate is not None:
+            self._gate.withdraw(job.owner, job.key)
+        if job in self._running:  # the attempt waits at the gate, or the runner drains
+            self._remove_running(job)
             self._stop(job, None)
             self._admit_waiting()
+
+    def _remove_running(self, job: StepJob) -> None:
+        del self._running[job]
+        if job.limit is not None:
+            self._limited_count -= 1
 
     def close(self) -> None:
         """Give up all attempts. Functions that threads have begun run on."""
         self._of_node.remove(self)
+        if self._gate is not None:
+            self._gate.close()
         self._jobs.clear()
         self._waiting.clear()
         running = self._running
@@ -250,23 +216,27 @@ class StepRunner:
     # --- a stop or a handover
     @property
     def is_busy(self) -> bool:
-        """Whether an attempt runs, or its end is not committed."""
+        """Whether an attempt runs, or the end of an attempt is not committed."""
         return bool(self._uncommitted) or any(job.deadline_ns or _has_ended(job) for job in self._running)
 
     def drain(self) -> None:
-        """Begin no more attempts, and tell those that run."""
+        """Begin no more attempts, and tell the functions that run."""
         self._is_draining = True
+        if self._gate is not None:
+            self._gate.pause()
         for job in self._running:
             _interrupt(job, is_stopping=True)
 
     def resume(self) -> None:
         """Undo `drain`."""
         self._is_draining = False
+        if self._gate is not None:
+            self._gate.resume()
         for job in [each for each in self._running if not each.deadline_ns and not _has_ended(each)]:
             self._start(job)
 
     def leave(self) -> list[str]:
-        """Give each step without a result back to its owner. Return those whose attempts are cut off."""
+        """Give each step without a result back to the owner. Return the names of the steps that are cut off."""
         cut = [job for job in self._running if job.deadline_ns and not _has_ended(job)]
         for job in cut:
             self._log("warning", "step_cut_off", job, {"fix": "raise the stop_timeout of the node"}, is_turn=False)
@@ -280,15 +250,15 @@ class StepRunner:
         if job.target:
             if job.function is None:
                 self._find_out(job)
-        elif len(self._running) < RUNNING_MAX:
+        elif job.limit is not None or len(self._running) - self._limited_count < RUNNING_MAX:
             self._begin(job)
         else:
             self._waiting.append(job)
 
     def _begin(self, job: StepJob) -> None:
-        """Make the operation of an attempt. While the runner drains, the world does not get it.
+        """Make and record the operation of an attempt. The world gets the operation only in `_call`.
 
-        So a drain changes nothing that the recording of a durable actor has, and its replay needs to know of none.
+        So neither a drain nor the gate changes the recording of a durable actor, and a replay needs neither.
         """
         if self._jobs.get(job.key) is not job:
             return
@@ -312,19 +282,54 @@ class StepRunner:
         if kernel.tap is not None:
             kernel.tap.operation(self._cell, wait.id, wait.operation)
         self._running[job] = None
+        if job.limit is not None:
+            self._limited_count += 1
         if not self._is_draining:
             self._start(job)
 
     def _start(self, job: StepJob) -> None:
+        """Call the function now, or when the gate lets the attempt pass."""
+        assert job.wait is not None, "the attempt has begun"
+        operation = job.wait.operation
+        assert isinstance(operation, Call | InThread), "the attempt has begun"
+        if job.limit is not None:
+            self.gate.start_with_permit(job.owner, job.key, functools.partial(self._passed, job, job.wait))
+        elif self._has_pool and isinstance(operation, InThread):
+            self.gate.start_with_thread(job.key, functools.partial(self._passed, job, job.wait))
+        else:
+            if self._kernel.log_debug:
+                self._log("debug", "step_began", job, {})
+            self._call(job, job.wait.id, operation)
+
+    def _passed(self, job: StepJob, wait: Wait, release: Release) -> None:
+        """Call a function that has passed the gate. Its permit and its thread end with the function, and no sooner."""
         kernel = self._kernel
-        wait = job.wait
-        assert wait is not None, "it has begun"
-        assert wait.operation is not None, "it has begun"
+        node = self.gate.node
+        operation = wait.operation
+        if wait.id not in kernel.pending:  # the node has failed meanwhile
+            release()
+            return
+
+        def function_ended(call: Wait) -> None:
+            release()
+            node.left_calls.pop(call.id, None)
+            kernel.settle(wait, call.value, call.error)
+
+        if isinstance(operation, InThread):
+            operation = InThread(operation.function, operation.values, operation.keywords, node.pool)
         if kernel.log_debug:
-            self._log("debug", "step_began", job, {})
+            self._log("debug", "step_began", job, {}, is_turn=False)
+        job.gated_call = node.background.new_wait(function_ended)
+        kernel.run_for(job.mail or NOTHING, self._call, job, job.gated_call.id, operation)
+
+    def _call(self, job: StepJob, token: int, operation: Call | InThread) -> None:
+        kernel = self._kernel
+        if self._hooks is not None:
+            hooked = HookedFunction(self._hooks, operation.function, is_async=isinstance(operation, Call))
+            operation = msgspec.structs.replace(operation, function=hooked)
         job.deadline_ns = kernel.now_ns + job.timeout_ns
-        before = step_owner.set(job.owner)  # what the function logs and prints has the key of its entity
-        kernel.world.begin(wait.id, wait.operation)
+        before = step_owner.set(StepOwner(self._cell.name, job.owner))  # for the function's log events and prints
+        kernel.world.begin(token, operation)
         step_owner.reset(before)
         if not 0 < self._look_ns <= job.deadline_ns:
             self._look_at(job.deadline_ns)
@@ -335,10 +340,11 @@ class StepRunner:
         if isinstance(wait.error, StepsLeft):
             left = [*self._running, *self._waiting]
             self._running.clear()
+            self._limited_count = 0
             self._waiting.clear()
             self._give_back(left)
             return
-        del self._running[job]
+        self._remove_running(job)
         if job.signals is not None and wait.error is not None and self._has_given_up(job.signals, wait.error):
             self._give_back([job])
         else:
@@ -346,7 +352,7 @@ class StepRunner:
         self._admit_waiting()
 
     def _has_given_up(self, signals: Attempt, error: BaseException) -> bool:
-        """Return whether a function has raised `Cancelled` since its `Attempt` told it to."""
+        """Return whether a function has raised `Cancelled` because of a cancellation or a stop."""
         has_given_up = int(isinstance(error.__cause__, Cancelled) and (signals.is_cancelled or signals.is_stopping))
         tap = self._kernel.tap if self._cell.sharding is None else None  # the replay of an entity has no attempts
         return bool(has_given_up if tap is None else tap.reading(self._cell, has_given_up))
@@ -361,22 +367,28 @@ class StepRunner:
             message = StepsInterrupted(attempts={job.key: job.attempt for job in own})
             for job in own:
                 self._note_end(job, message)
+                if self._gate is not None:
+                    self._gate.withdraw(job.owner, job.key)
             own[0].post(message)
 
     def _note_end(self, job: StepJob, message: Message[None]) -> None:
         job.ended = message
-        job.wait = job.function = job.signals = None
+        job.wait = job.gated_call = job.function = job.signals = None
         job.values = ()
         job.named = {}
         self._uncommitted.add(job.key)
 
     def _admit_waiting(self) -> None:
-        while self._waiting and len(self._running) < RUNNING_MAX:
+        while self._waiting and len(self._running) - self._limited_count < RUNNING_MAX:
             self._begin(self._waiting.popleft())
 
     def _stop(self, job: StepJob, error: Exception | None) -> None:
         if job.wait is not None and job.wait.id in self._kernel.pending:
-            self._kernel.world.cancel(job.wait.id)
+            if job.gated_call is not None:
+                self.gate.node.left_calls[job.gated_call.id] = job.name
+                self.gate.node.background.interrupt(job.gated_call, is_async=isinstance(job.wait.operation, Call))
+            elif job.deadline_ns:
+                self._kernel.world.cancel(job.wait.id)
             self._kernel.settle(job.wait, None, error)
 
     def _look_at(self, deadline_ns: int) -> None:
@@ -384,7 +396,7 @@ class StepRunner:
         self._kernel.waits.at(deadline_ns, functools.partial(self._look, deadline_ns))
 
     def _look(self, look_ns: int) -> None:
-        """End the attempts whose time is over. This is outside of any turn, so a recording has it as their result."""
+        """End the attempts whose time is over. A recording has the timeout as the result of the operation."""
         if look_ns != self._look_ns:
             return
         self._look_ns = 0
@@ -422,7 +434,7 @@ class StepRunner:
         job.post(ended)
 
     def _log(self, level: Any, event: str, job: StepJob, fields: dict[str, Any], *, is_turn: bool = True) -> None:
-        key = {"key": job.owner.partition(":")[2]} if ":" in job.owner else {}
+        key = _key_field(job.owner)
         own = {"step": job.name, "idempotency_key": job.key, "attempt": job.attempt}
         if is_turn:
             self._kernel.log(level, self._cell, event, key | own | fields)
@@ -431,7 +443,7 @@ class StepRunner:
 
     # --- asks of plain actors
     def ask_once(self, key: str) -> None:
-        """Make an ask whose turn in its outbox has come, since its target is plain. After a crash it is dropped."""
+        """Ask a plain actor, when the ask is at the front of its outbox. An ask from before a crash is dropped."""
         job = self._jobs.get(key)
         kernel = self._kernel
         if job is None or job.function is None or job.wait is not None:
@@ -443,7 +455,7 @@ class StepRunner:
         wait.notify = lambda asked: self._end(job, asked.value, asked.error)
 
     def _find_out(self, job: StepJob) -> None:
-        """End an ask from before a crash if its target is plain. A durable one will answer it."""
+        """End an ask from before a crash if the target is plain. A durable target still answers."""
 
         def found(asked: Wait) -> None:
             if isinstance(asked.error, Unhandled):
@@ -458,6 +470,12 @@ class StepRunner:
             wait = kernel.run_for(job.mail or NOTHING, kernel.ask, self._cell, target, IsDurable(), WATCHDOG_NS_MAX)
             wait.mail = job.mail
             wait.notify = found
+
+
+def _key_field(owner: str) -> dict[str, Any]:
+    """Return the field of a log event that names an entity."""
+    _, _, key = owner.partition(":")
+    return {"key": key} if key else {}
 
 
 def _has_ended(job: StepJob) -> bool:

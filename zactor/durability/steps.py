@@ -1,7 +1,11 @@
 """`self.step` of a durable actor: a call of the outside world, whose one result comes back as a message.
 
-The steps without a result are rows of the table `_steps`, an ordinary attribute. So they are undone, copied and erased
-with the rest of the state. Each has one timer: the watchdog of its attempt, or the pause before the next one.
+A handler cannot call the outside itself: the transaction may be undone, or lost in a crash, and the call may not. So
+the handler only stores the call, and the runner makes the attempts after the commit.
+
+A step without a result is a row of the table `_steps`, an ordinary attribute. So the step is undone, exported and
+erased with the rest of the state. Invariant: each such step has exactly one timer. That is the watchdog of an attempt,
+the pause before the next attempt, or the timer that a permit fires.
 """
 
 from __future__ import annotations
@@ -13,29 +17,28 @@ import inspect
 import sys
 from collections.abc import Callable
 from types import CodeType
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
 
+from zactor.actor import Actor, Handler, describe
 from zactor.backoff import Backoff
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import TIMER, Entries
 from zactor.durability.kept_shapes import KeptType, kept_type
 from zactor.durability.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.durability.outcomes import stored_value
+from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.permits.process import linked_limits
 from zactor.durability.step_functions import new_path_of
-from zactor.durability.step_runner import (
-    WATCHDOG_NS_MAX,
-    WATCHDOG_NS_MIN,
-    StepEnded,
-    StepJob,
-    StepOptions,
-    StepsInterrupted,
-    step_name,
-)
+from zactor.durability.step_jobs import StepEnded, StepJob, StepOptions, StepsInterrupted, step_name
+from zactor.durability.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.durability.stored_errors import error_text
+from zactor.durability.timers import Timer
 from zactor.errors import Failure, Forbidden, Refused
-from zactor.kernel.cell import sender_name
+from zactor.kernel.cell import Cell, sender_name
+from zactor.kernel.runtime import runtime_of
+from zactor.limit import StepLimit, take_limit
 from zactor.message import BUILT_IN, Message
 from zactor.table import Table
 from zactor.values.changes import classes_named_in
@@ -43,7 +46,16 @@ from zactor.values.classes import class_named
 from zactor.values.renames import aliases_of
 from zactor.values.stored import dumps, loads
 
+if TYPE_CHECKING:
+    from zactor.durability.context import DurableContext
+
 STEPS = "_steps"
+
+StepRow: TypeAlias = dict[str, Any]
+"""A stored step. The row is a dictionary, since each version has to read the rows of the others."""
+
+LIMIT = "limit"
+"""The field of a row with a limit: the name of the link, the limit's node, the limit key and the priority."""
 
 LOSSES = "losses"
 """The field of a row whose attempt was lost: see `lost_steps.py`."""
@@ -54,7 +66,8 @@ MESSAGE = "message"
 ERASED = "erased"
 """The field of a row whose entity was erased by the handler that made the step: see `entities/erased_steps.py`."""
 
-RESULT, ERROR = "result", "error"
+RESULT = "result"
+ERROR = "error"
 """The fields of the message of `then` that a step fills in."""
 
 
@@ -71,12 +84,13 @@ class StepDue(Message[None], wire=f"{BUILT_IN}StepDue"):
 
 
 def begin_step(
-    actor: Any, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
+    actor: Actor, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
 ) -> str:
-    """Do an `Actor.step`."""
-    context = actor._cell.durable.stepping()
+    """Store a step, and have its first attempt made after the commit. Return the idempotency key."""
+    context = runtime_of(actor._cell).stepping()
     name = step_name(function)
     kind, fields = _message_of(actor, then)
+    limit = take_limit(values, named)
     row = {
         "function": _path_of(function, name),
         "arguments": (values, named),
@@ -85,6 +99,9 @@ def begin_step(
         "options": msgspec.structs.astuple(options),
         "attempt": 1,
     }
+    if limit is not None:
+        link = next((name for name, node in linked_limits(context.cell).items() if node == limit.node), "")
+        row[LIMIT] = (link, *limit)
     if then is not kind and class_named(kind.__module__, kind.__qualname__) is kind:
         row[MESSAGE] = then
     row = loads(stored_value(row, f"an argument of the step {name}"))
@@ -96,17 +113,18 @@ def begin_step(
     return key
 
 
-def step_due(actor: Any, message: StepDue) -> None:
-    """Make sure that the attempt of a step runs."""
+def step_due(actor: Actor, message: StepDue) -> None:
+    """Handle a watchdog, the end of a pause, or the retry of a parked step: make sure that an attempt runs."""
     context = own_context(actor)
     if message.row:
         parked = loads(message.row)
-        if parked.get(ERASED):  # it must not bring the entity back, nor reach a new one
-            context.shard.erased_steps.add(context.key, message.key, parked)
+        if parked.get(ERASED):  # the step must not bring the entity back, nor reach a new entity
+            entity: Any = context
+            entity.shard.erased_steps.add(entity.key, message.key, parked)
             return
         vars(actor).setdefault(STEPS, Table())[message.key] = parked
     row = vars(actor).get(STEPS, {}).get(message.key)
-    if row is None:
+    if row is None or (message.span_ns and _queue(context, message, row)):
         return
     losses = row.pop(LOSSES, 0)
     if message.span_ns:  # the watchdog, and not the end of a pause
@@ -122,8 +140,36 @@ def step_due(actor: Any, message: StepDue) -> None:
     _attempt(context, message.key, row, Backoff(WATCHDOG_NS_MIN, WATCHDOG_NS_MAX).after(message.span_ns))
 
 
-def step_ended(actor: Any, message: StepEnded) -> None:
-    """Take the end of an attempt: pause before the next one, or give the actor its message."""
+def _queue(context: DurableContext, watchdog: StepDue, row: StepRow) -> bool:
+    """Queue a step whose attempt has waited for a permit for a while. Return whether the step is queued."""
+    limit = _limit_in(context.cell, row)
+    runner = context.step_runner()
+    queued = None if limit is None else runner.message_to_queue(context.name, watchdog.step, watchdog.key, limit)
+    if queued is None:
+        return False
+    row["timer"] = context.timers.after_permit(queued)
+    context.effect(runner.drop_queued, watchdog.key)
+    return True
+
+
+def step_permitted(actor: Actor, message: StepDueByPermit) -> None:
+    """Give the runner the attempt of a queued step again, since the step has a permit."""
+    context = own_context(actor)
+    row = vars(actor).get(STEPS, {}).get(message.key)
+    if row is not None:
+        _attempt(context, message.key, row, WATCHDOG_NS_MIN, message.since_ns)
+
+
+def _limit_in(cell: Cell, row: StepRow) -> StepLimit | None:
+    """Return the limit of a step. The link may lead to another node than when the step was stored."""
+    if LIMIT not in row:
+        return None
+    link, node, limit_key, priority = row[LIMIT]
+    return StepLimit(linked_limits(cell).get(link, node), limit_key, priority)
+
+
+def step_ended(actor: Actor, message: StepEnded) -> None:
+    """Take the end of an attempt: pause before the next attempt, or give the actor the message `then`."""
     context = own_context(actor)
     key = message.key
     steps = vars(actor).get(STEPS, {})
@@ -155,7 +201,7 @@ def step_ended(actor: Any, message: StepEnded) -> None:
         _park(context, message.step, key, row, f"the step {message.step} has failed: {because}")
 
 
-def steps_interrupted(actor: Any, message: StepsInterrupted) -> None:
+def steps_interrupted(actor: Actor, message: StepsInterrupted) -> None:
     """Note attempts that a stop has left, or that have given up. Their watchdogs make them again."""
     context = own_context(actor)
     steps = vars(actor).get(STEPS, {})
@@ -167,10 +213,11 @@ def steps_interrupted(actor: Any, message: StepsInterrupted) -> None:
 
 def has_unfinished_steps(entries: Entries) -> bool:
     """Return whether a stored state has a step without a result, by the timer of that step."""
-    return any(timer[2][0].startswith(StepDue.wire) for _, timer in entries.of(TIMER))
+    messages = (Timer(*entry).kept for _, entry in entries.of(TIMER))
+    return any(kind.startswith(StepDue.wire) for kind, _ in messages)
 
 
-def check_steps(actor: Any) -> None:
+def check_steps(actor: Actor) -> None:
     """Raise `Refused` if the code has lost the function of an unfinished step, or the handler for its `then`."""
     for row in vars(actor).get(STEPS, {}).values():
         name = name_in(row)
@@ -180,14 +227,20 @@ def check_steps(actor: Any) -> None:
             raise Refused(f"the step {name} has not ended, and its file cannot be imported: {problem}") from None
         if isinstance(function, functools.partial) and function.func is _gone:
             raise Refused(f"the step {name} has not ended, and {_text_of_loss(row['function'])}")
+        if LIMIT in row and not _has_link_to_limit(type(actor)):
+            raise Refused(f"the step {name} has not ended, and waits for a limit: keep that link until it has ended")
         if _handler_of(actor._cell, row) is None:
-            then = row["then"].rpartition(".")[2]
+            _, _, then = row["then"].rpartition(".")
             hint = f"keep the handler until the step has ended; if the class has a new name, write {then} = NewName"
             raise Refused(f"the step {name} has not ended, and there is no handler for its {then} any more: {hint}")
 
 
+def _has_link_to_limit(kind: type[Actor]) -> bool:
+    return any(link.is_limit for link in describe(kind).links.values())
+
+
 def may_have_steps(kind: type) -> bool:
-    """Return whether a class is a workflow, or one of its methods or of the functions of its module names `step`."""
+    """Return whether a class is a workflow, or the code of the class or of its module has the name `step`."""
     if hasattr(kind, "_declare_handlers"):
         return True
     own = [base for base in kind.__mro__ if not base.__module__.startswith("zactor.")]
@@ -202,44 +255,49 @@ def _names_step(code: CodeType) -> bool:
     return "step" in code.co_names or any(_names_step(each) for each in code.co_consts if isinstance(each, CodeType))
 
 
-def _handler_of(cell: Any, row: dict[str, Any]) -> Any:
+def _handler_of(cell: Cell, row: StepRow) -> Handler | None:
     """Return the handler for the message of a step, whose class may have been renamed. None: there is none."""
     wires = cell.wires
     wire = row[MESSAGE].wire if MESSAGE in row else row["then"]
     if wire in wires:
         return wires[wire]
-    return next((each for each in wires.values() if wire.rpartition(".")[2] in aliases_of(each.message)), None)
+    _, _, class_name = wire.rpartition(".")
+    return next((each for each in wires.values() if class_name in aliases_of(each.message)), None)
 
 
-def _park(context: Any, step: str, key: str, row: dict[str, Any], because: str) -> None:
+def _park(context: DurableContext, step: str, key: str, row: StepRow, because: str) -> None:
     context.park(StepDue(step=step, key=key, row=dumps(row | {"attempt": 1})), because)
 
 
-def own_context(actor: Any) -> Any:
+def own_context(actor: Actor) -> DurableContext:
     """Return the context for a message that only an actor itself may send."""
-    context = actor._cell.durable.stepping()
+    context = runtime_of(actor._cell).stepping()
     if sender_name(context.cell.kernel.current) != context.name:
         raise Forbidden(f"only {context.name} itself sends that message")
     return context
 
 
-def _attempt(context: Any, key: str, row: dict[str, Any], span_ns: int) -> None:
+def _attempt(context: DurableContext, key: str, row: StepRow, span_ns: int, since_ns: int = 0) -> None:
     row["timer"] = context.timers.after(span_ns, StepDue(step=name_in(row), key=key, span_ns=span_ns))
     if row.get(LOSSES) != HELD:
-        context.effect(context.step_runner().add, job_of(context.name, context.post, key, row))
+        job = job_of(context.cell, context.name, context.post, key, row)
+        job.since_ns = since_ns
+        context.effect(context.step_runner().add, job)
 
 
-def name_in(row: dict[str, Any]) -> str:
+def name_in(row: StepRow) -> str:
     """Return the name of the function of a step."""
-    return str(row["function"].rpartition(".")[2].rpartition(":")[2])
+    _, _, name = str(row["function"]).replace(":", ".").rpartition(".")
+    return name
 
 
-def job_of(owner: str, post: Callable[[Message[Any]], None], key: str, row: dict[str, Any]) -> StepJob:
+def job_of(cell: Cell, owner: str, post: Callable[[Message[Any]], None], key: str, row: StepRow) -> StepJob:
     """Return the next attempt of a step."""
     values, named = row["arguments"]
     function = _function_at(row["function"])
     timeout_ns = StepOptions(*row["options"]).timeout_ns
-    return StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, timeout_ns)
+    limit = _limit_in(cell, row)
+    return StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, timeout_ns, limit=limit)
 
 
 def _path_of(function: Any, name: str) -> str:
@@ -251,7 +309,7 @@ def _path_of(function: Any, name: str) -> str:
 
 
 def _function_at(path: str) -> Any:
-    """Return the function of a step, or one that fails since it is gone."""
+    """Return the function of a step, or a function that raises LookupError if the code has lost it."""
     module, _, name = path.partition(":")
     try:
         return functools.reduce(getattr, name.split("."), importlib.import_module(module))
@@ -268,8 +326,8 @@ def _text_of_loss(path: str) -> str:
     return f'there is no function {path} any more: write @renamed(was="{path.replace(":", ".")}") above it'
 
 
-def _message_of(actor: Any, then: Any) -> tuple[Any, dict[str, Any]]:
-    """Return the class of `then`, and the fields that it gives. Raises TypeError."""
+def _message_of(actor: Actor, then: Any) -> tuple[Any, dict[str, Any]]:
+    """Return the class of `then`, and the values of its fields. Raises TypeError."""
     kind = then if isinstance(then, type) else type(then)
     if not issubclass(kind, Message):
         raise TypeError(f"self.step has then={then!r}; expected the class of a message, or a message")

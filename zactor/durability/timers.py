@@ -1,23 +1,34 @@
-"""The timers of a durable actor. They are entries, so they outlive the process; the kernel's timers only wake it.
+"""The timers of a durable actor. Each timer is an entry of the state; the kernel's timers only wake the actor.
 
-`on_start` runs at each start, so its calls of `every` are declarations: `Timers.declare` compares them with the stored
-ones. A timer that stays keeps its number and its next time, a new one begins, and one that is no longer declared ends.
+`on_start` runs at each start. If its calls of `every` made new timers, each restart would add one more, and a daily
+timer of an actor that restarts each hour would never fire. So these calls are *declarations*, which `declare` compares
+with the stored timers. A timer that stays keeps its number and its next time, and an undeclared timer ends.
+
+A time by the wall clock alone would be late after that clock is set back. A time by the steady clock alone means
+nothing after a reboot. So a timer has both. The timer of a `Cron` has only the wall clock, which the calendar follows.
 """
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, name_of
 from zactor.durability.messages import Due
+from zactor.durability.permits.messages import StepDueByPermit, read_queued
 from zactor.errors import Failure, Unhandled
-from zactor.kernel.cell import NOTHING, Cell
+from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque
 
+if TYPE_CHECKING:
+    from zactor.durability.permits.gate import StepGate
+
 SPAN_NS_MAX = 1 << 62
-"""The longest timer, of 146 years: its time has to fit into 64 bits."""
+"""The longest timer, of 146 years: a time has to fit into 64 bits."""
 
 SKEW_NS = 50_000_000
 """The difference between the wall clock and the steady clock from which on the wall clock counts as set back."""
@@ -25,14 +36,22 @@ SKEW_NS = 50_000_000
 FULL_NS = 200_000_000
 """The time after which a timer comes again whose handler found an outbox full."""
 
+BY_PERMIT_NS = 1
+"""The `due_ns` of the timer of a queued step. Not a time but a permit fires that timer: see `permits/gate.py`."""
+
+CRON_SPAN_NS = 86_400_000_000_000
+"""The `span_ns` of each timer of a `Cron`. A replay compares spans, so the span must not depend on the time."""
+
 ONCE, PERIODIC, DECLARED, CANCELLED = range(4)
 """Sorts of timers: of `after`, of `every` in a handler, of `every` in `on_start`, and the latter after `cancel`."""
+
+_NO_TOKEN = 0
 
 
 class Timer(NamedTuple):
     """The entry of a timer. `due_ns` is by the wall clock, `steady_due_ns` by the steady clock of the boot `boot`.
 
-    Entries of version 0.1 end after `kept`.
+    Entries of version 0.1 end after `kept`. Only the entry of a `Cron` has a `line` and a `zone`.
     """
 
     due_ns: int
@@ -41,61 +60,116 @@ class Timer(NamedTuple):
     sort: int = ONCE
     boot: int = 0
     steady_due_ns: int = 0
+    line: str = ""
+    zone: str = ""
+
+    def entry(self) -> tuple[Any, ...]:
+        """Return the stored form."""
+        return self[:] if self.line else self[:_LINE_INDEX]
+
+    @property
+    def cron(self) -> Cron:
+        """The schedule of a timer with a `line`."""
+        return Cron(self.line, self.zone)
+
+    @property
+    def queued_step(self) -> StepDueByPermit:
+        """The message of a timer that is due `BY_PERMIT_NS`."""
+        _, body = self.kept
+        return read_queued(body)
 
 
-def sort_of(entry: Any) -> int:
+_SORT_INDEX = Timer._fields.index("sort")
+_LINE_INDEX = Timer._fields.index("line")
+
+
+def sort_of(entry: Sequence[Any]) -> int:
     """Return the `sort` in the entry of a timer."""
-    sort: int = entry[3] if len(entry) > 3 else ONCE
+    sort: int = entry[_SORT_INDEX] if len(entry) > _SORT_INDEX else ONCE
     return sort
 
 
 def must_park(timer: Timer, failure: Failure) -> bool:
-    """Return whether the message of a timer is parked after a failure. Else its next time is the next attempt."""
+    """Return whether the message of a timer is parked after a failure. A periodic timer tries at its next time."""
     return timer.sort == ONCE or isinstance(failure, Unhandled)
 
 
+class _Declaration(NamedTuple):
+    """A timer of `on_start`. `message` is None if the code no longer has the stored message."""
+
+    timer: Timer
+    message: Message[Any] | None
+
+    def is_same_as(self, other: _Declaration) -> bool:
+        own = self.timer
+        is_same_schedule = (own.span_ns, own.line, own.zone) == (
+            other.timer.span_ns,
+            other.timer.line,
+            other.timer.zone,
+        )
+        return is_same_schedule and self.message == other.message
+
+
 class Timers:
-    """The timers of one actor. `changes` are those of the running handler, and count from `commit` on."""
+    """The timers of one actor. The `changes` of the running handler count from `commit` on."""
+
+    gate: Callable[[], StepGate]
+    """Returns the gate that fires the timers of queued steps. For an entity the shard talks to the gate."""
 
     def __init__(self, cell: Cell, entries: Entries) -> None:
         self._cell = cell
         self._entries = entries
-        self.tokens: dict[int, int] = {}  # the kernel's, by our numbers
+        self.tokens: dict[int, int] = {}  # of the kernel's timers, by the numbers of ours
         self.changes: dict[int, Timer | None] = {}
-        self.source = entries  # has the timers that can be cancelled; a copy does while it is upgraded
-        self._stored: dict[int, tuple[Timer, Any]] = {}  # declared ones that `on_start` has not named yet
-        self._declared: dict[int, tuple[Timer, Any]] | None = None  # while `on_start` runs
+        self.source = entries  # has the timers that can be cancelled; an export does while it is upgraded
+        self._stored: dict[int, _Declaration] = {}  # the declarations that `on_start` has not repeated yet
+        self._declared: dict[int, _Declaration] | None = None  # while `on_start` runs
 
     # --- the context of the actor
-    def after(self, span_ns: int, message: Message[Any], sort: int = ONCE) -> int:
-        """Do an `Actor.after`."""
-        timer = self._new(span_ns, message, sort)
+    def after(self, span_ns: int, message: Message[Any]) -> int:
+        """Set a timer that fires once, and return the timer's number."""
+        timer = self._new(span_ns, message, ONCE)
         number = self._entries.next_number(TIMER)
         self.changes[number] = timer
         return number
 
-    def every(self, span_ns: int, message: Message[Any]) -> int:
-        """Do an `Actor.every`."""
+    def after_permit(self, message: StepDueByPermit) -> int:
+        """Set the timer of a queued step, and return the timer's number."""
+        number = self._entries.next_number(TIMER)
+        self.changes[number] = Timer(BY_PERMIT_NS, 0, self._entries.message(message))
+        return number
+
+    def every(self, schedule: int | Cron, message: Message[Any]) -> int:
+        """Set or declare a timer with an interval in nanoseconds, or with a `Cron`. Return the timer's number."""
+        sort = PERIODIC if self._declared is None else DECLARED
+        if isinstance(schedule, Cron):
+            wall_ns, _ = self._now()
+            kept = self._new(0, message, sort).kept
+            timer = Timer(next_time_ns(schedule, wall_ns), CRON_SPAN_NS, kept, sort, 0, 0, schedule.line, schedule.zone)
+        else:
+            timer = self._new(schedule, message, sort)
         if self._declared is None:
-            return self.after(span_ns, message, PERIODIC)
-        timer = self._new(span_ns, message, DECLARED)
-        same = (number for number, (old, its) in self._stored.items() if (old.span_ns, its) == (timer.span_ns, message))
-        number = next(same, 0)
+            number = self._entries.next_number(TIMER)
+            self.changes[number] = timer
+            return number
+        declaration = _Declaration(timer, message)
+        number = next((number for number, old in self._stored.items() if old.is_same_as(declaration)), 0)
         if number:
-            timer = self._stored.pop(number)[0]._replace(kept=timer.kept)
-        number = number or self._entries.next_number(TIMER)
-        self._declared[number] = timer, message
+            timer = self._stored.pop(number).timer._replace(kept=timer.kept)
+        else:
+            number = self._entries.next_number(TIMER)
+        self._declared[number] = _Declaration(timer, message)
         return number
 
     def cancel(self, number: int) -> bool:
-        """Do an `Actor.cancel`."""
+        """Cancel a timer. Return False if the timer has fired, or was cancelled before."""
         if self._declared is not None and number in self._declared:
             del self._declared[number]
             return True
         entry = self.changes.get(number, self.source.values.get(f"{TIMER}{number}"))
         if entry is None or sort_of(entry) == CANCELLED:
             return False
-        # The entry of a declared one stays: else the next start would begin it again.
+        # The entry of a declared timer stays: else the next start would begin the timer again.
         self.changes[number] = Timer(*entry)._replace(sort=CANCELLED) if sort_of(entry) == DECLARED else None
         return True
 
@@ -103,7 +177,7 @@ class Timers:
         if type(message) not in self._cell.handlers:
             raise TypeError(f"{self._cell.kind.__name__} has no handler for {type(message).__name__}")
         span_ns = max(0, min(span_ns, SPAN_NS_MAX))
-        # Each start declares its timers again, with the classes that it has.
+        # A declared timer needs no shapes: each start declares the timer again, with the classes of that time.
         kept = self._entries.message(message) if sort == DECLARED else self._entries.timer_message(message)
         wall_ns, steady_ns = self._now()
         return Timer(wall_ns + span_ns, span_ns, kept, sort, self._cell.kernel.boot, steady_ns + span_ns)
@@ -122,49 +196,74 @@ class Timers:
         """Make the changes of a handler that has ended."""
         for number, timer in self.changes.items():
             if timer is not None and timer.sort != CANCELLED:
-                self.put(number, timer, timer.span_ns)
+                self.put(number, timer, 0 if timer.line else timer.span_ns)
             elif number in self.tokens:
                 self.end(number)
                 if timer is not None:
-                    self._entries.put(f"{TIMER}{number}", tuple(timer))
+                    self._entries.put(f"{TIMER}{number}", timer.entry())
         self.changes = {}
 
     # --- timers that are due
     def take(self, number: int) -> Timer:
-        """Return a timer that is due, and remove it, or set a periodic one for its next time."""
+        """Return a timer that is due. Remove its entry, or set a periodic timer for the next time."""
         timer = Timer(*self._entries.values[f"{TIMER}{number}"])
         if timer.sort == ONCE:
             self._entries.drop(f"{TIMER}{number}")
             return timer
-        kernel = self._cell.kernel
-        late_ns = max(0, self._now()[0] - timer.due_ns)
-        left_ns = timer.span_ns - late_ns % timer.span_ns  # times that were missed are left out
-        kernel.run_for(NOTHING, self.put, number, self.due_in(left_ns, timer), left_ns)  # each time begins a trace
+        wall_ns, _ = self._now()
+        if timer.line:
+            left_ns = 0
+            next_timer = timer._replace(due_ns=next_time_ns(timer.cron, max(wall_ns, timer.due_ns)))
+            timer = self._with_due(timer, last_time_ns(timer.cron, timer.due_ns, wall_ns))
+        else:
+            late_ns = max(0, wall_ns - timer.due_ns)
+            left_ns = timer.span_ns - late_ns % timer.span_ns  # times that were missed are left out
+            next_timer = self.due_in(left_ns, timer)
+        self._cell.kernel.run_for(NOTHING, self.put, number, next_timer, left_ns)  # each time begins a trace
         return timer
 
+    def _with_due(self, timer: Timer, due_ns: int) -> Timer:
+        message = self._read(self._entries, timer)
+        if message is None:  # the caller parks such a message
+            return timer
+        return timer._replace(kept=self._entries.message(with_due(message, timer.cron, due_ns)))
+
     def put(self, number: int, timer: Timer, left_ns: int) -> None:
-        """Keep a timer, and have the kernel bring `Due` after that time."""
-        self._entries.put(f"{TIMER}{number}", tuple(timer))
+        """Store a timer, and have the kernel bring `Due` after that time. A `Cron` also waits for the wall clock."""
+        self._entries.put(f"{TIMER}{number}", timer.entry())
         self._wake(number, timer, left_ns)
 
     def end(self, number: int) -> None:
         """Remove a timer that waits."""
-        self._entries.drop(f"{TIMER}{number}")
-        self._cell.kernel.waits.cancel_timer(self._cell, self.tokens.pop(number))
+        name = f"{TIMER}{number}"
+        token = self.tokens.pop(number)
+        if token == _NO_TOKEN:
+            self.gate().unqueue(self._cell.name, Timer(*self._entries.values[name]).queued_step.key)
+        self._entries.drop(name)
+        self._cell.kernel.waits.cancel_timer(self._cell, token)
 
     def _wake(self, number: int, timer: Timer, left_ns: int) -> None:
+        cell = self._cell
         due = Due(message=name_of(timer.kept), timer=number)
-        self.tokens[number] = self._cell.kernel.waits.after(self._cell, left_ns, due)
+        if timer.due_ns == BY_PERMIT_NS:
+            self.tokens[number] = _NO_TOKEN
+            fire = partial(cell.kernel.push_due, cell, Mail(due, 0, 0, cell.kernel.current.root, 0, cell))
+            self.gate().queue(cell.name, timer.queued_step, fire)
+            return
+        self.tokens[number] = cell.kernel.waits.after(cell, left_ns, due)
+        if timer.line:
+            cell.kernel.waits.hold_until(self.tokens[number], timer.due_ns)
 
     def message_of(self, due: Message[Any]) -> Opaque | None:
-        """Return the message of the timer for which a `Due` comes. None: it is no `Due`, or was cancelled."""
-        timer = self._entries.values.get(f"{TIMER}{due.timer}") if isinstance(due, Due) else None
-        return None if timer is None else self._entries.opaque(timer[2])
+        """Return the message of the timer for which a `Due` comes. None: this is no `Due`, or the timer has ended."""
+        entry = self._entries.values.get(f"{TIMER}{due.timer}") if isinstance(due, Due) else None
+        return None if entry is None else self._entries.opaque(Timer(*entry).kept)
 
     def replace(self, due: Due, message: Message[Any]) -> None:
         """Give a timer another message, for a replay with other values."""
-        timer = self._entries.values[f"{TIMER}{due.timer}"]
-        self._entries.put(f"{TIMER}{due.timer}", (*timer[:2], self._entries.message(message), *timer[3:]))
+        entry = self._entries.values[f"{TIMER}{due.timer}"]
+        timer = Timer(*entry)._replace(kept=self._entries.message(message))
+        self._entries.put(f"{TIMER}{due.timer}", timer[: len(entry)])
 
     # --- starts
     def begin_declaring(self, source: Entries) -> None:
@@ -173,10 +272,11 @@ class Timers:
         self._declared = {}
         for name, entry in source.values.items():
             if name[0] == TIMER and sort_of(entry) >= DECLARED:
-                self._stored[int(name[1:])] = Timer(*entry), self._read(source, Timer(*entry))
+                timer = Timer(*entry)
+                self._stored[int(name[1:])] = _Declaration(timer, self._read(source, timer))
 
     def declare(self, source: Entries) -> bool:
-        """Make the declared timers of `source` those that `on_start` has named. Return whether that changed any."""
+        """Give `source` just the declared timers that `on_start` has named. Return whether a timer has changed."""
         stored = self._stored
         declared = self._declared or {}
         self.forget_declared()
@@ -184,15 +284,15 @@ class Timers:
             return False
         new = {number: each for number, each in declared.items() if f"{TIMER}{number}" not in source.values}
         has_changed = bool(new or stored)
-        for number, (timer, message) in new.items():
-            before = _predecessor(stored, new, message)
-            if before:  # it keeps the number, which an attribute may have
+        for number, declaration in new.items():
+            old_number = _predecessor(stored, new, declaration.message)
+            if old_number:  # the timer keeps its number, which an attribute may have
                 del declared[number]
-                declared[before] = self._changed(*stored.pop(before), timer, message), message
+                declared[old_number] = declaration._replace(timer=self._changed(stored.pop(old_number), declaration))
         for number in stored:
             source.drop(f"{TIMER}{number}")
-        for number, (timer, _) in declared.items():
-            source.put(f"{TIMER}{number}", tuple(timer))
+        for number, declaration in declared.items():
+            source.put(f"{TIMER}{number}", declaration.timer.entry())
         return has_changed
 
     def forget_declared(self) -> None:
@@ -200,39 +300,50 @@ class Timers:
         self._stored = {}
         self._declared = None
 
-    def _changed(self, old: Timer, old_message: Any, new: Timer, message: Any) -> Timer:
-        """Return a timer whose interval or message has changed. It comes no later than either would."""
-        if old.sort == CANCELLED:
-            return new._replace(sort=CANCELLED) if old_message == message else new
-        return self.due_in(min(self._left_ns(old), new.span_ns), new)
+    def _changed(self, old: _Declaration, new: _Declaration) -> Timer:
+        """Return a timer whose schedule or message has changed. An interval ends no later than either would."""
+        if old.timer.sort == CANCELLED:
+            return new.timer._replace(sort=CANCELLED) if old.message == new.message else new.timer
+        if not new.timer.line:
+            return self.due_in(min(self._left_ns(old.timer), new.timer.span_ns), new.timer)
+        # An entity may first run its new code when the old time is due. If the new line has that time, it still fires.
+        wall_ns, _ = self._now()
+        return new.timer._replace(due_ns=next_time_ns(new.timer.cron, min(wall_ns, old.timer.due_ns - 1)))
 
     def _read(self, source: Entries, timer: Timer) -> Message[Any] | None:
         try:
             return read_message(self._cell, source.opaque(timer.kept))
-        except Exception:  # the new code does not have this message, so it does not declare the timer
+        except Exception:  # the new code does not have this message
             return None
 
     def resume(self) -> bool:
-        """Go on with the timers of the entries. Return whether the clock was set back, so that entries have changed."""
-        kernel = self._cell.kernel
+        """Go on with the stored timers. Return whether the clock was set back, so that entries have changed."""
         entries = self._entries
+        if _NO_TOKEN in self.tokens.values():  # `state restore` has replaced the queued steps
+            self.gate().unqueue_all(self._cell.name)
         for token in self.tokens.values():
-            kernel.waits.cancel_timer(self._cell, token)
+            self._cell.kernel.waits.cancel_timer(self._cell, token)
         self.tokens = {}
         has_changed = False
-        for _, number, entry in sorted((entry[0], int(key), entry) for key, entry in entries.of(TIMER)):
-            timer = Timer(*entry)
+        timers = {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
+        for _, number in sorted((timer.due_ns, number) for number, timer in timers.items()):
+            stored = timer = timers[number]
             if timer.sort == CANCELLED:
                 continue
-            left_ns = self._left_ns(timer)
-            if timer.due_ns - self._now()[0] > left_ns + SKEW_NS:  # else it would begin again at each start
-                entries.put(f"{TIMER}{number}", tuple(self.due_in(left_ns, timer)))
+            left_ns = 0 if timer.line else self._left_ns(timer)
+            wall_ns, _ = self._now()
+            if timer.line:
+                timer = timer._replace(due_ns=corrected_ns(timer.cron, timer.due_ns, wall_ns))
+            elif timer.due_ns - wall_ns > left_ns + SKEW_NS:  # else the span would begin again at each start
+                timer = self.due_in(left_ns, timer)
+            if timer != stored:
+                entries.put(f"{TIMER}{number}", timer.entry())
                 has_changed = True
             self._wake(number, timer, left_ns)
         return has_changed
 
     def _left_ns(self, timer: Timer) -> int:
-        """Return the time until a timer is due, by the clock that has advanced more. It is never more than its span."""
+        """Return the time until a timer is due, by the clock that has advanced more, and at most the timer's span."""
         wall_ns, steady_ns = self._now()
         left_ns = max(0, min(timer.span_ns, timer.due_ns - wall_ns))
         steady_left_ns = max(0, timer.steady_due_ns - steady_ns)
@@ -246,15 +357,20 @@ class Timers:
         return bool(is_same_boot if kernel.tap is None else kernel.tap.reading(self._cell, is_same_boot))
 
     def count_beyond(self, source: Entries) -> None:
-        """Give new timers numbers that the actor of a copy has never had."""
+        """Give new timers numbers that the actor of an export has never had."""
         last = source.values.pop(NUMBER + TIMER, 0)
         if last > self._entries.values.get(NUMBER + TIMER, 0):
             self._entries.put(NUMBER + TIMER, last)
 
 
-def _predecessor(stored: dict[int, tuple[Timer, Any]], new: dict[int, tuple[Timer, Any]], message: Any) -> int:
-    """Return the stored timer that a new declaration changes, or 0: one with its message, or the only of its class."""
-    kin = [number for number, (_, its) in stored.items() if its.__class__ is message.__class__]
-    equal = [number for number in kin if stored[number][1] == message]
-    is_alone = len(kin) == sum(its.__class__ is message.__class__ for _, its in new.values()) == 1
-    return equal[0] if equal else kin[0] if is_alone else 0
+def _predecessor(stored: dict[int, _Declaration], new: dict[int, _Declaration], message: Message[Any] | None) -> int:
+    """Return the number of the stored timer that a new declaration changes, or 0.
+
+    That is a timer with an equal message, or else the only timer with a message of that class.
+    """
+    old_of_class = [number for number, old in stored.items() if old.message.__class__ is message.__class__]
+    for number in old_of_class:
+        if stored[number].message == message:
+            return number
+    new_of_class = [each for each in new.values() if each.message.__class__ is message.__class__]
+    return old_of_class[0] if len(old_of_class) == len(new_of_class) == 1 else 0

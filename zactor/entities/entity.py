@@ -18,9 +18,10 @@ from zactor.durability.context import DurableContext, Outcome, refusal_of_a_copy
 from zactor.durability.entries import ATTRIBUTES, CLASS, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.durability.export import write_copy
 from zactor.durability.large_attributes import WATCHED_SIZE
-from zactor.durability.step_runner import StepJob, StepRunner
+from zactor.durability.step_jobs import StepJob
+from zactor.durability.step_runner import StepRunner
 from zactor.durability.steps import STEPS
-from zactor.durability.timers import CANCELLED, ONCE, Timer, Timers, sort_of
+from zactor.durability.timers import ONCE, Timer, Timers
 from zactor.entities import rows
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, TooLarge
@@ -110,7 +111,7 @@ class EntityTimers(Timers):
         """Make the changes of a handler that has ended."""
         for number, timer in self.changes.items():
             if timer is not None:
-                self._entries.put(f"{TIMER}{number}", tuple(timer))
+                self._entries.put(f"{TIMER}{number}", timer.entry())
             elif f"{TIMER}{number}" in self._entries.values:
                 self._entries.drop(f"{TIMER}{number}")
         self.changes = {}
@@ -549,7 +550,7 @@ class Entity(DurableContext):
         if before is not None or value is not None:
             self.shard.put(self._head + name.encode(), None if value is None else encode(value))
         if name[0] == TIMER:
-            self.shard.timers.move(self.key, int(name[1:]), rows.due_of(before), rows.due_of(value), _is_once(value))
+            self.shard.timers.move(self.key, int(name[1:]), before, value)
 
     def remove(self) -> None:
         """Remove all its rows, and its object."""
@@ -583,10 +584,6 @@ class Entity(DurableContext):
 
 def _begins_step(values: tuple[Any, ...]) -> bool:
     return bool(values) and values[0].__class__ is StepJob
-
-
-def _is_once(entry: Any) -> bool:
-    return entry is not None and sort_of(entry) not in range(1, CANCELLED)
 
 
 def _entry(value: Any) -> Any:

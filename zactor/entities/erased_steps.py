@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import Kept
 from zactor.durability.lost_steps import EXCUSED, HELD, KILLS, killer_text
-from zactor.durability.step_runner import WATCHDOG_NS_MAX, StepEnded, StepOptions, StepsInterrupted
+from zactor.durability.step_jobs import StepEnded, StepOptions, StepsInterrupted
+from zactor.durability.step_runner import WATCHDOG_NS_MAX
 from zactor.durability.steps import ERASED, StepDue, job_of, name_in
 from zactor.durability.stored_errors import error_text
 from zactor.entities import rows
@@ -114,7 +115,8 @@ class ErasedSteps:
     def _attempt(self, name: str) -> None:
         if (row := self._row(name)) is not None:
             entry = self._get(name)
-            job = job_of(self._owner(entry), partial(self._ended, name), name[3:], row | {"attempt": entry.attempt})
+            row["attempt"] = entry.attempt
+            job = job_of(self._shard.cell, self._owner(entry), partial(self._ended, name), name[3:], row)
             job.is_alone = True
             self._shard.shell.step_runner().add(job)
 

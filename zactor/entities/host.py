@@ -17,6 +17,7 @@ from zactor.durability.context import OUTSIDE_OF_A_STEP
 from zactor.durability.draining import GetStepsState, steps_of
 from zactor.durability.entries import CLASS, Entries
 from zactor.durability.large_attributes import LargeAttributes
+from zactor.durability.permits.process import limit_counts, limit_warnings
 from zactor.durability.shell import HELD
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.steps import may_have_steps
@@ -453,7 +454,7 @@ class EntityHost:
             found |= shard.shell.continuity.warnings()
             if shard.start.has_failed:
                 found["cannot_start"] = self.cell.last_error or ""
-        return found
+        return found | limit_warnings(self.cell)
 
     def about(self) -> dict[str, Any]:
         """Return the numbers of its shards, and what holds them up."""
@@ -468,7 +469,7 @@ class EntityHost:
         if self.has_runs:
             counts["waiting"] = sum(each.waiting.total for each in shards)
         parked = sum(len(each.shell.parked.numbers) for each in shards)
-        return {"set_aside": parked, "troubles": troubles, "entities": counts}
+        return {"set_aside": parked, "troubles": troubles, "entities": counts, **limit_counts(self.shown_actor())}
 
     def checkpoint(self) -> Any:
         """Raise ValueError: each entity is replayed by itself."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.durability.context import Outcome
 from zactor.durability.entries import ATTRIBUTES, RNG, ROW
-from zactor.durability.step_runner import StepJob
+from zactor.durability.step_jobs import StepJob
 from zactor.durability.timers import CANCELLED
 from zactor.entities import rows
 from zactor.errors import Failure

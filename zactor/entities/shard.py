@@ -135,6 +135,7 @@ class Shard:
                 self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
             )
             return
+        self.timers.queued.read()
         self.outboxes.load()
         if RNG not in values:
             self.entries.put(RNG, (self._kernel.rng(self.cell).getrandbits(63), 0))

@@ -11,14 +11,16 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedDict
 
+from zactor.cron import LOOK_NS, corrected_ns
 from zactor.durability.context import NoRoom
 from zactor.durability.entries import TIMER
-from zactor.durability.timers import FULL_NS, SKEW_NS, Timer, must_park
+from zactor.durability.timers import BY_PERMIT_NS, FULL_NS, ONCE, SKEW_NS, Timer, must_park, sort_of
 from zactor.entities import rows
+from zactor.entities.queued_steps import FIRST_TIMED_ROW, ShardQueuedSteps
 from zactor.entities.store import NotCached
 from zactor.entities.timer_clock import TimerClock
 from zactor.errors import Corrupt, Failure
@@ -48,7 +50,8 @@ class ShardTimers:
         self._shard = shard
         self._kernel = shard.cell.kernel
         self._next: SortedDict[bytes, bytes] = SortedDict()
-        self._cursor = rows.DUE
+        self._cursor = FIRST_TIMED_ROW
+        self.queued = ShardQueuedSteps(shard, self._add)
         self._alarms: list[int] = []  # the times of the kernel's timers by the steady clock, the earliest last
         self._is_reading = False
         self.is_due = True  # `fire` has something to do
@@ -66,17 +69,25 @@ class ShardTimers:
         if boot == self._kernel.boot:
             self._stored_offset_ns = offset_ns
             self._clock.recall(offset_ns)
+        self.queued.resume()
 
     def _read_clock(self) -> None:
         world = self._kernel.world
         self._now_ns = world.wall_ns()
         self._clock.observe(self._now_ns - world.now_ns())
 
-    def move(self, key: str, number: int, before_ns: int | None, due_ns: int | None, is_once: bool) -> None:
+    def move(self, key: str, number: int, before: Any, entry: Any) -> None:
         """Note that a timer was set, has another time, or has ended. Each time of `every` begins a trace."""
-        if before_ns is not None and before_ns != due_ns:
+        before_ns = rows.due_of(before)
+        due_ns = rows.due_of(entry)
+        if before_ns == BY_PERMIT_NS:
+            self.queued.remove(key, number, Timer(*before))
+        elif before_ns is not None and before_ns != due_ns:
             self._remove(rows.due_row(before_ns, key, number))
-        if due_ns is not None and before_ns != due_ns:
+        if due_ns == BY_PERMIT_NS:
+            self.queued.add(key, number, Timer(*entry))
+        elif due_ns is not None and before_ns != due_ns:
+            is_once = sort_of(entry) == ONCE
             self._read_clock()
             self._add(rows.due_row(due_ns, key, number), encode(self._kernel.current.root if is_once else 0))
 
@@ -213,8 +224,10 @@ class ShardTimers:
         """Give a timer the time that the steady clock has for it, if that is another one."""
         timer = Timer(*entity.entries.values[f"{TIMER}{number}"])
         left_ns = self._steady_left_ns(timer)
+        if timer.line:
+            left_ns = corrected_ns(timer.cron, timer.due_ns, self._now_ns) - self._now_ns
         if left_ns is not None and abs(timer.due_ns - self._now_ns - left_ns) > SKEW_NS:
-            entity.entries.put(f"{TIMER}{number}", tuple(timer._replace(due_ns=self._now_ns + left_ns)))
+            entity.entries.put(f"{TIMER}{number}", timer._replace(due_ns=self._now_ns + left_ns).entry())
             self._kernel.run_for(Mail(None, 0, 0, root, 0, None), entity.save)
 
     def _correct_late(self) -> bool:
@@ -263,6 +276,7 @@ class ShardTimers:
 
     # --- alarms
     def _set_alarm(self, due_ns: int) -> None:
+        due_ns = min(due_ns, self._now_ns + LOOK_NS)  # a `Cron` follows the wall clock, which may be set meanwhile
         steady_ns = due_ns - self._clock.offset_ns
         # Two readings of the offset differ a little, and that is no reason for another alarm.
         if not self._alarms or steady_ns < self._alarms[-1] - JITTER_NS:

@@ -18,7 +18,7 @@ from zactor.debug.shown import text_of
 from zactor.debug.whatif import WhatIfEffect, log_text
 from zactor.durability.durable_asks import unwrapped, wrapped
 from zactor.durability.entries import TIMER
-from zactor.durability.step_runner import StepEnded, StepJob
+from zactor.durability.step_jobs import StepEnded, StepJob
 from zactor.entities.entity import Entity
 from zactor.entities.replay import EntityReplay
 from zactor.errors import UserError

@@ -10,7 +10,7 @@ import contextlib
 import functools
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias
 
 from zactor.context import with_traceback
 from zactor.kernel.cell import Cell, Mail
@@ -48,8 +48,16 @@ class LogOutlet(Protocol):
 outlet: LogOutlet | None = None
 """The outlet of this process, while events of libraries are captured (`zactor.debug.capture`)."""
 
-step_owner: ContextVar[str] = ContextVar("step_owner", default="")
-"""The address of the actor or entity whose step is being started."""
+
+class StepOwner(NamedTuple):
+    """The instance of a node, and the address of its actor or entity."""
+
+    node: str
+    address: str
+
+
+step_owner: ContextVar[StepOwner | None] = ContextVar("step_owner", default=None)
+"""The actor or entity whose step is being started."""
 
 is_muted: ContextVar[bool] = ContextVar("is_muted", default=False)
 """True while a workflow is replayed or unloaded. Events that the workflow logs through a library are then dropped."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, overload
 if TYPE_CHECKING:
     from zactor.actor import A, M, P
     from zactor.context import Later
+    from zactor.cron import Cron
     from zactor.kernel.streaming.stream_iterate import LibraryItems
     from zactor.kernel.streaming.stream_reader import ActorStream
     from zactor.message import Message, Opaque, Ref, Stream
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     class EveryMethod(Any):  # type: ignore[misc]
         """The signature of `Actor.every`."""
 
-        def __call__(self, interval: TimeSpan, message: Message[Any]) -> int: ...
+        def __call__(self, interval: TimeSpan | Cron, message: Message[Any]) -> int: ...
 
     class ForwardMethod(Any):  # type: ignore[misc]
         """The signature of `Actor.forward`."""

@@ -37,6 +37,7 @@ class LibraryCalls:
         # Not the loop's own pool: actors that fill it would keep libraries from looking up the names of hosts.
         self._shared: ThreadPoolExecutor | None = None
         self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # those that are not closed
+        self._interrupted: set[int] = set()  # the tokens of functions in threads
         self._is_closed = False
 
     def begin(self, token: int, operation: Call | InThread, context: Context) -> None:
@@ -72,6 +73,14 @@ class LibraryCalls:
         if future is not None:
             future.cancel()
 
+    def interrupt(self, token: int) -> None:
+        """Cancel the coroutine of a call, also one that its thread is yet to return. The call still completes."""
+        future = self._futures.get(token)
+        if isinstance(future, asyncio.Task):
+            future.cancel()
+        elif future is not None:
+            self._interrupted.add(token)
+
     def close(self) -> None:
         """Give up all calls, and let the threads end."""
         self._is_closed = True
@@ -101,6 +110,9 @@ class LibraryCalls:
             self.begin(token, Call(Given(value), ()), context)
         else:
             self._complete(token, value, error)
+        if token in self._interrupted:
+            self._interrupted.remove(token)
+            self.interrupt(token)
 
 
 class LiveIteration:

@@ -20,7 +20,7 @@ from zactor.context import with_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import Write
 from zactor.kernel.cell import NOTHING, Cell, Mail
-from zactor.kernel.events import stamps, step_owner
+from zactor.kernel.events import StepOwner, stamps, step_owner
 from zactor.live import masking
 from zactor.live.logs import PRINTED, Lines
 from zactor.values.secret import Secret
@@ -72,9 +72,10 @@ _works_for: ContextVar[Speaker | None] = ContextVar("works_for", default=None)
 def context_of(world: LiveWorld) -> Context:
     """Return a context for a coroutine or a thread that the current actor starts. It names node and message."""
     context, cell, mail = copy_context(), world.kernel.turning, world.kernel.current
-    if cell is not None:
+    owner = step_owner.get() or (None if cell is None else StepOwner(cell.name, ""))
+    if owner is not None:
         own = Mail(None, mail.id, mail.cause, mail.root, 0, None)
-        context.run(_works_for.set, Speaker(world, cell.name, own, step_owner.get().partition(":")[2]))
+        context.run(_works_for.set, Speaker(world, owner.node, own, owner.address.partition(":")[2]))
     return context
 
 

@@ -20,6 +20,7 @@ import msgspec
 
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
+from zactor.limit import Limit
 from zactor.message import Keyed, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes
@@ -170,8 +171,8 @@ class _Freezer:
             return keep(value, False)
         if kind is Ref:
             return _tagged("ref", value.name, value.drop)
-        if kind is Keyed:
-            return _tagged("keyed", value.name, value.drop)
+        if kind is Keyed or kind is Limit:
+            return _tagged(kind.__name__.lower(), value.name, value.drop)
         if isinstance(value, BaseException):
             return self._error(value)
         if kind is bytearray:
@@ -294,6 +295,7 @@ _PLAIN: dict[str, Callable[..., Any]] = {
     "int": int,  # of older recordings
     "str": lambda encoded: encoded.decode("utf-8", "surrogatepass"),
     "ref": lambda name, drop: Ref(name, drop=drop),
+    "limit": lambda name, drop: Limit(name, drop=drop),
     "keyed": lambda name, drop: Keyed(name, drop=drop),
     "bytearray": bytearray,
     "tuple": lambda items, _: tuple(map(thaw, items)),

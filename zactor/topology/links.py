@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, ActorLink, describe
 from zactor.kernel.queries.descriptions import passes_on
-from zactor.message import Message, Opaque
+from zactor.message import BUILT_IN, Message, Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, join, word
@@ -149,6 +149,11 @@ class Links:
         """Return the error of a link whose sort does not fit the keys or copies of its target, and a hint."""
         other, kind = self._nodes[target.partition("/")[0]], self._kinds[node.name]
         sends = " | ".join(message.__name__ for message in link.messages) or "Any"
+        if link.is_limit and f"{BUILT_IN}ExchangePermits" not in self._kinds[other.name]._wires:
+            hint = "; let it lead to a node such as {kind: entities.limit, settings: {at_once: 5, rate: 10/s}}"
+            return f"this link is a Limit, and {other.name} is of the kind {other.kind}", hint
+        if link.is_limit and not other.sharding and len(other.instances()) > 1:
+            return f"each replica of {other.name} would count by itself", "; give it `copies` in place of `replicas`"
         if link.keyed and not other.keyed:
             hint = f"; write durable=True, keyed=True at {other.kind}, or `{link.name}: Ref[{sends}]`"
             return f"this link is Keyed, and {other.name} has no keys", hint

@@ -32,7 +32,8 @@ from typing import Any, NamedTuple, NoReturn, TypeAlias
 
 from zactor.actor import Actor, describe
 from zactor.durability.step_functions import LAMBDA
-from zactor.durability.step_runner import StepOptions
+from zactor.durability.step_jobs import StepOptions
+from zactor.limit import StepLimit
 from zactor.values.classes import attributes_in, with_attributes
 from zactor.values.codec import PLAIN
 from zactor.values.comparing import is_handle
@@ -93,12 +94,23 @@ class StreamArgument(NamedTuple):
 class StepCall:
     """The call of a step as it was when the run gave it. No attempt gets these very objects."""
 
-    __slots__ = ("_cell_names", "_function", "_is_fixed", "_named", "_outside", "_values", "options", "streams")
+    __slots__ = (
+        "_cell_names",
+        "_function",
+        "_is_fixed",
+        "_named",
+        "_outside",
+        "_values",
+        "limit",
+        "options",
+        "streams",
+    )
 
     def __init__(
         self, workflow: Any, function: Any, values: tuple[Any, ...], named: dict[str, Any], options: StepOptions
     ) -> None:
         self.options = options
+        self.limit: StepLimit | None = None
         self.streams: list[StreamArgument] | tuple[()] = ()
         self._outside: dict[int, Any] | None = None  # None: the call has only containers and objects with fields
         self._is_fixed = False  # nothing in it can change

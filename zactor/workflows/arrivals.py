@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from zactor.durability.durable_asks import AskAnswered
-from zactor.durability.step_runner import StepEnded
+from zactor.durability.step_jobs import StepEnded
 
 
 class BeginArrival(msgspec.Struct, tag=0, array_like=True):

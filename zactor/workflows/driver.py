@@ -20,6 +20,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.durable_asks import failure_of, wrapped
 from zactor.durability.lost_steps import EXCUSED
 from zactor.durability.outcomes import stored_value
+from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Forbidden, Overloaded, Refused
@@ -50,6 +51,7 @@ from zactor.workflows.history import (
     HISTORY,
     LOSSES,
     PARKED,
+    QUEUED,
     REFUSED,
     RETRYING,
     RETURNED,
@@ -65,6 +67,7 @@ from zactor.workflows.history import (
 from zactor.workflows.limits import ARRIVALS_SIZE_MAX, FULL, SIGNALS_SIZE_MAX, HistoryFull, TurnFull
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunEnded
 from zactor.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
+from zactor.workflows.queued_steps import unqueue_all, unqueue_step
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
 from zactor.workflows.run_state import RunState, new_execution
@@ -217,6 +220,12 @@ class RunDriver:
         if run.header.status == RUNNING:
             run.attributes.setdefault(LOSSES, {}).update(dict.fromkeys(attempts, EXCUSED))
             run.unload()  # the replay makes the arguments again that they have used up
+
+    def take_permit(self, step: StepDueByPermit) -> None:
+        """Go on with a queued step that has got its permit."""
+        unqueue_step(self.run, step.key)
+        self._effects.permitted = step
+        self.take()
 
     def take_result(self, arrival: RunArrival, key: str, attempt: int) -> None:
         """Take the end of an attempt or an answer."""
@@ -380,17 +389,18 @@ class RunDriver:
         """Set the timer of a run that waits. As the watchdog, begin again what a crash has lost."""
         run = self.run
         alarm_ns = 0 if due is None else due.due_ns
-        if execution.in_flight:
-            if is_watchdog:
-                self._effects.repeat_lost(execution)
-                if run.execution is None:
-                    return
+        if is_watchdog and execution.in_flight:
+            self._effects.repeat_lost(execution)
+            if run.execution is None:
+                return
+        if execution.in_flight and self._effects.needs_watchdog(execution):
             span_ns = max(WATCHDOG_NS_MIN, min(run.now_ns - execution.now_ns, WATCHDOG_NS_MAX))
             watchdog_ns = min(run.header.alarm_ns or _NEVER, run.now_ns + span_ns)
             alarm_ns = min(alarm_ns or watchdog_ns, watchdog_ns)
         run.set_alarm(alarm_ns)
         is_long = not alarm_ns or alarm_ns > run.now_ns + WATCHDOG_NS_MIN
-        if is_long and not execution.keyed and execution.turns <= SHORT_TURNS:
+        is_short = execution.turns + len(execution.keyed) <= SHORT_TURNS
+        if is_long and is_short and len(execution.keyed) == len(run.attributes.get(QUEUED, ())):
             run.context.release()
 
     # --- ends
@@ -398,6 +408,7 @@ class RunDriver:
         run = self.run
         header = run.header
         run.unload()
+        unqueue_all(run)
         if isinstance(error, ContinueAsNew):
             run.renew()
             if has_got_cancel:

@@ -13,11 +13,14 @@ import msgspec
 
 from zactor.durability.durable_asks import DurableAsk, WrappedValue
 from zactor.durability.lost_steps import HELD, KILLS, killer_text
-from zactor.durability.step_runner import StepJob, StepRunner
+from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.step_jobs import StepJob
+from zactor.durability.step_runner import StepRunner
 from zactor.message import Message, Ref
 from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.execution import Execution
-from zactor.workflows.history import ASK, LOSSES, STEP, TELL
+from zactor.workflows.history import ASK, LOSSES, QUEUED, STEP, TELL
+from zactor.workflows.queued_steps import queue_step, unqueue_step
 from zactor.workflows.run_state import RunState
 
 
@@ -26,6 +29,7 @@ class RunEffects(msgspec.Struct):
 
     run: RunState
     given: set[CommandPromise] = set()
+    permitted: StepDueByPermit | None = None  # the queued step whose permit has caused this transaction
 
     def send(self, execution: Execution, encoded: dict[int, WrappedValue]) -> None:
         """Do the commands of the turn that was just stored, in their order."""
@@ -43,9 +47,11 @@ class RunEffects(msgspec.Struct):
             else:
                 run.context.publish(*promise.details)
 
-    def attempt(self, step: CommandPromise) -> None:
-        """Give the runner the next attempt of a step."""
+    def attempt(self, step: CommandPromise, since_ns: int = 0) -> None:
+        """Give the runner the next attempt of a step. `since_ns` is the step's place in the line of its limit."""
         run = self.run
+        if QUEUED in run.attributes and step.key in run.attributes[QUEUED]:
+            return
         context = run.context
         function, values, named = step.details.for_attempt(run.entity)
         self.given.add(step)
@@ -59,6 +65,8 @@ class RunEffects(msgspec.Struct):
             values,
             named,
             step.details.options.timeout_ns,
+            limit=step.details.limit,
+            since_ns=since_ns,
         )
         context.effect(context.step_runner().add, job)
 
@@ -66,6 +74,11 @@ class RunEffects(msgspec.Struct):
         """Make sure that an attempt runs, unless it may be what ends the process again and again."""
         run = self.run
         context = run.context
+        if self.permitted is not None and self.permitted.key == step.key:
+            self.attempt(step, self.permitted.since_ns)
+            return
+        if queue_step(run, step):
+            return
         name = step.command.name
         before = run.attributes.get(LOSSES, {}).get(step.key, 0)
         losses = context.step_runner().losses_after(context.name, name, step.key, before)
@@ -76,7 +89,7 @@ class RunEffects(msgspec.Struct):
         if losses != before:
             run.attributes.setdefault(LOSSES, {})[step.key] = losses
         if losses != HELD:
-            self.attempt(step)
+            self.attempt(step, step.execution.now_ns)
 
     def end_pause(self, execution: Execution, step: CommandPromise) -> None:
         """Begin the attempt that follows on a pause."""
@@ -98,12 +111,21 @@ class RunEffects(msgspec.Struct):
             if self.run.execution is None:  # that step has parked the run
                 return
 
+    def needs_watchdog(self, execution: Execution) -> bool:
+        """Give the runner the step that has its permit. Return whether anything is in flight and not queued."""
+        step = None if self.permitted is None else execution.keyed.get(self.permitted.key)
+        if step in execution.in_flight and step not in self.given:
+            self.attempt_again(step)
+        queued = self.run.attributes.get(QUEUED)
+        return queued is None or any(each.key not in queued for each in execution.in_flight)
+
     def withdraw(self, steps: list[CommandPromise], *, at_once: bool) -> None:
         """Cancel the steps that are still abandoned. Unless `at_once`, one that has a place begins with its commit."""
         context = self.run.context
         runner = context.step_runner()
         for step in dict.fromkeys(steps):
             if step.is_abandoned and not step.is_done:
+                unqueue_step(self.run, step.key)
                 if at_once:
                     context.effect(runner.withdraw, step.key)
                 else:

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.durability.durable_asks import AskAnswered, AskProbe, unwrapped
-from zactor.durability.step_runner import StepEnded, StepsInterrupted
+from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.step_jobs import StepEnded, StepsInterrupted
 from zactor.durability.steps import own_context
 from zactor.errors import Refused, Unhandled
 from zactor.kernel.addresses import WAITING
@@ -77,6 +78,7 @@ HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     RewriteRun: rewrite_run,
     StepEnded: _step_ended,
     StepsInterrupted: lambda entity, message: RunDriver(entity, own_context(entity)).excuse(message.attempts),
+    StepDueByPermit: lambda entity, message: RunDriver(entity, own_context(entity)).take_permit(message),
     AskAnswered: _ask_answered,
     AskProbe: lambda entity, message: probe(RunState(entity), message.path),
     RunAlarm: lambda entity, _message: RunDriver(entity, own_context(entity)).alarm(),

@@ -26,6 +26,9 @@ SIGNALS = "_signals"
 ARRIVALS = "_arrivals"
 ASKERS = "_askers"
 
+QUEUED = "_queued"
+"""A table while steps are queued at a limit: the number of the timer and the limit's node, by idempotency key."""
+
 LOSSES = "_losses"
 """An attribute while attempts were lost or repeated since the last turn: their counts of losses, by their keys."""
 

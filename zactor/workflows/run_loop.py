@@ -15,7 +15,7 @@ from contextvars import Context
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zactor.durability.step_runner import span_ns
+from zactor.durability.step_jobs import span_ns
 from zactor.errors import Cancelled
 from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.ending import ContinueAsNew

@@ -34,6 +34,7 @@ from zactor.workflows.history import (
 )
 from zactor.workflows.limits import SentAmounts
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunStatus
+from zactor.workflows.queued_steps import awaited_limit, unqueue_all
 from zactor.workflows.run_values import RunValues
 
 DIFFERS = "the run "
@@ -102,6 +103,7 @@ class RunState:
         header.error = readable(Secret.masked(because))[:ERROR_LENGTH_MAX]
         header.place = place
         self.set_alarm(0)
+        unqueue_all(self)
         self.attributes.pop(LOSSES, None)
         is_own = not isinstance(error, RunDiffers)
         more = {"exc_info": error} if is_own and error is not None else {}
@@ -128,7 +130,7 @@ class RunState:
     def status(self) -> RunStatus:
         """Answer `GetStatus`."""
         self.check_started()
-        return status_of(self.header, last_turn(self.attributes[HISTORY]))
+        return status_of(self.header, last_turn(self.attributes[HISTORY]), awaited_limit(self))
 
     def check_started(self) -> None:
         """Raise `NoSuchEntity` if the key has no run."""
@@ -167,14 +169,14 @@ def new_execution(entity: Any, address: str, nonce: str) -> Execution:
     return Execution(workflow, address, nonce)
 
 
-def status_of(header: RunHeader, last: RunTurn | None) -> RunStatus:
-    """Return the status of a run by its header and the last row of its history."""
+def status_of(header: RunHeader, last: RunTurn | None, limit: str = "") -> RunStatus:
+    """Return the status of a run by its header, the last row of its history, and the limit that holds it up."""
     place = header.place
     waits_for = ""
     error = header.error
     if header.status == RUNNING and last is not None:
         place = last.place
-        waits_for = last.waits_for
+        waits_for = f"limit {limit}: {last.waits_for}" if limit else last.waits_for
     elif header.status == REFUSED and last is not None:
         error = error_text(last.outcome)
     return RunStatus(header.status, place, waits_for, header.started_ns, header.ended_ns, error)

@@ -27,6 +27,7 @@ from zactor.workflows.history import (
     NO_TIME,
     PATCH,
     PYTHON_MARK,
+    QUEUED,
     RAISED,
     RETRYING,
     RETURNED,
@@ -41,6 +42,7 @@ from zactor.workflows.history import (
     spell_out_functions,
 )
 from zactor.workflows.messages import RunStatus
+from zactor.workflows.queued_steps import limit_in
 from zactor.workflows.run_state import status_of
 
 _read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
@@ -58,10 +60,11 @@ class StoredRun(msgspec.Struct):
     signals: list[tuple[Any, bytes]]
     arrivals: list[bytes] = []
     shapes: bytes | None = None
+    limit: str = ""  # the node of a limit at which a step is queued
 
     def status(self) -> RunStatus:
         """Return what `GetStatus` would."""
-        return status_of(self.header, read_turn(self.history[-1]) if self.history else None)
+        return status_of(self.header, read_turn(self.history[-1]) if self.history else None, self.limit)
 
 
 def runs_in(page: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> Iterator[StoredRun]:
@@ -96,7 +99,8 @@ def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: byte
     history = [row for _, row in table(HISTORY)]
     signals = table(SIGNALS) if SIGNALS in state else []
     arrivals = [row for _, row in table(ARRIVALS)] if ARRIVALS in state else []
-    return StoredRun(key, read_header(state[HEADER]), history, signals, arrivals, shapes)
+    limit = min((limit_in(str(row)) for _, row in table(QUEUED)), default="") if QUEUED in state else ""
+    return StoredRun(key, read_header(state[HEADER]), history, signals, arrivals, shapes, limit)
 
 
 def described(run: StoredRun) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from typing import Any
 
 from zactor.durability.durable_asks import AskAnswered, answer_of
 from zactor.durability.outcomes import stored_value
-from zactor.durability.step_runner import StepEnded
+from zactor.durability.step_jobs import StepEnded
 from zactor.durability.stored_errors import stored_error
 from zactor.errors import AskTimeout, Cancelled, Failure, Refused, TooLarge, Unhandled
 from zactor.table import ROW_SIZE_MAX

@@ -17,7 +17,8 @@ from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
 from zactor.context import BoundLog
 from zactor.declarations import place_of
 from zactor.durability.outcomes import stored_value
-from zactor.durability.step_runner import span_ns, step_name, step_options
+from zactor.durability.step_jobs import span_ns, step_name, step_options
+from zactor.limit import take_limit
 from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
@@ -191,14 +192,17 @@ class Workflow(Actor):
             retries: Further attempts after an exception or a timeout. A `Refused` is final.
             pause_s: The pause before the second attempt. It doubles, up to a minute.
             timeout_s: The time for each attempt.
+            named: Keywords for the function. With `limit=` and a `Limit` link, each attempt waits for a permit.
 
         Raises:
             Exception: At the await: that of the last attempt, `TimeoutError`, `NotStorable` or `TooLarge`.
         """
+        limit = take_limit(values, named)
         call = call_of(function, values, named)
         function = call.subject
         command = RunCommand(STEP, step_name(function), "", _caller(self))
         details = StepCall(self, function, values, named, step_options(retries, pause_s, timeout_s))
+        details.limit = limit
         return self._execution.command(command, details, call)
 
     def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan | None = None) -> Awaitable[A]:  # type: ignore[override]

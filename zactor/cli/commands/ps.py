@@ -98,6 +98,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     shown = [["-" if row[column] is None else _cell(row[column]) for column in columns] for row in rows]
     print_table([column.upper().replace("_", " ") for column in columns], shown)
     _print_entities([row for row in rows if "entities" in row])
+    _print_limits([row for row in rows if "limit" in row])
     books = [about["books"] for about in answers if "books" in about]
     dead = [about["dead_letters"] for about in answers if "dead_letters" in about] + [client.book.dead_letters]
     if client.book.rights is None:  # else nobody tells how much the others do
@@ -117,6 +118,13 @@ def _print_entities(rows: list[dict[str, Any]]) -> None:
     cells = [[row["node"], *(f"{row['entities'].get(name, 0):,}" for name in names)] for row in rows]
     if cells:
         print_table(["NODE", *("SHARDS LED" if name == "shards" else name.upper() for name in names)], cells)
+
+
+def _print_limits(rows: list[dict[str, Any]]) -> None:
+    """Print the permits and the waiters of each limit."""
+    names = ("permits", "waiting", "keys")
+    if cells := [[row["node"], *(f"{row['limit'][name]:,}" for name in names)] for row in rows]:
+        print_table(["LIMIT", *map(str.upper, names)], cells)
 
 
 def show_troubles(rows: list[dict[str, Any]]) -> None:

@@ -23,10 +23,11 @@ from zactor.cli.upgrade import upgrade
 from zactor.clients.entities import node_of, raise_for_damage
 from zactor.clients.erasure import Erasure, PurgeIncomplete
 from zactor.clients.state_copies import check_durable, copy_of
+from zactor.cron import local_time
 from zactor.durability.entries import TIMER, Entries, name_of
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState
-from zactor.durability.timers import CANCELLED, ONCE, Timer
+from zactor.durability.timers import BY_PERMIT_NS, CANCELLED, ONCE, Timer
 from zactor.entities.copies import RecoverShards
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output
@@ -124,7 +125,7 @@ def get(
         found = exact_attributes_of(entries) if is_exact else plain(attributes_of(entries))
         if workflow_runs.is_workflow(client, node_of(node)) and (stored := run_of(node, entries)):
             found = plain(described(stored))
-        elif ":" in node and (timers := _timers_of(entries)):
+        elif timers := [each for each in _timers_of(entries) if ":" in node or "cron" in each]:
             found |= {"$timers": timers}
         text = to_json(found)
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
@@ -134,12 +135,16 @@ def get(
 
 def _timers_of(entries: Entries) -> list[dict[str, str]]:
     timers = sorted(Timer(*values) for _, values in entries.of(TIMER))
-    return [
-        {"message": name_of(each.kept), "due": datetime.fromtimestamp(each.due_ns // 10**9, UTC).isoformat()}
-        | ({} if each.sort == ONCE else {"every": format_duration(each.span_ns)})
-        for each in timers
-        if each.sort != CANCELLED
-    ]
+    return [{"message": name_of(each.kept)} | _schedule_of(each) for each in timers if each.sort != CANCELLED]
+
+
+def _schedule_of(timer: Timer) -> dict[str, str]:
+    if timer.line:
+        return {"due": local_time(timer.cron, timer.due_ns).isoformat(), "cron": timer.line, "zone": timer.zone}
+    if timer.due_ns == BY_PERMIT_NS:
+        return {"step": timer.queued_step.step, "limit": timer.queued_step.limit}
+    due = {"due": datetime.fromtimestamp(timer.due_ns // 10**9, UTC).isoformat()}
+    return due if timer.sort == ONCE else due | {"every": format_duration(timer.span_ns)}
 
 
 @app.command()

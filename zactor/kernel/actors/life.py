@@ -35,6 +35,7 @@ from zactor.kernel.actors.tasks import begin
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
+from zactor.limit import Limit
 from zactor.message import NAME_LENGTH_MAX, Keyed, Ref
 from zactor.supervision import Restarts, Supervision
 from zactor.topics import Interests, Keep
@@ -100,7 +101,9 @@ class Lifecycle:
         linked: dict[str, None] = {}
         for role, names in (links or {}).items():
             link = describe(kind).links[role]
-            make = Keyed if link.keyed else self._kernel.ref
+            make: Callable[..., Ref[Any]] = Keyed if link.keyed else self._kernel.ref
+            if link.is_limit:
+                make = Limit
             several = (names,) if isinstance(names, str) else names
             refs = tuple(make(each, drop=(drops or {}).get(each, link.drop)) for each in several)
             cell.given[role] = refs[0] if isinstance(names, str) else refs

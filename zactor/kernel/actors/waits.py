@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zactor.cron import LOOK_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
@@ -41,6 +42,8 @@ EXPIRY_PAUSE_NS = 1_000_000
 class _Timer(msgspec.Struct):
     cell: Cell
     mail: Mail | None  # None for a sleep; for `every`, the mail that was delivered last
+    wall_ns: int = 0  # the timer does not fire before this time of the wall clock
+    cron: Cron | None = None
 
 
 class _RunningSync(msgspec.Struct):
@@ -114,14 +117,41 @@ class Waits:
         self._periods[token] = span_ns, detached(message)
         return token
 
+    def by_cron(self, cell: Cell, cron: Cron, message: Message[Any]) -> int:
+        """Set a timer that repeats by the calendar."""
+        token = self.every(cell, 0, message)
+        self.timers[token].cron = cron
+        self.hold_until(token, next_time_ns(cron, self._kernel.world.wall_ns()))
+        return token
+
+    def hold_until(self, token: int, wall_ns: int) -> None:
+        """Let a timer fire no earlier than at a time of the wall clock."""
+        self.timers[token].wall_ns = wall_ns
+
+    def _is_held(self, token: int, timer: _Timer) -> bool:
+        """Return whether a timer still waits for the wall clock. A `Cron` fires here, and waits for its next time."""
+        now_ns = self._kernel.world.wall_ns()
+        if (cron := timer.cron) is not None:
+            if timer.wall_ns <= now_ns:
+                _, message = self._periods[token]
+                self._deliver(timer, with_due(message, cron, last_time_ns(cron, timer.wall_ns, now_ns)))
+                timer.wall_ns = next_time_ns(cron, now_ns)
+            timer.wall_ns = corrected_ns(cron, timer.wall_ns, now_ns)
+        if timer.wall_ns > now_ns:
+            self.at(self._kernel.world.now_ns() + min(timer.wall_ns - now_ns, LOOK_NS), token)
+        return timer.wall_ns > now_ns
+
     def _repeat(self, token: int, due_ns: int) -> None:
-        """Deliver the message of `every`, unless the last message still waits. Missed times are left out."""
+        """Fire the timer of an interval, and set its next time. Missed times are left out."""
         span_ns, message = self._periods[token]
         now_ns = self._kernel.now_ns
         late_ns = (now_ns - due_ns) % span_ns
         self.order += 1
         heapq.heappush(self.heap, (now_ns + span_ns - late_ns, self.order, token))
-        timer = self.timers[token]
+        self._deliver(self.timers[token], message)
+
+    def _deliver(self, timer: _Timer, message: Message[Any]) -> None:
+        """Deliver the message of `every`, unless the last message still waits."""
         cell = timer.cell
         last = timer.mail
         assert last is not None
@@ -215,12 +245,13 @@ class Waits:
             if callable(action):
                 action()
                 continue
+            timer = self.timers.get(action)
+            if timer is None or (timer.wall_ns and self._is_held(action, timer)):
+                continue
             if action in self._periods:
                 self._repeat(action, due_ns)
                 continue
-            timer = self.timers.pop(action, None)
-            if timer is None:
-                continue
+            del self.timers[action]
             cell = timer.cell
             mail = timer.mail
             assert cell.timers is not None

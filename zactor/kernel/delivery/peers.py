@@ -171,6 +171,13 @@ class Peers:
         entry = self.entries.get(process)
         return None if entry is None else entry.gone
 
+    def has_ended(self, process: str, incarnation: int) -> bool:
+        """Return whether an incarnation of a process is over. A book that is behind knows of no such end."""
+        entry = self.entries.get(process)
+        if entry is None or entry.incarnation < incarnation:
+            return False
+        return entry.incarnation > incarnation or not entry.reachable
+
     def runs(self, process: str) -> bool:
         """Return whether a process has begun and has not ended, by the book."""
         entry = self.entries.get(process)

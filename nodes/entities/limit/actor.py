@@ -1,0 +1,175 @@
+"""`StepLimiter` is the durable actor around the ledger of a limit: its settings, its clock, and the end of holders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from zactor.actor import Actor, NodeConfig, on
+from zactor.durability.permits.messages import ExchangePermits, PermitGrants
+from zactor.durability.permits.process import LimitProcess
+from zactor.message import BUILT_IN, Message
+from zactor.table import Table
+
+from .ledger import PermitLedger
+from .order import LimitNumbers
+from .rates import Rate, interval_ns
+from .rows import read_row
+
+TICK_S = 5
+SILENT_TICKS_MAX = 6
+"""A holder loses its permits after 30 s of silence. Ticks measure that, since they stop while the limit is down."""
+
+SKEW_NS = 5_000_000_000
+"""The most that the wall clocks of two computers may differ, when a limit moves from one to the other."""
+
+
+class EachKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The numbers that each limit key has for itself."""
+
+    at_once: int | None = None
+    rate: Rate | None = None
+
+
+class LimitTick(Message[None], wire=f"{BUILT_IN}LimitTick"):
+    """The timer of a limit that has holders or limit keys to forget."""
+
+
+class _CachedLedger(NamedTuple):
+    revision: tuple[int, int]
+    ledger: PermitLedger
+
+
+_ledgers: WeakKeyDictionary[Actor, _CachedLedger] = WeakKeyDictionary()
+"""The ledger of each limit, which follows from its rows. As an attribute it would be stored whole at each change."""
+
+
+class StepLimiter(Actor, durable=True):
+    """Gives permits to the steps of workflows and durable actors: so many at once, and so many in a time."""
+
+    at_once: int | None = None
+    """The most attempts that run at the same time."""
+    rate: Rate | None = None
+    """The most attempts that begin in a time, such as `10/s`. Their starts are evenly spaced."""
+    each_key: EachKey = EachKey()
+    """`at_once` and `rate` for each key that steps give, such as a tenant."""
+
+    rows: Table[str, str]
+
+    @classmethod
+    def check_config(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:
+        """Refuse a limit that limits nothing, or that lets nothing pass."""
+        settings = placed.settings
+        each_key = msgspec.convert(settings.get("each_key", {}), EachKey, from_attributes=True)
+        for name, count in (("at_once", settings.get("at_once")), ("each_key", each_key.at_once)):
+            if count is not None and count < 1:
+                yield name, f"at_once is {count}; expected a whole number from 1 on, such as 5"
+        if settings.get("at_once") is None and settings.get("rate") is None and each_key == EachKey():
+            yield "at_once", "a limit needs at_once, rate or each_key, as in settings: {at_once: 5, rate: 10/s}"
+
+    def on_start(self) -> None:
+        """Set the state of the first start."""
+        self.clock_id = 0
+        self.clock_offset_ns = 0
+        self.changes = 0
+        self.changed_ns = 0
+        self.changed_wall_ns = 0
+        self.is_ticking = False
+
+    @on
+    def exchange(self, message: ExchangePermits) -> PermitGrants:
+        """Take back the permits of a holder, and give it new permits."""
+        process = LimitProcess(self)
+        ledger = self._take_ledger()
+        now_ns = self._limit_now_ns(process)
+        self._drop_dead_holders(ledger, process, but=message.holder)
+        outcome = ledger.exchange(message, self.clock_offset_ns, now_ns)
+        for actor in outcome.actors_to_call:
+            process.call(actor)
+        if not outcome.grants.is_session_known:
+            self.log.info("holder_unknown", holder=message.holder)
+        if outcome.unused_count:
+            self.count("permits_unused", outcome.unused_count)
+        if outcome.ended_count:
+            self.count("permits_used", outcome.ended_count)
+        self._store(ledger, now_ns)
+        return outcome.grants
+
+    @on
+    def tick(self, message: LimitTick) -> None:  # noqa: ARG002 - it has no fields
+        """Forget the holders that are dead or silent, and the idle keys."""
+        process = LimitProcess(self)
+        ledger = self._take_ledger()
+        now_ns = self._limit_now_ns(process)
+        self._drop_dead_holders(ledger, process)
+        for name, holder in sorted(ledger.holders.items()):
+            if ledger.count_silence(holder) > SILENT_TICKS_MAX:
+                if holder.permits:
+                    because = f"it was silent for {TICK_S * SILENT_TICKS_MAX} s; its attempts may still run"
+                    self.log.warning("permits_expired", holder=name, count=len(holder.permits), because=because)
+                ledger.drop(holder)
+        ledger.order.forget_idle(now_ns)
+        self.is_ticking = False
+        self._store(ledger, now_ns)
+
+    def status(self) -> str:
+        """Show the permits and the waiters, in total and for each holder."""
+        ledger = self._ledger()
+        most = f" of {self.at_once:,}" if self.at_once else ""
+        rate = f"; {self.rate}" if self.rate else ""
+        lines = [f"{ledger.permit_count:,}{most} permits, {ledger.waiting_count:,} waiting{rate}"]
+        for name, holder in sorted(ledger.holders.items()):
+            lines.append(
+                f"{name}: {len(holder.permits):,} permits, {len(holder.waiters) + holder.row.waiting:,} waiting"
+            )
+        return "\n".join(lines)
+
+    def limit_counts(self) -> dict[str, int]:
+        """Return the numbers for `ps` and for the metrics."""
+        ledger = self._ledger()
+        return {"permits": ledger.permit_count, "waiting": ledger.waiting_count, "keys": len(ledger.order.keys)}
+
+    def _drop_dead_holders(self, ledger: PermitLedger, process: LimitProcess, but: str = "") -> None:
+        for name, holder in sorted(ledger.holders.items()):
+            if name != but and process.has_ended(holder.row.origin):
+                if holder.permits:
+                    self.log.info("permits_freed", holder=name, count=len(holder.permits), because="process_ended")
+                ledger.drop(holder)
+
+    def _limit_now_ns(self, process: LimitProcess) -> int:
+        """Return the time of the limit, which goes on through reboots and failovers, and may only be slow."""
+        clock_id = process.clock()
+        if clock_id != self.clock_id or self.now_ns() + self.clock_offset_ns < self.changed_ns:
+            passed_ns = max(0, self.wall_ns() - self.changed_wall_ns - SKEW_NS)
+            self.clock_id = clock_id
+            self.clock_offset_ns = self.changed_ns + passed_ns - self.now_ns()
+        return self.now_ns() + self.clock_offset_ns
+
+    def _ledger(self) -> PermitLedger:
+        """Return the ledger, made again if an undone handler or `state restore` has left other rows."""
+        revision = self.changes, self.changed_ns
+        cached = _ledgers.get(self)
+        if cached is None or cached.revision != revision:
+            total = LimitNumbers(self.at_once or 0, interval_ns(self.rate))
+            each_key = LimitNumbers(self.each_key.at_once or 0, interval_ns(self.each_key.rate))
+            ledger = PermitLedger(total, each_key, map(read_row, self.rows.values()))
+            cached = _ledgers[self] = _CachedLedger(revision, ledger)
+        return cached.ledger
+
+    def _take_ledger(self) -> PermitLedger:
+        """Return the ledger for a handler. If the handler fails, its half-changed ledger is gone."""
+        self._ledger()
+        return _ledgers.pop(self).ledger
+
+    def _store(self, ledger: PermitLedger, now_ns: int) -> None:
+        if ledger.changes.write(self.rows):
+            self.changes += 1
+            self.changed_ns = now_ns
+            self.changed_wall_ns = self.wall_ns()
+        if not self.is_ticking and (ledger.holders or ledger.order.keys):
+            self.is_ticking = True
+            self.after(TICK_S, LimitTick())
+        _ledgers[self] = _CachedLedger((self.changes, self.changed_ns), ledger)

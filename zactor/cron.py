@@ -1,0 +1,192 @@
+"""`Cron` is a schedule by the calendar of a time zone, for `Actor.every`. Pure.
+
+cronsim parses the line and finds the next reading of a clock. This module turns readings into moments, since a zone
+skips some readings and has others twice. cronsim's own way misses times in zones that move by half an hour.
+"""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import typing
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any
+
+import msgspec
+
+from zactor.message import Message
+
+SECOND_NS = 1_000_000_000
+
+LOOK_NS = 3_600 * SECOND_NS
+"""A schedule looks at the wall clock at least so often. A clock may be set, and a computer may sleep."""
+
+CORRECTION_NS = 3 * 3_600 * SECOND_NS
+"""A clock that goes back further was wrong before, as in Vixie's cron. After a smaller step no time fires again."""
+
+DUE = "due"
+"""The field of a message that gets the time which was due."""
+
+_EXAMPLE = 'as in Cron("0 6 * * *", "Europe/Berlin")'
+_NAMED_LINES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+_ANY_READING = datetime.fromisoformat("2024-01-01")
+_HOURS = 24
+
+
+class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A schedule for `every`: a line of cron, and the name of a time zone.
+
+        self.every(Cron("0 6 * * *", "Europe/Berlin"), Report())
+
+    The line has minute, hour, day of the month, month and day of the week; a sixth field in front is the second. If the
+    message has a field `due: datetime | None = None`, that field gets the time which was due, in this zone. Missed
+    times count as one. A time that the zone skips fires after the gap, and a time that the zone has twice fires once.
+
+    Raises:
+        ValueError: The line or the zone is wrong, or the line never fires.
+    """
+
+    line: str
+    zone: str = "UTC"
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.line, str) or not isinstance(self.zone, str):
+            raise TypeError(f"Cron takes a line and the name of a zone as texts, {_EXAMPLE}")
+        _is_for_all_hours(self.line)
+        _zone(self.zone)
+
+    def next_after(self, moment: datetime) -> datetime:
+        """Return the first time of this schedule after a moment. Raises ValueError for a moment without a zone."""
+        if moment.tzinfo is None:
+            raise ValueError(f"{moment} has no time zone; write datetime(..., tzinfo=UTC)")
+        return local_time(self, next_time_ns(self, int(moment.timestamp()) * SECOND_NS))
+
+
+def next_time_ns(cron: Cron, after_ns: int) -> int:
+    """Return the first time of a schedule after a time of the wall clock."""
+    return _next_second(cron, after_ns // SECOND_NS) * SECOND_NS
+
+
+def last_time_ns(cron: Cron, due_ns: int, now_ns: int) -> int:
+    """Return the last time of a schedule from `due_ns` until now, without going through all missed times."""
+    until_ns = now_ns  # no time lies after this one, and before now
+    while (later_ns := next_time_ns(cron, due_ns)) <= until_ns:
+        middle_ns = (later_ns + until_ns) // 2
+        due_ns = next_time_ns(cron, middle_ns)
+        if due_ns > until_ns:
+            due_ns = later_ns
+            until_ns = middle_ns
+    return due_ns
+
+
+def corrected_ns(cron: Cron, due_ns: int, now_ns: int) -> int:
+    """Return the next time of a schedule: `due_ns`, unless a clock that was far ahead has computed that."""
+    if due_ns > now_ns + CORRECTION_NS and next_time_ns(cron, now_ns + CORRECTION_NS) < due_ns:
+        return next_time_ns(cron, now_ns)
+    return due_ns
+
+
+def local_time(cron: Cron, at_ns: int) -> datetime:
+    """Return a time of the wall clock in the zone of a schedule."""
+    return datetime.fromtimestamp(at_ns // SECOND_NS, _zone(cron.zone))
+
+
+def check_due_field(kind: type) -> None:
+    """Raise TypeError if a message has a field `due` that cannot take the time."""
+    if DUE in getattr(kind, "__struct_fields__", ()):
+        hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
+        if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
+            raise TypeError(f"{kind.__name__}.{DUE} gets the time of its Cron: write `{DUE}: datetime | None = None`")
+
+
+def with_due(message: Message[Any], cron: Cron, due_ns: int) -> Message[Any]:
+    """Return a message with the time that was due, if the message has a field for that."""
+    struct: Any = message
+    if DUE in struct.__struct_fields__:
+        message = msgspec.structs.replace(struct, due=local_time(cron, due_ns))
+    return message
+
+
+@functools.lru_cache(maxsize=1024)  # thousands of entities ask the same in one second
+def _next_second(cron: Cron, after_s: int) -> int:
+    zone = _zone(cron.zone)
+    reading = _reading_at(after_s, zone)
+    if not _is_for_all_hours(cron.line):
+        moments = (_moment_of(_after_gap(each, zone), zone) for each in _readings(cron.line, reading))
+        return next(each for each in moments if each > after_s)
+    # "Each five minutes" goes on through an hour that comes twice, and has nothing to make up for after a gap.
+    twice = timedelta(seconds=_moment_of(reading, zone, fold=1) - _moment_of(reading, zone))
+    found = []
+    for fold, start in ((0, reading), (1, reading - twice)):
+        moments = (_moment_of(each, zone, fold) for each in _readings(cron.line, start) if _exists(each, zone))
+        found.append(next(each for each in moments if each > after_s))
+    return min(found)
+
+
+def _reading_at(moment_s: int, zone: tzinfo) -> datetime:
+    return datetime.fromtimestamp(moment_s, zone).replace(tzinfo=None, fold=0)
+
+
+def _moment_of(reading: datetime, zone: tzinfo, fold: int = 0) -> int:
+    return int(reading.replace(tzinfo=zone, fold=fold).timestamp())
+
+
+def _exists(reading: datetime, zone: tzinfo) -> bool:
+    return _reading_at(_moment_of(reading, zone), zone) == reading
+
+
+def _after_gap(reading: datetime, zone: tzinfo) -> datetime:
+    while not _exists(reading, zone):
+        reading = reading.replace(second=0) + timedelta(minutes=1)
+    return reading
+
+
+def _readings(line: str, after: datetime) -> Iterator[datetime]:
+    from cronsim import CronSim  # only now: most processes have no schedule
+
+    return CronSim(_NAMED_LINES.get(line.strip().lower(), line), after)
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_for_all_hours(line: str) -> bool:
+    """Check a line, and return whether it fires in each hour of its days. Raises ValueError."""
+    from cronsim import CronSim, CronSimError
+
+    fields = "expected minute, hour, day of the month, month and day of the week"
+    try:
+        readings = _readings(line, _ANY_READING)
+        next(readings)
+    except StopIteration:
+        raise ValueError(f"the cron line {line!r:.80} never fires; {fields}, {_EXAMPLE}") from None
+    except (CronSimError, AssertionError, TypeError, ValueError) as problem:  # cronsim asserts for `5L/2`
+        cause = str(problem).lower() if isinstance(problem, CronSimError) else "bad field"
+        if "day-of-month" in cause:
+            cause += ", or its months have no such day, so that it never fires"
+        raise ValueError(f"the cron line {line!r:.80} has a {cause}; {fields}, {_EXAMPLE}") from None
+    assert isinstance(readings, CronSim)
+    return len(readings.hours) == _HOURS
+
+
+@functools.lru_cache(maxsize=1024)
+def _zone(name: str) -> tzinfo:
+    if name == "UTC":
+        return UTC
+    import zoneinfo
+
+    try:
+        return zoneinfo.ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        known = sorted(zoneinfo.available_timezones())
+    cities = [each for each in known if name.lower().replace(" ", "_") in (each.lower(), each.lower().split("/")[-1])]
+    near = cities or difflib.get_close_matches(name[:80], known)
+    hint = f" Did you mean {near[0]!r}?" if near else ""
+    raise ValueError(f"there is no time zone {name!r:.80}; expected a name of the tz database, {_EXAMPLE}.{hint}")

@@ -1,0 +1,1 @@
+"""The permits and threads that an attempt needs before its function is called. See README.md."""

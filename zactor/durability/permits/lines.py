@@ -1,0 +1,129 @@
+"""The waiters of one holder, and the choice of the waiters that the limit hears of. Pure.
+
+A limit that stored each of 100,000 waiters would get them all again after each restart of a worker. Counts alone would
+not keep a limit key first in, first out over several workers. So the limit gets a ticket for the front of each *line*
+(the waiters of one limit key and priority), and only a count of the others.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from zactor.limit import StepLimit
+
+PLACES_MAX = 256
+"""The permits that one holder uses at once, and so the length of the front of a line."""
+
+Release: TypeAlias = Callable[[], None]
+"""Gives back the permit and the thread of an attempt whose function has ended."""
+
+
+class PermitWaiter(msgspec.Struct, eq=False):
+    """An attempt of the step `step_key` of `owner` that needs a permit.
+
+    `start` calls the function, and is set once the attempt is committed. A queued step has `wake` instead, which makes
+    the owner give the attempt again. `ticket` is 0 while the waiter is in no line and has no permit.
+    """
+
+    owner: str
+    step_key: str
+    limit: StepLimit
+    since_ns: int
+    is_async: bool
+    start: Callable[[Release], None] | None = None
+    wake: Callable[[], None] | None = None
+    on_void: Callable[[PermitWaiter], None] | None = None
+    given_ns: int | None = None  # when the runner got the attempt; None while the step is queued
+    has_had_permit: bool = False
+    ticket: int = 0
+    stage: Literal["behind", "front", "offered", "granted", "running"] = "behind"
+    start_ns: int = 0
+    void_ns: int = 0
+
+
+class _Line(msgspec.Struct):
+    behind: list[tuple[int, int]] = []  # a heap of times with tickets; some of the tickets have left
+    front_count: int = 0
+    front_since_ns: int = 0  # of the youngest waiter that has come to the front
+
+
+class WaitingLines:
+    """The `waiters` without a permit, by their tickets."""
+
+    def __init__(self) -> None:
+        self.waiters: dict[int, PermitWaiter] = {}
+        self._lines: dict[StepLimit, _Line] = {}
+        self._unoffered: list[tuple[int, int, int]] = []  # a heap of the fronts, the most urgent waiter first
+        self._last_ticket = 0
+        self._offered_count = 0
+
+    def add(self, waiter: PermitWaiter) -> None:
+        """Give a waiter a new ticket, and a place by its `since_ns`."""
+        self._last_ticket += 1
+        waiter.ticket = self._last_ticket
+        self.waiters[waiter.ticket] = waiter
+        line = self._lines.get(waiter.limit)
+        if line is None:
+            line = self._lines[waiter.limit] = _Line()
+        if line.front_count < PLACES_MAX or waiter.since_ns < line.front_since_ns:
+            self._to_front(line, waiter)
+        else:
+            waiter.stage = "behind"
+            heapq.heappush(line.behind, (waiter.since_ns, waiter.ticket))
+
+    def remove(self, waiter: PermitWaiter) -> None:
+        """Take a waiter out of its line, and let the next waiter move up."""
+        del self.waiters[waiter.ticket]
+        if waiter.stage == "behind":
+            return
+        if waiter.stage == "offered":
+            self._offered_count -= 1
+        line = self._lines[waiter.limit]
+        line.front_count -= 1
+        while line.behind and line.front_count < PLACES_MAX:
+            _, ticket = heapq.heappop(line.behind)
+            if ticket in self.waiters:
+                self._to_front(line, self.waiters[ticket])
+        if not line.front_count:
+            del self._lines[waiter.limit]
+
+    def _to_front(self, line: _Line, waiter: PermitWaiter) -> None:
+        line.front_count += 1
+        line.front_since_ns = max(line.front_since_ns, waiter.since_ns)
+        self._offer_later(waiter)
+
+    def _offer_later(self, waiter: PermitWaiter) -> None:
+        waiter.stage = "front"
+        heapq.heappush(self._unoffered, (-waiter.limit.priority, waiter.since_ns, waiter.ticket))
+
+    @property
+    def has_unoffered(self) -> bool:
+        """Whether `offer` may return a waiter."""
+        return bool(self._unoffered)
+
+    @property
+    def unoffered_count(self) -> int:
+        """The number of waiters of which the limit has no ticket."""
+        return len(self.waiters) - self._offered_count
+
+    def offer(self, count: int) -> list[PermitWaiter]:
+        """Return the most urgent waiters at the fronts of which the limit has not heard."""
+        offered: list[PermitWaiter] = []
+        while self._unoffered and len(offered) < count:
+            _, _, ticket = heapq.heappop(self._unoffered)
+            if (waiter := self.waiters.get(ticket)) is not None:
+                waiter.stage = "offered"
+                offered.append(waiter)
+        self._offered_count += len(offered)
+        return offered
+
+    def offer_again(self) -> None:
+        """Note that the limit has forgotten all tickets."""
+        self._offered_count = 0
+        for waiter in self.waiters.values():
+            if waiter.stage == "offered":
+                self._offer_later(waiter)

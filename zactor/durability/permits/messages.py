@@ -1,0 +1,93 @@
+"""The messages between a limit and the holders of its permits, and the timer message of a queued step."""
+
+from __future__ import annotations
+
+import msgspec
+
+from zactor.message import BUILT_IN, Message
+
+HEARTBEAT_NS = 1_000_000_000
+"""The longest time between two exchanges of a holder that has waiters or permits."""
+
+UNUSED_NS = 2_000_000_000
+"""A permit is void when its attempt has not begun within this time. A rate shortens the time."""
+
+
+class PermitTicket(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The request for one permit. `id` is unique within its holder. `since_ns` orders the tickets of one limit key."""
+
+    id: int
+    key: str
+    priority: int
+    since_ns: int
+
+
+class HolderOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The actor for which a holder works, and the process whose end frees the holder's permits."""
+
+    actor: str
+    topology_run: str
+    process: str
+    incarnation: int
+
+
+class PermitGrants(msgspec.Struct, array_like=True, frozen=True):
+    """The answer to an exchange. Times are by the limit's `clock`, which read `now_ns` during the exchange.
+
+    `starts_ns` has the start time of each new permit, by ticket. An attempt may begin `tolerance_ns` later; a limit
+    without a rate has the tolerance 0, and its attempts begin at once. The holder asks again after `again_ns`.
+    """
+
+    is_session_known: bool = True
+    starts_ns: dict[int, int] = {}
+    clock: int = 0
+    now_ns: int = 0
+    tolerance_ns: int = 0
+    again_ns: int = HEARTBEAT_NS
+
+
+class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
+    """Tells a limit what has changed at a holder, and asks for new permits.
+
+    `number` counts the changes of a `session`, so a repeated message changes nothing. The first message replaces all
+    that the limit knows of the holder, and names the attempts that are `running`. `places` is the most permits that
+    the holder can use at once, `waiting` the number of its waiters without a ticket at the limit, and `lead_ns` the
+    time that the holder needs between a grant and a start.
+    """
+
+    holder: str
+    origin: HolderOrigin
+    session: str
+    number: int
+    places: int
+    waiting: int
+    lead_ns: int = 0
+    added: tuple[PermitTicket, ...] = ()
+    running: tuple[PermitTicket, ...] = ()
+    ended: tuple[int, ...] = ()
+    unused: tuple[int, ...] = ()
+    is_first: bool = False
+
+
+class PermitsWait(Message[None], wire=f"{BUILT_IN}PermitsWait"):
+    """Has the holders of an actor ask a limit now. If this message is lost, their next heartbeat does the same."""
+
+    limit: str
+
+
+class StepDueByPermit(Message[None], wire=f"{BUILT_IN}StepDueByPermit"):
+    """The timer message of a queued step. The timer fires when the step gets a permit.
+
+    The wire name begins with that of `StepDue`, by which the check of new code finds unfinished steps.
+    """
+
+    step: str
+    key: str
+    limit: str
+    limit_key: str
+    priority: int
+    since_ns: int
+    is_async: bool
+
+
+read_queued = msgspec.msgpack.Decoder(StepDueByPermit).decode

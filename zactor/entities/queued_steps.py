@@ -1,0 +1,99 @@
+"""The steps of a shard's entities that are queued at a limit. See `zactor/durability/permits/gate.py`.
+
+A new term has to bring all queued steps back into their lines. To activate 100,000 entities for that would take a
+minute. So the timer rows of queued steps lie together, before all other timer rows, and each has the step's message.
+A permit moves its row among the due rows, and the timer then fires as any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.timers import BY_PERMIT_NS, Timer
+from zactor.entities import rows
+from zactor.message import encode
+
+if TYPE_CHECKING:
+    from zactor.entities.shard import Shard
+
+PERMITTED_NS = BY_PERMIT_NS + 1
+"""The time in the row of a queued step that has got its permit."""
+
+FIRST_TIMED_ROW = rows.DUE + PERMITTED_NS.to_bytes(8)
+
+PAGE_ROWS = 4096
+
+
+class _QueuedValue(msgspec.Struct, array_like=True, gc=False):
+    root: int
+    step: StepDueByPermit
+
+
+class _QueuedRow(NamedTuple):
+    row: bytes
+    value: _QueuedValue
+
+
+_read_value = msgspec.msgpack.Decoder(_QueuedValue | int).decode
+
+
+class ShardQueuedSteps:
+    """Keeps the rows of queued steps and the gate of one shard in step. `add_timed` adds an ordinary timer row."""
+
+    def __init__(self, shard: Shard, add_timed: Callable[[bytes, bytes], None]) -> None:
+        self._shard = shard
+        self._add_timed = add_timed
+        self._cursor = rows.DUE
+        self._found: list[tuple[bytes, bytes]] = []
+
+    def read(self) -> None:
+        """Read all rows. Raises `NotCached`, and goes on from there at the next call."""
+        while page := self._shard.store.scan(self._cursor, FIRST_TIMED_ROW, PAGE_ROWS):
+            self._found += page
+            last_row, _ = page[-1]
+            self._cursor = last_row + b"\0"
+
+    def resume(self) -> None:
+        """Give the gate the steps that `read` has found, the oldest first."""
+        queued = []
+        for row, content in self._found:
+            value = _read_value(content)
+            if isinstance(value, int):  # the actor has just got `copies`; its handler queues the step again
+                self._fire(row, value)
+            else:
+                queued.append(_QueuedRow(row, value))
+        self._found = []
+        for row, value in sorted(queued, key=lambda each: each.value.step.since_ns):
+            self._queue(row, value)
+
+    def add(self, key: str, number: int, timer: Timer) -> None:
+        """Note the new timer of a queued step."""
+        row = rows.due_row(BY_PERMIT_NS, key, number)
+        value = _QueuedValue(self._shard.cell.kernel.current.root, timer.queued_step)
+        self._shard.put(row, encode(value))
+        self._queue(row, value)
+
+    def remove(self, key: str, number: int, timer: Timer) -> None:
+        """Note that the timer of a queued step has fired, or was cancelled or erased."""
+        self._shard.put(rows.due_row(BY_PERMIT_NS, key, number), None)
+        self._shard.shell.step_runner().gate.unqueue(self._owner(key), timer.queued_step.key)
+
+    def _owner(self, key: str) -> str:
+        return f"{self._shard.node}:{key}" if key else self._shard.node
+
+    def _queue(self, row: bytes, value: _QueuedValue) -> None:
+        _, key, _ = rows.parse_due(row)
+        self._shard.shell.step_runner().gate.queue(self._owner(key), value.step, partial(self._fire, row, value.root))
+
+    def _fire(self, row: bytes, root: int) -> None:
+        if self._shard.is_running:
+            _, key, number = rows.parse_due(row)
+            self._shard.put(row, None)
+            self._add_timed(rows.due_row(PERMITTED_NS, key, number), encode(root))
+            self._shard.timers.is_due = True
+            self._shard.wake()

@@ -1,0 +1,68 @@
+"""`Limit` is the link to a node of the kind `entities.limit`. `zactor/durability/permits` gets the permits."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from zactor.message import Ref, check_key
+
+PRIORITY_MAX = (1 << 63) - 1
+
+
+class StepLimit(NamedTuple):
+    """The limit of one step: the node that gives the permits, and the limit key and the priority of the step."""
+
+    node: str
+    key: str = ""
+    priority: int = 0
+
+
+class Limit(Ref[Any]):
+    """A link to a node of the kind `entities.limit`. Each attempt of a step with that limit waits for a permit.
+
+        class Enrich(Workflow):
+            crm: Limit
+
+            async def run(self, job: Job) -> str:
+                return await self.step(call_crm, job.id, limit=self.crm(job.tenant, priority=job.priority))
+
+    Call the link with a key, such as a tenant, and a `priority`. Both are optional. A higher priority goes first.
+    Within a priority the keys take turns, and each key has the numbers of `each_key`. See `zactor help jobs`.
+    """
+
+    __slots__ = ()
+
+    def __call__(self, key: str | int | UUID = "", *, priority: int = 0) -> StepLimit:
+        """Return the value for the option `limit` of a step. Raises TypeError and `UserError`."""
+        if not isinstance(key, str | int | UUID):
+            raise TypeError(f"the limit {self.name} got the key {key!r:.60}; expected a text, a whole number or a UUID")
+        if not isinstance(priority, int) or abs(priority) > PRIORITY_MAX:
+            raise TypeError(f"the limit {self.name} got priority={priority!r:.60}; expected a whole number, such as 10")
+        text = str.__str__(key) if isinstance(key, str) else str(key)  # the member of an enum counts by its value
+        if text:
+            check_key(self.name, text)
+        return StepLimit(self.name, text, int(priority))
+
+    def __repr__(self) -> str:
+        return f"Limit({self.name!r})"
+
+
+def take_limit(values: tuple[Any, ...], named: dict[str, Any]) -> StepLimit | None:
+    """Remove the option `limit` from the keywords of a step. A `limit=10` stays: that is for the step's function.
+
+    Raises TypeError for a limit in any other place, since the step would run without a permit.
+    """
+    limit = named.get("limit")
+    if isinstance(limit, Limit | StepLimit):
+        del named["limit"]
+    elif isinstance(limit, list | tuple) and not _LIMITS.isdisjoint(map(type, limit)):
+        raise TypeError("a step has one limit; give that limit `each_key` for a second pair of numbers")
+    if not _LIMITS.isdisjoint(map(type, (*values, *named.values()))):
+        raise TypeError("a limit is no argument of a step's function: write self.step(function, ..., limit=...)")
+    if isinstance(limit, Limit):
+        return limit()
+    return limit if isinstance(limit, StepLimit) else None
+
+
+_LIMITS = frozenset((Limit, StepLimit))
