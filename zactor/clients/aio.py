@@ -222,7 +222,7 @@ class AsyncClient(AsyncRunCalls):
         is_durable, calls = (routed or target.name in joined.durable) and not message.wire.startswith(BUILT_IN), None
         if idempotency_key is not None:
             owner = "" if joined.book.rights is None else joined.book.rights.name
-            calls = calls_with_key(target.name, idempotency_key, message, is_durable=is_durable, owner=owner)
+            calls = calls_with_key(target.name, idempotency_key, message, is_durable=is_durable or routed, owner=owner)
         if routed:  # the kernel has the sessions, and repeats
             return self._ask_routed(joined, target, message, calls, to_ns(timeout_s))
         if is_durable:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.message import Message, Ref
 from zactor.units import TimeSpan
-from zactor.workflows.messages import CancelRun, GetResult, GetStatus, RunStatus, start_of
+from zactor.workflows.messages import CancelRun, GetResult, GetStatus, RetryRun, RunStatus, start_of
 
 NO_END_S = 10 * 365 * 86_400.0
 
@@ -18,12 +18,28 @@ class RunCalls:
     if TYPE_CHECKING:
         ask: Any
 
-    def start(self, run: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
+    def start(
+        self,
+        run: str | Ref[Any],
+        message: Message[Any],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        again: bool = False,
+        idempotency_key: str | None = None,
+    ) -> RunStatus:
         """Start the run of a workflow, unless its key has one: `client.start("checkouts:17", Place(item="tea"))`.
 
-        It returns the status when the start is committed. So after any error the same call may be made again.
+        The call returns when the start is committed. After any error you may make the same call again.
+
+        Args:
+            again: Also start a run if the key's last run has ended. The new run replaces the old result.
+            idempotency_key: Further calls with this key get the first answer and start nothing, for 24 hours. Give it
+                with `again`: else a repeated call starts a second run if the first has ended meanwhile.
+
+        Returns:
+            The status of the key's run. Its `is_new` says whether this call has started the run.
         """
-        status: RunStatus = self.ask(run, start_of(message), timeout_s)
+        status: RunStatus = self.ask(run, start_of(message, again=again), timeout_s, idempotency_key=idempotency_key)
         return status
 
     def result(self, run: str | Ref[Any], timeout_s: TimeSpan = NO_END_S) -> Any:
@@ -45,6 +61,11 @@ class RunCalls:
         status: RunStatus = self.ask(run, CancelRun(), timeout_s)
         return status
 
+    def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
+        """Let a parked run go on, and return its status. Another run stays as it is. Raises `NoSuchEntity`."""
+        status: RunStatus = self.ask(run, RetryRun(), timeout_s)
+        return status
+
 
 class AsyncRunCalls:
     """A base of `AsyncClient`."""
@@ -52,9 +73,19 @@ class AsyncRunCalls:
     if TYPE_CHECKING:
         ask: Any
 
-    def start(self, run: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
+    def start(
+        self,
+        run: str | Ref[Any],
+        message: Message[Any],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        again: bool = False,
+        idempotency_key: str | None = None,
+    ) -> Awaitable[RunStatus]:
         """Start the run of a workflow, unless its key has one, as `Client.start` does."""
-        status: Awaitable[RunStatus] = self.ask(run, start_of(message), timeout_s)
+        status: Awaitable[RunStatus] = self.ask(
+            run, start_of(message, again=again), timeout_s, idempotency_key=idempotency_key
+        )
         return status
 
     def result(self, run: str | Ref[Any], timeout_s: TimeSpan = NO_END_S) -> Awaitable[Any]:
@@ -70,4 +101,9 @@ class AsyncRunCalls:
     def cancel(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
         """Raise `Cancelled` at the await of a run, as `Client.cancel` does."""
         status: Awaitable[RunStatus] = self.ask(run, CancelRun(), timeout_s)
+        return status
+
+    def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
+        """Let a parked run go on, as `Client.retry` does."""
+        status: Awaitable[RunStatus] = self.ask(run, RetryRun(), timeout_s)
         return status

@@ -14,7 +14,7 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 
-ENVELOPES = (f"{BUILT_IN}DurableAsk", f"{BUILT_IN}StartRun")
+ENVELOPES = (f"{BUILT_IN}DurableAsk", f"{BUILT_IN}StartRun", f"{BUILT_IN}StartRunAgain")
 """The wire names of the messages whose first field is a `WrappedValue` with the message of a user."""
 
 

@@ -11,9 +11,10 @@ from crc32c import crc32c
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.durability.session import NumberedAsks
+from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import Failure
 from zactor.kernel.addresses import parse_address
+from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
@@ -190,7 +191,13 @@ class Probe:
         cell.kernel.tell(cell, cell.kernel.ref(name_of(target)), message)
 
     def start_ask(
-        self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
+        self,
+        target: Any,
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | None = None,
     ) -> Answer[A]:
         """Ask somebody, and go on: the ask is in flight when time passes. `retry` is as in `Actor.ask`.
 
@@ -198,9 +205,17 @@ class Probe:
         """
         cell, name, timeout_ns = self._acting(), name_of(target), to_ns(timeout_s)
         kernel = cell.kernel
+        calls = None
+        if idempotency_key is not None:
+            calls = calls_with_key(name, idempotency_key, message, is_durable=self._stage.is_durable(name))
         if self._stage.is_sharded(name):  # the kernel repeats it
             parse_address(name)  # a wrong key raises `UserError`, as for a client
+            if calls is not None:
+                numbers = NumberedAsk(calls, 0).numbers()
+                return Answer(self._stage, ask_numbered(cell, kernel.ref(name), message, numbers, timeout_ns))
             return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
+        if calls is not None:
+            return Answer(self._stage, RepeatedAsk(cell, calls, message, timeout_ns).result)
         if self.name[:1] == "@" and self._stage.is_durable(name) and not message.wire.startswith(BUILT_IN):
             if name not in self._sessions:
                 self._sessions[name] = NumberedAsks(name, kernel.world.wall_ns(), crc32c(self.name.encode()))

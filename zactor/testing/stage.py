@@ -214,7 +214,15 @@ class Stage(RunCalls):
             kernel.life.add_topics(name, self._subscriptions.get(name, {}), subscribers, instance.topics.keep)
 
     # --- what the test does from outside
-    def ask(self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
+    def ask(
+        self,
+        target: Any,
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | None = None,
+    ) -> A:
         """Ask an actor, and let time pass until the answer is there.
 
             assert virtual.ask("counter", Add(amount=2)) == 2
@@ -222,12 +230,15 @@ class Stage(RunCalls):
         Args:
             timeout_s: The virtual time after which the ask fails.
             retry: Ask again within that time while the target restarts or moves. The message must be `idempotent`.
+            idempotency_key: A durable node gives all asks with this key the first answer, as for a `Client`.
 
         Raises:
             Failure: The one that an asker gets, such as `Refused`, `ActorFailed` or `AskTimeout`.
         """
         __tracebackhide__ = True
-        return self._outside.ask(target, message, timeout_s, retry=retry)
+        return self._outside.start_ask(
+            target, message, timeout_s, retry=retry, idempotency_key=idempotency_key
+        ).result()
 
     def start_ask(
         self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False

@@ -111,19 +111,23 @@ class RunDriver:
         self._overdue: tuple[int, ...] = ()  # the numbers of commands whose timeouts count last
 
     # --- inputs
-    def start(self, message: Message[Any]) -> None:
-        """Begin the run, unless this key has one."""
+    def start(self, message: Message[Any], *, again: bool = False) -> bool:
+        """Begin a run if the key has none, or with `again` if its run has ended. Return whether a run has begun."""
         run = self.run
         if type(message) not in run.entity._first:
             expected = " or ".join(each.__name__ for each in run.entity._first) or "no message, since it has no `run`"
             raise Refused(f"a run of {type(run.entity).__name__} begins with {expected}, not {type(message).__name__}")
-        if run.header.status == UNSTARTED:
-            body = stored_value(message, type(message).__name__)
-            run.header.status = RUNNING
-            run.header.started_ns = run.now_ns
-            run.context.cell.measured().count("runs_started", 1)
-            run.renew()
-            self.take(BeginArrival(body))
+        if run.header.status != UNSTARTED and not (again and run.header.status in ENDED):
+            return False
+        body = stored_value(message, type(message).__name__)
+        if run.header.status in ENDED:
+            run.forget_end()
+        run.header.status = RUNNING
+        run.header.started_ns = run.now_ns
+        run.context.cell.measured().count("runs_started", 1)
+        run.renew()
+        self.take(BeginArrival(body))
+        return True
 
     def signal(self, message: Message[Any]) -> None:
         """Keep a signal until a `receive` takes it. One that comes before the start waits for the `retention`."""
@@ -210,6 +214,16 @@ class RunDriver:
             self.take(is_watchdog=True)
             if run.failure is not None and turns == len(run.attributes[HISTORY]):
                 raise run.failure
+
+    def retry(self) -> None:
+        """Go on with a parked run for a client. A run that fails again is parked again."""
+        run = self.run
+        if run.header.status == PARKED:
+            run.context.unpark(ResumeRun)
+            run.unpark()
+            run.log("info", "run_retried", by=sender_name(run.context.cell.kernel.current))
+            self._is_retry = True
+            self.take(is_watchdog=True)
 
     def excuse(self, attempts: dict[str, int]) -> None:
         """Note attempts that a stop has left, or that have given up. The watchdog makes them again."""

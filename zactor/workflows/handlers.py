@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 from typing import Any
 
@@ -23,10 +24,12 @@ from zactor.workflows.messages import (
     GetResult,
     GetStatus,
     ResumeRun,
+    RetryRun,
     RewriteRun,
     RunAlarm,
     RunStatus,
     StartRun,
+    StartRunAgain,
 )
 from zactor.workflows.rewriting import rewrite_run
 from zactor.workflows.run_state import RunState
@@ -45,13 +48,19 @@ def take_message(entity: Any, message: Message[Any]) -> Any:
     return result_of(driver.run, kind) if is_awaited else None
 
 
-def _start(entity: Any, message: StartRun) -> RunStatus:
+def _start(entity: Any, message: StartRun | StartRunAgain) -> RunStatus:
     driver = RunDriver(entity)
     try:
         first = unwrapped(entity._cell, message.message)
     except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
         raise Refused(str(problem)) from None
-    driver.start(first)
+    is_new = driver.start(first, again=isinstance(message, StartRunAgain))
+    return dataclasses.replace(driver.run.status(), is_new=is_new)
+
+
+def _retry(entity: Any, _message: RetryRun) -> RunStatus:
+    driver = RunDriver(entity)
+    driver.retry()
     return driver.run.status()
 
 
@@ -71,6 +80,8 @@ def _ask_answered(entity: Any, message: AskAnswered) -> None:
 
 HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     StartRun: _start,
+    StartRunAgain: _start,
+    RetryRun: _retry,
     CancelRun: _cancel,
     EraseRun: lambda entity, _message: RunDriver(entity).erase(),
     GetStatus: lambda entity, _message: RunState(entity).status(),

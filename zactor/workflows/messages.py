@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from zactor.durability.durable_asks import WrappedValue, wrapped
@@ -32,7 +32,8 @@ class RunStatus:
     """The status of a run: "running", "parked", "done", "refused" or "cancelled".
 
     A running one `waits_for` a command at the line `place`, such as `shop.py:41`. `error` says why a run is parked or
-    was refused. Times are nanoseconds since 1970; `ended_ns` is 0 until the end.
+    was refused. Times are nanoseconds since 1970; `ended_ns` is 0 until the end. In the answer of `start`, `is_new`
+    says whether that call has started the run; elsewhere `is_new` is None.
     """
 
     status: str
@@ -41,6 +42,7 @@ class RunStatus:
     started_ns: int = 0
     ended_ns: int = 0
     error: str = ""
+    is_new: bool | None = field(default=None, compare=False)
 
 
 class GetStatus(Message[RunStatus], wire="zactor.GetStatus", idempotent=True):
@@ -67,6 +69,19 @@ class StartRun(Message[RunStatus], wire=f"{BUILT_IN}StartRun"):
         return self.message.kept_type(0)
 
 
+class StartRunAgain(Message[RunStatus], wire=f"{BUILT_IN}StartRunAgain"):
+    """Does a `StartRun` that also replaces a run which has ended. An older node would overlook a mere flag."""
+
+    message: WrappedValue
+
+    def _inner_type(self) -> KeptType | None:
+        return self.message.kept_type(0)
+
+
+class RetryRun(Message[RunStatus], wire=f"{BUILT_IN}RetryRun"):
+    """Lets a parked run go on, as `zactor lost retry` does. A client needs only the right `ask` for that."""
+
+
 class EraseRun(Message[bool], wire=f"{BUILT_IN}EraseRun"):
     """Erases a run for `zactor state erase`, and fails the asks of workflows that wait for it."""
 
@@ -85,6 +100,10 @@ class ResumeRun(Message[None], wire=f"{BUILT_IN}ResumeRun"):
     """Stands for a parked run among the parked messages. `zactor lost retry` gives it back."""
 
 
-def start_of(message: Message[Any]) -> StartRun:
-    """Return the message that starts a run with this first message, and is answered at once by its `RunStatus`."""
-    return StartRun(message=wrapped(message))
+def start_of(message: Message[Any], *, again: bool = False) -> StartRun | StartRunAgain:
+    """Return the message that starts a run with this first message, and is answered at once by its `RunStatus`.
+
+    With `again`, the message also starts a run if the last run of the key has ended.
+    """
+    kind = StartRunAgain if again else StartRun
+    return kind(message=wrapped(message))

@@ -11,6 +11,7 @@ from typing import Any
 
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
+from zactor.durability.context import NoRoom
 from zactor.durability.stored_errors import error_text
 from zactor.entities.messages import NoSuchEntity
 from zactor.kernel import events
@@ -20,12 +21,15 @@ from zactor.values.secret import Secret
 from zactor.values.text import readable
 from zactor.workflows.execution import Execution, RunDiffers
 from zactor.workflows.history import (
+    ARRIVALS,
+    ASKERS,
     HEADER,
     HISTORY,
     LOSSES,
     PARKED,
     REFUSED,
     RUNNING,
+    SIGNALS,
     UNSTARTED,
     RunHeader,
     RunTurn,
@@ -93,6 +97,17 @@ class RunState:
         lot = f"{context.name} {self.now_ns} {self.header.nonce} {context.rng().getrandbits(64)}"
         self.header.nonce = hashlib.blake2b(lot.encode(), digest_size=10).hexdigest()
         self.table(HISTORY).clear()
+
+    def forget_end(self) -> None:
+        """Make room for the next run of this key. Raises `NoRoom` while workflows still wait for the old result."""
+        if ASKERS in self.attributes:
+            raise NoRoom(f"the last run of {self.context.name} still gives its result to workflows; try again")
+        self.unload()
+        self.set_alarm(0)
+        for name in (SIGNALS, ARRIVALS, LOSSES):
+            self.attributes.pop(name, None)
+        self.header = RunHeader(nonce=self.header.nonce, signals=self.header.signals)
+        self.values.forget()
 
     def park(self, error: BaseException | None, because: str, place: str) -> None:
         """Stop the run until a retry. Its status, the log, `zactor lost` and its callers all learn why."""

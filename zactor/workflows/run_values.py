@@ -215,6 +215,11 @@ class RunValues:
         if self._unreadable is not None:
             raise self._unreadable
 
+    def forget(self) -> None:
+        """Forget the shapes of a run whose values are all gone, also if the code could not read these."""
+        self._unreadable = None
+        self._put(with_shapes(None, frozenset()))
+
     def note_turn(self, turn: RunTurn, *, has_failed: bool) -> None:
         """Keep the shapes of a turn that is stored. `has_failed` says that its outcome, if any, is an exception."""
         if turn.event == RAISED or _OBJECT_MARK in turn.body:

@@ -62,6 +62,7 @@ def start(
     message: Annotated[str, typer.Argument(metavar="MESSAGE", help="The class of its first message.")],
     fields: FieldsArgument = None,
     body: BodyOption = None,
+    again: Annotated[bool, typer.Option("--again", help="Also start a run if the key's last run has ended.")] = False,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
@@ -72,7 +73,7 @@ def start(
     async def work(client: TopologyClient) -> None:
         _check_run(client, address)
         first = await NodeAsker(client, address, timeout_s).built(message, fields or [], body)
-        _show(address, await client.start(address, first, timeout_s), as_json)
+        _show(address, await client.start(address, first, timeout_s, again=again), as_json)
 
     run(work, *flags)
 
@@ -330,8 +331,13 @@ def _check_started(client: TopologyClient, node: str) -> None:
 
 def _show(address: str, found: RunStatus, as_json: bool) -> None:
     if as_json:
-        print_json({"run": address} | msgspec.to_builtins(found))
+        print_json(
+            {"run": address} | {name: each for name, each in msgspec.to_builtins(found).items() if each is not None}
+        )
         return
     waits = f", waits for `{found.waits_for}`" if found.waits_for else ""
     place, error = found.place and f" at {found.place}", found.error and f": {found.error.removeprefix('Refused: ')}"
     typer.echo(one_line(f"{address}: {found.status}{waits}{place}{error}"))
+    if found.is_new is False:
+        hint = "; --again starts a new run" if found.ended_ns else ""
+        typer.echo(f"nothing was started, since this key has a run{hint}", err=True)

@@ -30,7 +30,7 @@ CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progres
 Each concerns only the client's own asks and connection, or gets an answer that is cut to the client's rights.
 """
 
-FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun")}
+FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun", "StartRunAgain", "RetryRun")}
 """The built-in messages of durable nodes that a client may ask."""
 
 _ERASING = (
