@@ -50,10 +50,12 @@ print(threading.active_count(), flush=True)
 FORKED = """\
 with Client("sync") as client:
     client.ask("echo", echo.Say(text="x"))
+    watch = client.watch("echo")
     child = os.fork()
     if not child:
+        assert client.ask("echo", echo.Say(text="inherited")) == "inherited"
         try:
-            client.ask("echo", echo.Say(text="x"))
+            next(iter(watch))
         except RuntimeError as problem:
             print(problem, flush=True)
         client.close()
@@ -217,7 +219,7 @@ def test_ctrl_c_ends_what_is_waited_for_and_the_client_goes_on(launched: Launche
         assert outcome(process) == (0, ["interrupted again", "1"], "")
 
 
-def test_a_forked_child_makes_a_client_of_its_own(launched: Launched) -> None:
+def test_a_forked_child_connects_by_itself_and_cannot_use_the_watch_of_its_parent(launched: Launched) -> None:
     code, lines, _warnings = outcome(program(FORKED))
 
     assert code == 0

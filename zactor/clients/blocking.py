@@ -7,7 +7,7 @@ nothing runs so does every ask; only asks of durable nodes wait for the next run
 made while its process is being restarted waits for it, and fails when it is there again, since mail for one
 incarnation is never seen by the next: then ask again.
 
-`Client` is an `AsyncClient` (`clients/aio.py`) on a loop in a thread of its own.
+`Client` is an `AsyncClient` (`clients/aio.py`) on a loop in a thread of its own (`clients/client_thread.py`).
 """
 
 from __future__ import annotations
@@ -16,10 +16,9 @@ import asyncio
 import contextlib
 import itertools
 import os
-import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from typing import Any, Generic, Literal, Self, TypeVar, overload
+from typing import Any, Generic, Literal, NamedTuple, Protocol, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
 from zactor.clients.aio import DELIVER_S, check_usable, noted_on
@@ -28,14 +27,13 @@ from zactor.clients.aio import AsyncClient as AsyncClient
 from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.blocking_map import blocking_map
-from zactor.clients.connection import CLOSE_S
+from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
 from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.clients.workflows import RunCalls
 from zactor.durability.idempotency import IdempotencyKey
-from zactor.errors import OutcomeUnknown
 from zactor.home.folders import Home
 from zactor.kernel.asking.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
@@ -52,41 +50,51 @@ BATCH_MAX = 128
 """Published messages that pass from the client's thread to the program's at a time."""
 
 
+class _Place(NamedTuple):
+    """A process, before or after gevent has patched it. A thread of a client serves only one such place."""
+
+    pid: int
+    is_under_gevent: bool
+
+
+class _Wait(Protocol):
+    def __call__(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> A: ...
+
+
 class Client(RunCalls):
     """Talks to a running topology from plain code. It has the methods of `AsyncClient`, and here they wait.
 
         with Client("quickstart") as client:
             print(client.ask("greeter", Greet(name="world")))
 
-    Several threads may use it at once. A Ctrl-C while it waits cancels the call. `close` it, or use `with`: it has a
-    thread of its own.
+    Several threads, or greenlets of gevent, may use it at once. After a fork the child connects by itself, so a client
+    may stand at the top of a module of a web application. A Ctrl-C while it waits cancels the call. `close` it, or use
+    `with`: it has a thread of its own.
 
     Args:
         topology: The name of a running topology, its file, or a key file. None means the only one that runs.
         may_block: Wait also where an asyncio loop runs: for libraries whose callers expect plain calls.
+        lazy: Connect at the first call, and not now. Calls raise `NotRunning` until the topology runs.
 
     Raises:
         NotRunning: The topology does not run.
         RuntimeError: An asyncio loop runs here, as in a notebook, and a wait would hold it up. Use `AsyncClient`.
     """
 
-    def __init__(self, topology: str | os.PathLike[str] | Home | None = None, *, may_block: bool = False) -> None:
+    def __init__(
+        self, topology: str | os.PathLike[str] | Home | None = None, *, may_block: bool = False, lazy: bool = False
+    ) -> None:
+        self._topology = topology
         self._may_block = may_block
-        _check_may_wait(may_block, None)
-        self._pid = os.getpid()
         self._closed = False
-        self._undelivered: OutcomeUnknown | None = None
-        self._lock = threading.Lock()  # between who begins something and who closes
-        self._client = AsyncClient(topology)
-        self._loop = asyncio.new_event_loop()
-        self._closing = asyncio.Event()
-        self._thread = threading.Thread(target=self._serve, name="zactor.Client", daemon=True)
-        try:
-            self._thread.start()
-            self._wait(self._client.__aenter__)
-        except BaseException:
-            self.close()
-            raise
+        # The thread of a parent stays here after a fork: freeing its loop would disturb the parent's sockets.
+        self._threads: dict[_Place, ClientThread] = {}
+        if not lazy:
+            try:
+                self._connected()
+            except BaseException:
+                self.close()
+                raise
 
     def __enter__(self) -> Self:
         return self
@@ -100,36 +108,14 @@ class Client(RunCalls):
 
         Raises `OutcomeUnknown`, when all is closed, if messages to entities were not committed within 10 seconds.
         """
-        if self._pid != os.getpid():
-            return  # after a fork: thread and sockets are its parent's
-        with self._lock:
-            if not self._closed:
-                self._closed = True
-                self._loop.call_soon_threadsafe(self._closing.set)
-        if self._thread.ident is not None:  # else a Ctrl-C came while it was started
-            self._thread.join()
-        problem, self._undelivered = self._undelivered, None
-        if problem is not None:
-            raise problem
+        self._closed = True
+        for place, thread in list(self._threads.items()):
+            if place.pid == os.getpid():
+                thread.close()
 
     def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
         """Wait until all that `send` has sent to entities is committed. Raises as `AsyncClient.flush` does."""
         self._wait(lambda: self._client.flush(timeout_s))
-
-    def _serve(self) -> None:
-        """The thread. It frees everything by itself, so that a Ctrl-C in `close` leaves nothing behind."""
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-            runner.run(self._until_closed())
-
-    async def _until_closed(self) -> None:
-        await self._closing.wait()
-        try:
-            await self._client.close()
-        except OutcomeUnknown as problem:
-            self._undelivered = problem
-        waiting = asyncio.all_tasks() - {asyncio.current_task()}
-        if waiting:  # they hear of it in their next step
-            await asyncio.wait(waiting, timeout=CLOSE_S)
 
     def ask(
         self,
@@ -234,7 +220,7 @@ class Client(RunCalls):
         async def begin() -> TaskWindow:
             return TaskWindow(ClientTransport(self._client, self._client._name(node)), options)
 
-        return blocking_map(self._wait, self._loop, self._wait(begin), iter(messages), input_in_thread)
+        return blocking_map(self._wait, self._connected().loop, self._wait(begin), iter(messages), input_in_thread)
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
@@ -344,54 +330,38 @@ class Client(RunCalls):
         """The address book as last read: the process of each node, and the address of each process."""
         return self._client.book
 
-    def _wait(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> A:
-        """Run a coroutine on the loop and wait for it."""
-        _check_may_wait(self._may_block, self._loop)
-        check_usable(self._pid, self._closed)  # before the lock: at a fork another thread may have held it
-        call = _Call(begin)
-        try:
-            with self._lock:
-                check_usable(self._pid, self._closed)
-                self._loop.call_soon_threadsafe(call.start)
-            return call.result()
-        finally:
-            if not call.is_done:  # a Ctrl-C came: nobody waits for it any more
-                with contextlib.suppress(RuntimeError):  # the loop is closed
-                    self._loop.call_soon_threadsafe(call.cancel)
-
-
-class _Call(Generic[A]):
-    """A coroutine that runs on a loop while another thread waits for it.
-
-    It waits by a bare lock: what `concurrent.futures` waits by may be broken by a Ctrl-C at a bad moment.
-    """
-
-    def __init__(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> None:
-        self._begin = begin
-        self._task: asyncio.Task[A] | None = None
-        self._pending = threading.Lock()
-        self._pending.acquire()
+    @property
+    def _client(self) -> AsyncClient:
+        return self._connected().client
 
     @property
-    def is_done(self) -> bool:
-        """Whether the result is there."""
-        return not self._pending.locked()
+    def _wait(self) -> _Wait:
+        """Runs a coroutine on the loop, and waits. A stream or a watch keeps this function, and so its process."""
+        return self._connected().wait
 
-    def start(self) -> None:
-        """Begin, in the loop."""
-        self._task = asyncio.get_running_loop().create_task(self._begin())
-        self._task.add_done_callback(lambda _task: self._pending.release())
-
-    def cancel(self) -> None:
-        """End, in the loop, what was begun."""
-        if self._task is not None:
-            self._task.cancel()
-
-    def result(self) -> A:
-        """Wait, in another thread."""
-        with self._pending:
-            assert self._task is not None, "it is done, so it was begun"
-            return self._task.result()
+    def _connected(self) -> ClientThread:
+        """Return the thread of this process, and connect if that is new. No lock: a fork could leave it locked."""
+        place = _Place(os.getpid(), is_under_gevent())
+        thread = self._threads.get(place)
+        if thread is not None and thread.is_connected:
+            return thread
+        check_usable(place.pid, self._closed)
+        check_may_wait(self._may_block, None)
+        if thread is None:
+            new = ClientThread(AsyncClient(self._topology), may_block=self._may_block)
+            thread = self._threads.setdefault(place, new)
+            if thread is new:
+                thread.start()
+        try:
+            thread.wait_for_connection()
+        except Exception:
+            if thread.failure is None:
+                raise
+            if self._threads.get(place) is thread:  # the next call tries again
+                self._threads.pop(place, None)
+            thread.close()
+            raise thread.failure from thread.failure.__cause__
+        return thread
 
 
 class Watch:
@@ -477,16 +447,3 @@ class Subscription(Generic[M]):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
                 self._taken += await self._inner.several(BATCH_MAX)
-
-
-def _check_may_wait(may_block: bool, own: asyncio.AbstractEventLoop | None) -> None:
-    running = _running_loop()
-    if running is not None and (running is own or not may_block):
-        raise RuntimeError("a Client waits, and would hold up the loop that runs here; use AsyncClient and await it")
-
-
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None

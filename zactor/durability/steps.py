@@ -241,18 +241,22 @@ def _has_link_to_limit(kind: type[Actor]) -> bool:
 
 def may_have_steps(kind: type) -> bool:
     """Return whether a class is a workflow, or the code of the class or of its module has the name `step`."""
-    if hasattr(kind, "_declare_handlers"):
-        return True
+    return hasattr(kind, "_declare_handlers") or code_names(kind, frozenset(("step",)))
+
+
+def code_names(kind: type, names: frozenset[str]) -> bool:
+    """Return whether a method of a class, or a function of the class's module, has one of these names in its code."""
     own = [base for base in kind.__mro__ if not base.__module__.startswith("zactor.")]
     holders = (*own, *filter(None, (sys.modules.get(base.__module__) for base in own)))
     functions = (
         inspect.unwrap(each) for holder in holders for each in vars(holder).values() if inspect.isfunction(each)
     )
-    return any(_names_step(each.__code__) for each in functions if inspect.isfunction(each))
+    return any(_has_name(each.__code__, names) for each in functions if inspect.isfunction(each))
 
 
-def _names_step(code: CodeType) -> bool:
-    return "step" in code.co_names or any(_names_step(each) for each in code.co_consts if isinstance(each, CodeType))
+def _has_name(code: CodeType, names: frozenset[str]) -> bool:
+    inner = (each for each in code.co_consts if isinstance(each, CodeType))
+    return not names.isdisjoint(code.co_names) or any(_has_name(each, names) for each in inner)
 
 
 def _handler_of(cell: Cell, row: StepRow) -> Handler | None:

@@ -12,6 +12,7 @@ import msgspec
 from zactor.actor import HOST_ZONE, Actor, NodeConfig, describe
 from zactor.errors import UserError
 from zactor.plugins import registry
+from zactor.topology.idle_settings import idle_settings
 from zactor.topology.model import NodeSpec
 from zactor.values.secret import holds_secret
 
@@ -85,6 +86,7 @@ def _of_node(kind: type[Actor], node: NodeConfig) -> dict[str, Any]:
     listen = node.settings.get("listen")
     return {
         "listen": listen if isinstance(listen, str) else "",
+        "idle_settings": tuple(idle_settings(kind, node)) or msgspec.UNSET,
         "room_bytes": asked_of(kind, "room_on_disk", node, int),
         "needs": asked_of(kind, "needs", node, tuple),
     }

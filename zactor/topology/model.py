@@ -155,6 +155,8 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """The version of its class. This and `keyed` are set together with `sharding`."""
     idle_hooks: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The methods of a keyed class that zactor calls only for an actor without keys."""
+    idle_settings: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """A sentence for each setting, link or hook for steps that has no effect."""
 
     def addresses(self) -> list[str]:
         """Return the names to which a link to this node leads: its instances, or its own name if it is sharded."""

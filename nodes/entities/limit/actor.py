@@ -63,12 +63,23 @@ class StepLimiter(Actor, durable=True):
     def check_config(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:
         """Refuse a limit that limits nothing, or that lets nothing pass."""
         settings = placed.settings
-        each_key = msgspec.convert(settings.get("each_key", {}), EachKey, from_attributes=True)
+        each_key = settings.get("each_key", EachKey())
         for name, count in (("at_once", settings.get("at_once")), ("each_key", each_key.at_once)):
             if count is not None and count < 1:
                 yield name, f"at_once is {count}; expected a whole number from 1 on, such as 5"
         if settings.get("at_once") is None and settings.get("rate") is None and each_key == EachKey():
             yield "at_once", "a limit needs at_once, rate or each_key, as in settings: {at_once: 5, rate: 10/s}"
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterable[str]:
+        """Name the numbers of `each_key` that the total makes idle. They are no error: `up` may lower the total."""
+        each_key = placed.settings.get("each_key", EachKey())
+        at_once = placed.settings.get("at_once")
+        rate = placed.settings.get("rate")
+        if at_once and each_key.at_once and each_key.at_once >= at_once:
+            yield f"each_key.at_once has no effect, since all keys together have at_once: {at_once}"
+        if each_key.rate and interval_ns(each_key.rate) <= interval_ns(rate):
+            yield f"each_key.rate has no effect, since all keys together have rate: {rate}"
 
     def on_start(self) -> None:
         """Set the state of the first start."""

@@ -377,14 +377,14 @@ def check(
 
     Of one with hosts it also says which of them it cannot do without.
     """
-    from zactor.topology.costs import costs, differences
+    from zactor.topology.costs import costs, differences, without_effect
     from zactor.topology.subscriptions import doubtful_patterns
 
     topology = load_file(file)
     _check_hosts(topology)
     if determinism:
         _check_determinism(topology)
-    for line in (*costs(topology), *differences(topology), *doubtful_patterns(topology)):
+    for line in (*costs(topology), *differences(topology), *without_effect(topology), *doubtful_patterns(topology)):
         typer.echo(line)
     count = sum(len(process.instances) for process in topology.processes)
     hosts = f" on {_many(len(topology.hosts), 'host')}" if topology.hosts else ""

@@ -1,0 +1,41 @@
+"""Finds the settings, links and hooks for steps that have no effect, for `zactor check`. They are no errors."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from zactor.actor import Actor, NodeConfig, describe
+from zactor.durability.attempt_hooks import HOOK_NAMES, hook_objection
+
+_POOL = "thread_pool_size"
+
+
+def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
+    """Yield a sentence for each setting, link or hook of a node that has no effect."""
+    about = describe(kind)
+    is_durable = kind._durability is not None
+    size = node.settings.get(_POOL, getattr(kind, _POOL, None))
+    if size is not None and (not isinstance(size, int) or size < 0):
+        yield f"its {_POOL} is {size!r:.40}, which has no effect; expected a whole number from 1 on"
+    elif size and not _uses_threads(kind):
+        calls = "self.step" if is_durable else "self.in_thread or self.iterate"
+        yield f"its {_POOL} has no effect, since the file of {kind.__name__} has no {calls}"
+    for name in HOOK_NAMES:
+        hook = getattr(kind, name, None)
+        if not callable(hook) or hasattr(hook, "__zactor_interleave__"):  # a setting or a handler
+            continue
+        if fix := hook_objection(kind, name) if is_durable else "only durable actors and workflows have steps":
+            yield f"zactor does not call its {name} around steps; {fix}"
+    for link in about.links.values():
+        if link.is_limit and not is_durable:
+            yield f"its link {link.name} has no effect: a limit is for the steps of durable actors and workflows"
+    if hasattr(kind, "_idle_settings"):
+        yield from kind._idle_settings(node)
+
+
+def _uses_threads(kind: type[Actor]) -> bool:
+    from zactor.durability.steps import code_names  # only now: most topologies never load durable actors
+
+    if kind._durability is None:
+        return code_names(kind, frozenset(("in_thread", "iterate", _POOL)))
+    return code_names(kind, frozenset(("step", _POOL)))
