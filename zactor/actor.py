@@ -416,7 +416,7 @@ class Actor:
             """
             cell = self._cell
             if isinstance(interval, Cron):
-                check_due_field(type(message))
+                check_due_field(message, interval)
                 if cell.durable is not None:
                     return cell.durable.stepping().timers.every(interval, message)
                 return cell.kernel.waits.by_cron(cell, interval, message)

@@ -100,12 +100,14 @@ def local_time(cron: Cron, at_ns: int) -> datetime:
     return datetime.fromtimestamp(at_ns // SECOND_NS, _zone(cron.zone))
 
 
-def check_due_field(kind: type) -> None:
-    """Raise TypeError if a message has a field `due` that cannot take the time."""
+def check_due_field(message: Message[Any], cron: Cron) -> None:
+    """Raise now, and not at the first time, if a message has a field `due` that cannot take the time."""
+    kind: Any = type(message)
     if DUE in getattr(kind, "__struct_fields__", ()):
         hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
         if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
             raise TypeError(f"{kind.__name__}.{DUE} gets the time of its Cron: write `{DUE}: datetime | None = None`")
+        with_due(message, cron, 0)
 
 
 def with_due(message: Message[Any], cron: Cron, due_ns: int) -> Message[Any]:

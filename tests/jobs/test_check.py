@@ -1,0 +1,78 @@
+"""What `zactor check` says about limits, schedules, and settings without effect."""
+
+from __future__ import annotations
+
+import pytest
+
+from zactor import UserError
+from zactor.topology.costs import without_effect
+from zactor.topology.read import load
+
+CODE = """\
+from zactor import Actor, Cron, Limit
+
+
+class Worker(Actor, durable=True):
+    crm: Limit
+    schedule: Cron = Cron("@daily")
+    thread_pool_size: int = 0
+
+
+class Plain(Actor):
+    crm: Limit
+
+
+class Hooked(Worker):
+    def before_attempt(self):
+        pass
+"""
+
+
+@pytest.fixture(scope="module")
+def checked(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("check")
+    (folder / "checked_jobs.py").write_text(CODE)
+
+    def check(limit, worker="Worker"):
+        nodes = f"  crm: {{kind: {limit}}}\n  worker: {{links: {{crm: crm}}, kind: ./checked_jobs.py:{worker}}}\n"
+        (folder / "jobs.yaml").write_text(f"name: jobs\nnodes:\n{nodes}")
+        return list(without_effect(load(folder / "jobs.yaml")))
+
+    return check
+
+
+RIGHT = "entities.limit, settings: {at_once: 5, rate: 10/s, each_key: {rate: 1/s}}"
+
+
+@pytest.mark.parametrize(
+    ("limit", "worker", "text"),
+    [
+        ("entities.limit, settings: {rate: 10}", "Worker", r"yaml:3:.*settings.rate.*such as 10/s"),
+        ("entities.limit, settings: {each_key: {rate: 0/s}}", "Worker", r"each_key.rate.*such as 10/s"),
+        ("entities.limit, settings: {each_key: {rat: 1/s}}", "Worker", r"each_key.*rat"),
+        ("entities.limit, settings: {at_once: 0}", "Worker", "from 1 on"),
+        ("entities.limit", "Worker", "needs at_once, rate or each_key"),
+        (f"{RIGHT}, replicas: 2", "Worker", "`copies` in place of `replicas`"),
+        ("hello.greeter", "Worker", "this link is a Limit"),
+        (RIGHT, "Worker, settings: {schedule: {line: 0 6 30 2 *}}", r"yaml:4:.*never fires"),
+        (RIGHT, "Worker, settings: {schedule: {line: 0 6 * * *, zone: Europe/Berln}}", r"yaml:4:.*no time zone"),
+    ],
+)
+def test_an_error_is_reported_at_its_line(checked, limit, worker, text):
+    with pytest.raises(UserError, match=text):
+        checked(limit, worker)
+
+
+@pytest.mark.parametrize(
+    ("limit", "worker", "text"),
+    [
+        (RIGHT, "Worker, settings: {thread_pool_size: 2}", "worker: its thread_pool_size has no effect"),
+        (RIGHT, "Plain", "worker: its link crm has no effect"),
+        (RIGHT, "Hooked", "write @staticmethod above it"),
+        (RIGHT.replace("1/s", "20/s"), "Worker", "crm: each_key.rate has no effect"),
+    ],
+)
+def test_a_setting_without_effect_is_named(checked, limit, worker, text):
+    assert checked(RIGHT) == []
+    (line,) = checked(limit, worker)
+    assert text in line
