@@ -27,7 +27,17 @@ from zactor.entities.purge_messages import (
     PurgeRecordings,
     ShardLeftovers,
 )
-from zactor.errors import ActorFailed, Corrupt, Failure, Forbidden, Unhandled, UserError
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Corrupt,
+    Failure,
+    Forbidden,
+    Unhandled,
+    UserError,
+)
 from zactor.kernel.addresses import WhoLeads, instances_of, shard_of, slot_of, slots_of
 from zactor.message import Message, Ref, check_key
 from zactor.recording.removal import remove_recordings
@@ -234,8 +244,10 @@ class _NodeErasure:
             return await self._client.ask(instance, message, timeout_s, retry=may_retry)
         except (Unhandled, Forbidden):
             self.remaining.append(f"{instance} {_OLDER}")
+        except (ActorStopped, AskTimeout, ConnectionLost):
+            self.remaining.append(f"{instance} is away, and purges when it returns")
         except Failure as error:
-            self.remaining.append(f"{instance} is away, and purges when it returns: {error}")
+            self.remaining.append(f"{instance} has not confirmed the purge; purge again: {error}")
         return None
 
     def _note(self, instance: str, progress: PurgeProgress) -> None:
