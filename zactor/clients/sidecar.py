@@ -158,8 +158,9 @@ class GatewayClient(_SidecarClient):
         kernel = joined.kernel
         if not kernel.armed:  # its stamp is that of its last pass, and a trace would show the pause as a wait
             kernel.hlc = max(kernel.hlc, time.time_ns() & WALL_MASK)
-        target = joined.ref(address) if address in joined.book.nodes else Ref(address)
-        return kernel.ask(joined.cell, target, message, timeout_ns)
+        if address in joined.book.nodes:
+            return kernel.ask(joined.cell, joined.ref(address), message, timeout_ns)
+        return kernel.routing.ask(joined.cell, Ref(address), message, timeout_ns)
 
     def future_of(self, wait: Wait) -> asyncio.Future[Any]:
         """Return the future for a result of `ask_directly`, in the place of its `notify`."""
