@@ -165,7 +165,6 @@ class LinkedWorkers:
         self._next_epoch(linked)
         linked.capacity = None
         linked.threads = None
-        linked.stuck_epoch = 0
         for queue in self.queues.values():
             queue.gone(linked.ref.name)
         for ask in linked.asks.values():
@@ -204,6 +203,8 @@ class LinkedWorkers:
     def _join(self, linked: LinkedWorker, capacity: Capacity) -> None:
         if linked.incarnation and linked.incarnation != capacity.incarnation:
             linked.is_draining = False
+        if not capacity.is_stuck:  # else the time runs on: a restart of the actor alone frees no thread
+            linked.stuck_epoch = 0
         for handler in capacity.handlers:
             self._route(handler.messages)
         linked.capacity, linked.incarnation = capacity, capacity.incarnation
@@ -249,7 +250,7 @@ class LinkedWorkers:
         if linked is None or linked.is_down:
             return
         broker = self._broker
-        linked.threads = notice if notice.requests else None
+        linked.threads = notice if notice.requests or notice.stuck else None
         self._count_left(linked, notice)
         if notice.stuck and not linked.stuck_epoch:
             self._epochs += 1
@@ -277,6 +278,9 @@ class LinkedWorkers:
         if linked is None or linked.stuck_epoch != timer.epoch:
             return
         broker = self._broker
+        if linked.capacity is None:  # its next report tells whether it is still stuck
+            broker.after(QUERY_S, timer)
+            return
         because = f"it was stuck for {format_duration(broker.stuck_timeout)}, the stuck_timeout of {broker.ref.name}"
         broker.log.warning("worker_restarted", worker=timer.worker, because=because)
         broker.then(broker.ask(linked.ref, EndIfStuck(), QUERY_S), lambda _capacity, _error: None)

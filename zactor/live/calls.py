@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import os
 import threading
@@ -38,6 +39,9 @@ class LibraryCalls:
         self._shared: ThreadPoolExecutor | None = None
         self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # those that are not closed
         self._interrupted: set[int] = set()  # the tokens of functions in threads
+        self._running: dict[int, Any] = {}  # the functions that shared threads run now, by token
+        self.on_thread_freed: Callable[[], None] = lambda: None
+        """Called when a shared thread has returned from a call that was given up."""
         self._is_closed = False
 
     def begin(self, token: int, operation: Call | InThread, context: Context) -> None:
@@ -49,9 +53,23 @@ class LibraryCalls:
         if isinstance(operation, Call):
             future = self._loop.create_task(_awaited(operation), context=context)
         else:
-            future = self._loop.run_in_executor(self._pool(operation.threads), context.run, _run, operation)
+            run = partial(self._run_shared, token) if operation.threads is None else _run
+            future = self._loop.run_in_executor(self._pool(operation.threads), context.run, run, operation)
         self._futures[token] = future
         future.add_done_callback(partial(self._done, token, context if _shares_loop(operation) else None))
+
+    def _run_shared(self, token: int, operation: InThread) -> Outcome:
+        self._running[token] = operation.function
+        outcome = _run(operation)
+        del self._running[token]
+        if token not in self._futures:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.on_thread_freed)
+        return outcome
+
+    def abandoned(self) -> list[Any]:
+        """Return the functions that keep shared threads although their calls were given up, as at a restart."""
+        return [function for token, function in self._running.copy().items() if token not in self._futures]
 
     def _iterate(self, token: int, operation: Iterate, context: Context) -> None:
         iteration = operation.iteration

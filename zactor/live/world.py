@@ -105,6 +105,8 @@ class LiveWorld:
             peer_timeout_ns=peer_timeout_ns,
         )
         self.kernel.left_threads.shared_count = SHARED_THREADS
+        self.kernel.left_threads.abandoned = self._calls.abandoned
+        self._calls.on_thread_freed = self.kernel.left_threads.on_thread_freed
         if state is not None:
             self.kernel.boot = _boot()
         self.disk = None if state is None else LiveDisk(state, self._disk_done, prepare, image_lost)

@@ -11,6 +11,7 @@ may have the process restarted. None of this is an input or an output of the wor
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -61,6 +62,9 @@ class LeftThreads:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.shared_count = 0
+        self.abandoned: Callable[[], list[object]] = list
+        """Returns the functions that keep shared threads for actors that have restarted or stopped since."""
+        self._left_earlier: dict[str, set[str]] = {}  # by actor: the messages that left threads before its restart
         self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
 
@@ -91,19 +95,30 @@ class LeftThreads:
     def forget(self, cell: Cell) -> None:
         """Forget the threads of an actor that restarts or stops: their ends will not be reported."""
         for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
+            thread = self.threads[token]
+            if thread.is_pooled and self.abandoned():
+                self._left_earlier.setdefault(cell.name, set()).update(each.message for each in thread.requests)
             self.ended(token)
+
+    def on_thread_freed(self) -> None:
+        """Note that an abandoned thread has returned."""
+        cells = self._kernel.cells
+        self._tell_all(*(cells[name] for name in self._left_earlier if name in cells))
+        if not self.abandoned():
+            self._left_earlier.clear()
 
     def stuck(self, cell: Cell) -> tuple[str, ...]:
         """Return the wire names of the messages for which left threads hold all places of an actor."""
         own = [thread for thread in self.threads.values() if thread.cell is cell]
         counts = Counter(thread.handler.function for thread in own)
-        has_no_thread = bool(own) and self._has_no_thread(cell)
+        earlier = self._left_earlier.get(cell.name, set())
+        has_no_thread = bool(own or earlier) and self._has_no_thread(cell)
         names: set[str] = set()
         for thread in own:
             has_no_place = 0 < thread.handler.concurrency <= counts[thread.handler.function]
             if has_no_place or (has_no_thread and thread.is_pooled):
                 names.update(request.message for request in thread.requests)
-        return tuple(sorted(names))
+        return tuple(sorted(names | earlier if has_no_thread else names))
 
     def _has_no_thread(self, cell: Cell) -> bool:
         """Return whether left threads fill the pool that an actor uses: a private pool, or the shared pool."""
@@ -112,14 +127,16 @@ class LeftThreads:
         if cell in pools:
             return pooled.count(cell) >= pools[cell].count
         in_shared_pool = [each for each in pooled if each not in pools]
-        return 0 < self.shared_count <= len(in_shared_pool)
+        return 0 < self.shared_count <= len(in_shared_pool) + len(self.abandoned())
 
     def warnings(self, cell: Cell) -> dict[str, str]:
         """Return the early warning about the left threads of an actor, if any."""
-        own = [thread for thread in self.threads.values() if thread.cell is cell]
+        own = [thread.function for thread in self.threads.values() if thread.cell is cell]
+        if cell not in self._kernel.waits.threads and (own or cell.name in self._left_earlier):
+            own += map(name_of, self.abandoned())
         if not own:
             return {}
-        functions = ", ".join(sorted({thread.function for thread in own}))
+        functions = ", ".join(sorted(set(own)))
         what = "1 thread outlives its request" if len(own) == 1 else f"{len(own)} threads outlive their requests"
         places = "all places are taken" if self.stuck(cell) else "each keeps a place"
         return {"threads_left": f"{what} in {functions}, and {places}; give that call a timeout of its own"}
@@ -134,7 +151,7 @@ class LeftThreads:
     def add_balancer(self, worker: Cell, balancer: str) -> None:
         """Tell a balancer of the left threads of a worker from now on."""
         self._balancers.setdefault(worker.name, {})[balancer] = None
-        if any(thread.cell is worker for thread in self.threads.values()):
+        if self.stuck(worker) or any(thread.cell is worker for thread in self.threads.values()):
             self._tell(worker, balancer)
 
     def _tell_all(self, *also: Cell) -> None:
