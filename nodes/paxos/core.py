@@ -152,7 +152,7 @@ class MultiPaxos:
         # The learner, and garbage collection.
         self._last_applied = slots.collected  # the last slot that `ready` has given to the actor
         self._looked_to = slots.collected  # the last slot that was searched for new acceptors
-        self.kept = slots.chosen  # this peer knows all slots up to here as chosen, even after a crash
+        self.kept: int = slots.chosen  # this peer knows all slots up to here as chosen, even after a crash
         self.covered = slots.collected  # a majority of the replicas keeps all slots up to here
         self.leaving: Container[str] = ()  # replicas that are about to stop, and do not count for `covered`
 

@@ -20,6 +20,7 @@ from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member
 from zactor.replication.batches import BULK_SIZE
+from zactor.replication.former_rules import replays_former_rules
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.saving import Full
@@ -292,7 +293,7 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     def on_synced(self, write_id: int) -> None:
         """Go on after a sync. A scout may lead now, and its timeouts count from now, however long the sync took."""
-        if self._core is not None and self._core.scout is not None:
+        if self._core is not None and self._core.scout is not None and not replays_former_rules(self.disk):
             self._core.now_ns = self.now_ns()
         super().on_synced(write_id)
 

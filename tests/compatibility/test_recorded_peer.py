@@ -1,12 +1,14 @@
-"""A peer of Raft replays from the recordings of 0.2.0, whose journals named another version and had no file `length`.
+"""Peers replay from the recordings of 0.2.0, whose journals named another version and had no file `length`.
 
-`peer.tar.xz` is from f72aab8b: one of three peers of a store in `zactor sim`, before and after a power failure.
+Both archives are from f72aab8b, of one of three peers of a store in `zactor sim`. `peer.tar.xz` is from before and
+after a power failure. In `peers_with_faults.tar.xz`, each peer meets a case for which a rule has changed since.
 """
 
 from pathlib import Path
 
 import pytest
 
+from nodes.paxos import PaxosPeer
 from nodes.raft import RaftPeer
 from tests.live.running import unpack
 from zactor.debug.replay import Replay
@@ -21,3 +23,21 @@ def test_a_peer_of_0_2_0_does_the_same_today(tmp_path, file):
 
     assert outcome.difference is None
     assert outcome.outputs > 20
+
+
+@pytest.mark.parametrize(
+    ("file", "node", "kind"),
+    [
+        ("paxos-elected.rec", "kv/1", PaxosPeer),
+        ("raft-slow.rec", "kv/0", RaftPeer),
+        ("raft-torn.rec", "kv/1", RaftPeer),
+    ],
+    ids=["a scout leads after its sync", "a slow disk", "a torn end"],
+)
+def test_a_peer_of_0_2_0_is_replayed_by_the_rules_that_it_had(tmp_path, file, node, kind):
+    unpack(Path(__file__).with_name("peers_with_faults.tar.xz"), tmp_path)
+
+    outcome = Replay(read(tmp_path / file), node, kind).run()
+
+    assert outcome.difference is None
+    assert outcome.outputs > 100

@@ -20,8 +20,11 @@ from zactor.storage.length import EndDoubt
 from .identity import Heard, PeerIdentity
 
 TORN_PATIENCE_NS = 20 * 10**9
-"""The time for which a member with a torn end waits for a voter that does not answer. A torn write is the usual result
-of a power failure. Without a limit, a group with one member away would not survive the restart of a second one."""
+"""The time for which a member with a torn end waits for a voter that does not answer.
+
+A power failure usually tears a write. Without a limit, a group with one member away would not survive the restart of a
+second member.
+"""
 
 
 _FLAWS = {
