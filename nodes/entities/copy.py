@@ -341,7 +341,7 @@ class ShardCopy(RaftPeer):
             return
         if isinstance(message, RequestVote) and self.delays.shields_leader(source, message):
             return
-        self.core.step(source, message, self.now_ns())
+        self.core.receive(source, message, self.now_ns())
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:

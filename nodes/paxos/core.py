@@ -11,7 +11,7 @@ success a `PaxosLeadership` does phase 2. This file routes the messages, and ans
 No promise and no acceptance leaves before it is durable. A proposer durably promises its ballot to itself before it
 leads, so it never uses that ballot again for other values after a crash.
 
-The core has no clock, disk or network. Its actor reports events: `step` (a message), `tick` (the time), `propose` (a
+The core has no clock, disk or network. Its actor reports events: `receive` (a message), `tick` (the time), `propose` (a
 value), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions.
 """
 
@@ -323,7 +323,7 @@ class MultiPaxos:
         self.follow("", because="other acceptors follow", rule="Made Simple 3")
         self._stand(because="other acceptors have promised it nothing yet")
 
-    def step(self, source: str, message: Message[None], now_ns: int) -> None:
+    def receive(self, source: str, message: Message[None], now_ns: int) -> None:
         """Give a message from the node `source` to the role that it is for."""
         self.now_ns = now_ns
         if isinstance(message, PrepareSlots):
@@ -339,13 +339,15 @@ class MultiPaxos:
                 self._on_heartbeat(source, message)
         elif isinstance(message, SlotsAccepted | HeartbeatReply):
             if self.leadership is not None and message.ballot == self.leadership.ballot:
-                self.leadership.step(source, message)
+                self.leadership.receive(source, message)
         elif isinstance(message, BallotPreempted):
             self._on_preempted(source, message.promised)
         elif isinstance(message, Resigned) and source == self.leader:
             self._resigned = message.ballot
             self._resigned_until_ns = now_ns + self.settings.election_timeout_ns
             self.leader_lost(now_ns)
+
+    step = receive  # the name in zactor 0.1.0
 
     def propose(self, value: bytes) -> int | None:
         """Propose a value, and return its slot. Return None if this peer does not lead, or takes no value now."""

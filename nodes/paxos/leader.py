@@ -196,8 +196,8 @@ class PaxosLeadership:
         if now_ns >= self._heartbeat_ns:
             self._beat()
 
-    def step(self, source: str, message: SlotsAccepted | HeartbeatReply) -> None:
-        """Handle a peer's answer. `MultiPaxos.step` has checked that the answer is for this ballot."""
+    def receive(self, source: str, message: SlotsAccepted | HeartbeatReply) -> None:
+        """Handle a peer's answer. `MultiPaxos.receive` has checked that the answer is for this ballot."""
         progress = self.progress.get(source)
         if progress is None:
             return

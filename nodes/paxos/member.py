@@ -246,7 +246,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             and not self.founding.may_help(envelope.sender.name)
         ):
             return
-        self._core.step(envelope.sender.name, message, self.now_ns())
+        self._core.receive(envelope.sender.name, message, self.now_ns())
 
     @on
     def bulk_slots(self, message: BulkSlots, envelope: Envelope) -> None:

@@ -209,7 +209,7 @@ class RaftPeer(ServingMember[Raft]):
             and not self.founding.may_help(envelope.sender.name)
         ):
             return
-        self._core.step(self._identity_of(envelope.sender.name), message, self.now_ns())
+        self._core.receive(self._identity_of(envelope.sender.name), message, self.now_ns())
 
     @on
     def bulk_entries(self, message: BulkEntries, envelope: Envelope) -> None:

@@ -5,7 +5,7 @@ could decide the order, but nobody can tell a dead leader from a slow one, so tw
 Raft makes that harmless with three rules:
 
 1. Time is divided into *terms*, and a peer votes once in a term. So a term has at most one leader, and a message from
-   an earlier term is refused (paper 5.1, 5.2; `step`, `_on_request_vote`).
+   an earlier term is refused (paper 5.1, 5.2; `receive`, `_on_request_vote`).
 2. A follower takes entries only if it has the entry before them. So two logs that have an entry with the same index and
    term are equal up to there: *log matching* (5.3; `_on_append_entries`).
 3. A peer votes only for a log that is at least as up to date as its own. The majority that elects a leader overlaps
@@ -14,7 +14,7 @@ Raft makes that harmless with three rules:
 
 The rules survive a crash because no vote and no acknowledgement leaves a peer before it is durable.
 
-The core has no clock, disk or network. Its actor reports events: `step` (a message), `tick` (the time), `propose` (a
+The core has no clock, disk or network. Its actor reports events: `receive` (a message), `tick` (the time), `propose` (a
 command), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions. A candidate also
 holds a `VoteTally` (`election.py`), and a leader a `RaftLeadership` (`leader.py`).
 
@@ -305,7 +305,7 @@ class Raft:
         self.election = VoteTally(self, is_pre=not is_transfer, is_transfer=is_transfer, because=because)
         self.election.begin()
 
-    def step(self, source: str, message: Message[None], now_ns: int) -> None:
+    def receive(self, source: str, message: Message[None], now_ns: int) -> None:
         """Handle a message from the peer `source`. The terms are compared before anything else (paper 5.1)."""
         self.now_ns = now_ns
         term: int = message.term  # type: ignore[attr-defined]
@@ -330,7 +330,9 @@ class Raft:
         elif isinstance(message, TimeoutNow) and self.leadership is None:
             self.campaign(because=f"{source} wants it to lead", is_transfer=True)
         elif self.leadership is not None:
-            self.leadership.step(source, message)
+            self.leadership.receive(source, message)
+
+    step = receive  # the name in etcd, and in zactor 0.1.0
 
     def propose(self, body: bytes) -> int | None:
         """Append a command, and return its index. Return None if this peer does not lead, or takes no command now."""
@@ -526,7 +528,7 @@ class Raft:
             self.commit(index)
 
     def _on_append_entries(self, source: str, message: AppendEntries) -> None:
-        """Apply rules 2 to 5 of AppendEntries in Figure 2. Rule 1, on the term, is in `step`."""
+        """Apply rules 2 to 5 of AppendEntries in Figure 2. Rule 1, on the term, is in `receive`."""
         previous = message.previous_index
         term = message.previous_term
         entries = message.entries

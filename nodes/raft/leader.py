@@ -99,8 +99,8 @@ class RaftLeadership:
         if now_ns >= self._heartbeat_ns:
             self._beat()
 
-    def step(self, source: str, message: Message[None]) -> None:
-        """Handle a follower's answer. `Raft.step` has checked that the answer is of this term."""
+    def receive(self, source: str, message: Message[None]) -> None:
+        """Handle a follower's answer. `Raft.receive` has checked that the answer is of this term."""
         progress = self.progress.get(source)
         if progress is None:
             return  # the sender is no longer a member

@@ -158,7 +158,7 @@ class BulkEntries(Message[None]):
 RaftRpc: TypeAlias = (
     RequestVote | Vote | AppendEntries | Appended | Rejected | Heartbeat | HeartbeatReply | TimeoutNow | SnapshotTaken
 )
-"""The messages that `Raft.step` takes."""
+"""The messages that `Raft.receive` takes."""
 
 
 class SnapshotChunk(Message[int]):

@@ -89,7 +89,7 @@ class CoreGroup:
     def _deliver(self, source: str, target: str, message: Message[None]) -> None:
         peer = self.peers[target]
         if peer.core is not None and (source, target) not in self.cuts:
-            peer.core.step(source, message, self.now_ns)
+            peer.core.receive(source, message, self.now_ns)
             self._settle(peer)
 
 

@@ -47,7 +47,7 @@ def test_ms_2_2_a_promise_names_what_was_accepted_from_that_slot_on_and_waits_fo
     a, b = PValue(1, LOW, b"a"), PValue(2, LOW, b"b")
     paxos = acceptor([a, b])
 
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=2), LATER_NS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=2), LATER_NS)
 
     assert after_save(paxos) == ([], [("p2", PromiseSlots(ballot=HIGH, acceptor="p0", first_slot=2, accepted=(b,)))])
 
@@ -56,8 +56,8 @@ def test_ms_2_2_a_lower_ballot_is_refused_in_both_phases() -> None:
     paxos = acceptor(promised=HIGH)
     refusal = ("p1", BallotPreempted(promised=HIGH))
 
-    paxos.step("p1", PrepareSlots(ballot=LOW, first_slot=1), LATER_NS)
-    paxos.step("p1", AcceptSlots(ballot=LOW, first_slot=1, values=(b"x",), chosen=0), LATER_NS)
+    paxos.receive("p1", PrepareSlots(ballot=LOW, first_slot=1), LATER_NS)
+    paxos.receive("p1", AcceptSlots(ballot=LOW, first_slot=1, values=(b"x",), chosen=0), LATER_NS)
 
     assert after_save(paxos) == ([refusal, refusal], [])
     assert paxos.slots.last == 0
@@ -66,7 +66,7 @@ def test_ms_2_2_a_lower_ballot_is_refused_in_both_phases() -> None:
 def test_ms_2_2_an_acceptance_waits_for_the_disk() -> None:
     paxos = acceptor()
 
-    paxos.step("p1", AcceptSlots(ballot=LOW, first_slot=1, values=(b"x", b"y"), chosen=0), LATER_NS)
+    paxos.receive("p1", AcceptSlots(ballot=LOW, first_slot=1, values=(b"x", b"y"), chosen=0), LATER_NS)
 
     assert after_save(paxos) == ([], [("p1", SlotsAccepted(ballot=LOW, acceptor="p0", slot=2))])
 
@@ -77,7 +77,7 @@ def test_ms_2_2_of_several_values_for_a_slot_that_of_the_highest_ballot_is_propo
     assert paxos.scout is not None
     ballot = paxos.scout.ballot
 
-    paxos.step(
+    paxos.receive(
         "p2", PromiseSlots(ballot=ballot, acceptor="p2", first_slot=1, accepted=(PValue(1, HIGH, b"new"),)), LATER_NS
     )
     save = paxos.ready().save
@@ -100,9 +100,9 @@ def test_a_promise_in_parts_counts_when_all_have_come() -> None:
     ]
 
     for part in (parts[0], parts[0]):
-        paxos.step("p2", part, LATER_NS)
+        paxos.receive("p2", part, LATER_NS)
     assert paxos.ready().save is None  # the own acceptor was not asked yet
-    paxos.step("p2", parts[1], LATER_NS)
+    paxos.receive("p2", parts[1], LATER_NS)
 
     assert paxos.ready().save is not None
 
@@ -110,30 +110,30 @@ def test_a_promise_in_parts_counts_when_all_have_come() -> None:
 def test_who_lacks_what_an_acceptor_has_collected_is_promised_nothing() -> None:
     paxos = acceptor(collected=5)
 
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=5), LATER_NS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=5), LATER_NS)
     assert after_save(paxos) == ([], [])
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=6), LATER_NS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=6), LATER_NS)
     assert after_save(paxos)[1] == [("p2", PromiseSlots(ballot=HIGH, acceptor="p0", first_slot=6, accepted=()))]
 
 
 def test_who_lacks_too_much_is_promised_nothing() -> None:
     paxos = acceptor([PValue(slot, LOW, bytes(1 << 20)) for slot in range(1, 40)])
 
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS)
     assert after_save(paxos) == ([], [])
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=30), LATER_NS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=30), LATER_NS)
 
     assert len(after_save(paxos)[1]) == 10  # in parts
 
 
 def test_who_hears_a_leader_helps_nobody_to_take_its_place() -> None:
     paxos = acceptor()
-    paxos.step("p1", Heartbeat(ballot=LOW, chosen=0, round=1), LATER_NS)
+    paxos.receive("p1", Heartbeat(ballot=LOW, chosen=0, round=1), LATER_NS)
     paxos.ready()
 
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS + 100 * MS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS + 100 * MS)
     assert after_save(paxos) == ([], [])
-    paxos.step("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS + 300 * MS)
+    paxos.receive("p2", PrepareSlots(ballot=HIGH, first_slot=1), LATER_NS + 300 * MS)
     assert after_save(paxos)[1] != []
 
 
@@ -266,7 +266,7 @@ def test_who_lacks_what_is_collected_gets_a_snapshot() -> None:
 
 def test_a_gap_that_a_snapshot_closes_makes_what_is_behind_it_count() -> None:
     paxos = acceptor()
-    paxos.step("p1", AcceptSlots(ballot=LOW, first_slot=3, values=(b"x",), chosen=0), LATER_NS)
+    paxos.receive("p1", AcceptSlots(ballot=LOW, first_slot=3, values=(b"x",), chosen=0), LATER_NS)
     save = paxos.ready().save
     assert save is not None
     paxos.persisted(save.number)

@@ -42,7 +42,7 @@ class Alone:
 
     def hears(self, source: str, message: Message[None]) -> list[Sent]:
         """A message comes. Returns what it sends."""
-        self.core.step(source, message, self.now_ns)
+        self.core.receive(source, message, self.now_ns)
         return self.says()
 
     def waits(self, time_ns: int = LONG_NS) -> list[Sent]:

@@ -358,7 +358,7 @@ class Explorer:
     def _worked(self, peer: Peer, place: int, step: int) -> tuple[Peer, tuple[Sent, ...]]:
         if step >= 0:
             mail = self._mail[step]
-            return turn(peer, lambda core: core.step(NAMES[mail.source], mail.message, LATE_NS))
+            return turn(peer, lambda core: core.receive(NAMES[mail.source], mail.message, LATE_NS))
         if step == SYNC:
             return synced(peer)
         if step == KILL:
@@ -555,7 +555,7 @@ def _stand(core: Raft) -> None:
     core.tick(LATE_NS)
     for name in NAMES:
         if name != core.me:
-            core.step(name, Vote(term=core.term + 1, is_granted=True, is_pre=True), LATE_NS)
+            core.receive(name, Vote(term=core.term + 1, is_granted=True, is_pre=True), LATE_NS)
 
 
 def _bits(number: int) -> Iterator[int]:

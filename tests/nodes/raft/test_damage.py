@@ -32,8 +32,8 @@ def test_section_5_4_1_a_peer_that_owes_entries_votes_for_who_has_them(
 ) -> None:
     peer = owing(1, 1)
 
-    peer.step("p1", RequestVote(term=9, last_index=index, last_term=term, is_pre=True), MS)
-    peer.step("p1", RequestVote(term=9, last_index=index, last_term=term), MS)
+    peer.receive("p1", RequestVote(term=9, last_index=index, last_term=term, is_pre=True), MS)
+    peer.receive("p1", RequestVote(term=9, last_index=index, last_term=term), MS)
 
     ready = peer.ready()
     assert ready.send_now == [("p1", Vote(term=9 if is_granted else 3, is_granted=is_granted, is_pre=True))]
@@ -45,7 +45,7 @@ def test_section_5_4_1_a_peer_that_owes_entries_votes_for_who_has_them(
 def test_section_5_4_1_a_peer_that_owes_entries_stands_for_no_election() -> None:
     peer = owing(1, 1)
     peer.tick(peer.deadline_ns)
-    peer.step("p1", TimeoutNow(term=3), peer.now_ns)
+    peer.receive("p1", TimeoutNow(term=3), peer.now_ns)
 
     assert peer.election is None
     assert peer.ready().send_now == []
@@ -54,13 +54,17 @@ def test_section_5_4_1_a_peer_that_owes_entries_stands_for_no_election() -> None
 
 def test_section_5_4_1_it_is_whole_when_a_leader_has_brought_its_log_to_where_it_ended() -> None:
     peer = owing(1, 1)
-    peer.step("p1", AppendEntries(term=3, previous_index=2, previous_term=1, commit_index=0, entries=(entry(2),)), MS)
+    peer.receive(
+        "p1", AppendEntries(term=3, previous_index=2, previous_term=1, commit_index=0, entries=(entry(2),)), MS
+    )
     before = peer.is_whole
     peer.ready()
     peer.roles.clear()
 
     # A later term, though at a lower index: no entry of term 2 can be missing before it.
-    peer.step("p1", AppendEntries(term=3, previous_index=3, previous_term=2, commit_index=0, entries=(entry(3),)), MS)
+    peer.receive(
+        "p1", AppendEntries(term=3, previous_index=3, previous_term=2, commit_index=0, entries=(entry(3),)), MS
+    )
     assert (before, peer.is_whole) == (False, True)
     assert [(role.rule, role.because) for role in peer.roles] == [
         ("Raft 5.4.1", "its log is at 4 of term 3 and has again what was lost")
@@ -74,13 +78,15 @@ def test_what_agrees_with_no_leader_yet_makes_nothing_whole() -> None:
     peer = owing(1, 1, 2, 2, 2, 2)  # its own, from before
 
     assert not peer.is_whole
-    peer.step("p1", AppendEntries(term=3, previous_index=1, previous_term=1, commit_index=0, entries=(entry(1),)), MS)
+    peer.receive(
+        "p1", AppendEntries(term=3, previous_index=1, previous_term=1, commit_index=0, entries=(entry(1),)), MS
+    )
     assert not peer.is_whole
 
 
 def test_a_heartbeat_says_nothing_about_a_log_that_is_not_whole() -> None:
     peer = owing(1, 1)
-    peer.step("p1", Heartbeat(term=3, commit_index=5, round=1), MS)
+    peer.receive("p1", Heartbeat(term=3, commit_index=5, round=1), MS)
 
     assert peer.commit_index == 0
     assert peer.ready().send_now == [("p1", HeartbeatReply(term=3, round=1, has_lost=True))]
@@ -88,7 +94,7 @@ def test_a_heartbeat_says_nothing_about_a_log_that_is_not_whole() -> None:
 
 def test_a_refusal_says_that_what_was_acknowledged_may_be_gone() -> None:
     peer = owing(1, 1)
-    peer.step("p1", AppendEntries(term=3, previous_index=5, previous_term=2, commit_index=0), MS)
+    peer.receive("p1", AppendEntries(term=3, previous_index=5, previous_term=2, commit_index=0), MS)
 
     assert peer.ready().send_now == [("p1", Rejected(term=3, index=5, hint_index=2, hint_term=1, has_lost=True))]
 

@@ -85,14 +85,16 @@ def test_without_a_majority_nobody_leads() -> None:
 def test_a_peer_votes_once_in_a_term_even_if_it_is_started_again() -> None:
     group = Group(3)
     group.run(1)
-    first = group.do("p0", lambda core: core.step("p1", RequestVote(term=5, last_index=0, last_term=0), group.now_ns))
+    first = group.do(
+        "p0", lambda core: core.receive("p1", RequestVote(term=5, last_index=0, last_term=0), group.now_ns)
+    )
     group.run(1)
     assert first is None
     assert group.peers["p0"].disk.hard_state == HardState(5, "p1")
     group.kill("p0")
     group.start("p0")
     group.sent.clear()
-    group.do("p0", lambda core: core.step("p2", RequestVote(term=5, last_index=9, last_term=4), group.now_ns))
+    group.do("p0", lambda core: core.receive("p2", RequestVote(term=5, last_index=9, last_term=4), group.now_ns))
     group.run(1)
 
     votes = [message for _, target, message in group.sent if target == "p2" and isinstance(message, Vote)]
@@ -102,7 +104,7 @@ def test_a_peer_votes_once_in_a_term_even_if_it_is_started_again() -> None:
 def test_a_vote_leaves_only_when_it_is_durable() -> None:
     group = Group(3)
     group.sync_ns = lambda: 10 * MS
-    group.do("p0", lambda core: core.step("p1", RequestVote(term=5, last_index=0, last_term=0), group.now_ns))
+    group.do("p0", lambda core: core.receive("p1", RequestVote(term=5, last_index=0, last_term=0), group.now_ns))
     group.run(9)
     assert not [message for _, _, message in group.sent if isinstance(message, Vote)]
     group.run(2)
@@ -120,7 +122,7 @@ def test_only_a_log_that_is_up_to_date_gets_a_vote(last_index: int, last_term: i
     group.start("p0")
     group.do(
         "p0",
-        lambda core: core.step("p1", RequestVote(term=5, last_index=last_index, last_term=last_term), group.now_ns),
+        lambda core: core.receive("p1", RequestVote(term=5, last_index=last_index, last_term=last_term), group.now_ns),
     )
     group.run(1)
 

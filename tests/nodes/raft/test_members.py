@@ -93,7 +93,7 @@ def test_a_joint_change_that_was_committed_is_ended_by_the_next_leader() -> None
     heard = Heartbeat(term=1, commit_index=2, round=1)  # the last thing that the leader did
     for name in ("p1", "p2", "p3"):
         group.start(name)
-        group.do(name, lambda core: core.step("p0", heard, group.now_ns))
+        group.do(name, lambda core: core.receive("p0", heard, group.now_ns))
     group.leader()
     group.run(500)
 

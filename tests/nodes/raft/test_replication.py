@@ -101,7 +101,7 @@ def test_an_append_that_comes_late_never_shortens_the_log() -> None:
         group.propose(leader, b"more %d" % number)
     group.run(20)
     length = group.core(other).log.last_index
-    group.do(other, lambda core: core.step(leader, late, group.now_ns))
+    group.do(other, lambda core: core.receive(leader, late, group.now_ns))
 
     assert group.core(other).log.last_index == length
 

@@ -181,7 +181,7 @@ def test_10_2_1_a_write_is_no_promise_for_entries_that_took_the_place_of_its_own
     saves = []
     for term, source, entries in ((1, "p1", (first, second)), (2, "p2", (entry(2, b"x"),)), (3, "p1", (first, second))):
         message = AppendEntries(term=term, previous_index=0, previous_term=0, commit_index=0, entries=entries)
-        core.step(source, message, 0)
+        core.receive(source, message, 0)
         saves.append(core.ready())
     durable = []
     for ready in saves:
@@ -324,7 +324,7 @@ def test_3_10_who_is_told_to_lead_and_is_no_voter_does_not_stand() -> None:
     change(group, leader, THREE, ("p3",))
     group.run(50)
     term = group.core(leader).term
-    group.do("p3", lambda core: core.step(leader, TimeoutNow(term=term), group.now_ns))
+    group.do("p3", lambda core: core.receive(leader, TimeoutNow(term=term), group.now_ns))
     group.run(50)
 
     assert group.core("p3").election is None
