@@ -45,3 +45,15 @@ def test_an_override_of_a_former_method_or_property_is_heeded(virtual, kind):
     assert peer.status().endswith("; closed")
     with pytest.raises(Refused, match="this store is closed"):
         virtual.ask("kv", OpenSession())
+
+
+def test_a_subclass_can_narrow_the_former_property_hosted(virtual):
+    class Typed(RaftPeer):
+        @property
+        def hosted(self):
+            return super().hosted
+
+    peer = started(virtual, Typed)
+
+    assert peer.is_serving
+    assert peer.hosted is peer.sessions.machine

@@ -49,6 +49,10 @@ MEMBER_OF_A_GROUP = {
 """The names of `zactor.replication.Member` in 0.2.0, each with its path of attributes today."""
 
 
+ATTRIBUTES_OF_A_MEMBER = ("hosted", "own_name", "regrouping", "saving", "sessions")
+"""These were properties of `Member` in 0.2.0, and are plain attributes today."""
+
+
 def keep_former_members(owner: type, paths: dict[str, str]) -> None:
     """Let the instances of `owner` answer to the former names."""
     for former, path in paths.items():
@@ -69,6 +73,20 @@ def heed_overrides(subclass: type[Any], paths: dict[str, str]) -> None:
                 _redirect(reduce(getattr, way, holder), name, holder, former)
 
     subclass.__setattr__ = assign_and_redirect  # type: ignore[method-assign, assignment]
+
+
+def keep_former_properties(owner: type, names: tuple[str, ...]) -> None:
+    """Let `super().name` find these attributes, which were properties of `owner`."""
+    for name in names:
+        setattr(owner, name, _FormerProperty(name))
+
+
+def heed_properties(subclass: type, names: tuple[str, ...]) -> None:
+    """Give a setter to each property by which `subclass` overrides one of these, since zactor now assigns them."""
+    for name in names:
+        found = getattr_static(subclass, name)
+        if isinstance(found, property) and found.fset is None:
+            setattr(subclass, name, found.setter(_FormerProperty(name).store))
 
 
 def _is_overridden(subclass: type, former: str) -> bool:
@@ -99,3 +117,21 @@ class _FormerMember:
         part = reduce(getattr, self._way, holder)
         defined = getattr_static(_own_class(part), self._name, None)
         return getattr(part, self._name) if defined is None else defined.__get__(part)
+
+
+class _FormerProperty:
+    """Reads an attribute of the instance. Only `super()` gets here, or a read before the attribute is set."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, holder: object, owner: type | None = None) -> Any:
+        if holder is None:
+            return self
+        if self._name not in vars(holder):
+            raise AttributeError(f"{type(holder).__name__} has no {self._name} before its start")
+        return vars(holder)[self._name]
+
+    def store(self, holder: object, value: object) -> None:
+        """Set the attribute, past a property of the same name."""
+        vars(holder)[self._name] = value

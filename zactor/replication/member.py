@@ -18,7 +18,14 @@ from zactor.actor import Actor, Down, NodeConfig, Up, on
 from zactor.context import Later
 from zactor.errors import DiskFull, UserError
 from zactor.message import Envelope, Message, Ref
-from zactor.moved.members import MEMBER_OF_A_GROUP, heed_overrides, keep_former_members
+from zactor.moved.members import (
+    ATTRIBUTES_OF_A_MEMBER,
+    MEMBER_OF_A_GROUP,
+    heed_overrides,
+    heed_properties,
+    keep_former_members,
+    keep_former_properties,
+)
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
@@ -84,6 +91,7 @@ class Member(Actor, Generic[C]):
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         heed_overrides(cls, MEMBER_OF_A_GROUP)
+        heed_properties(cls, ATTRIBUTES_OF_A_MEMBER)
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
@@ -342,6 +350,7 @@ class Member(Actor, Generic[C]):
 
 
 keep_former_members(Member, MEMBER_OF_A_GROUP)
+keep_former_properties(Member, ATTRIBUTES_OF_A_MEMBER)
 
 
 class ServingMember(Member[C]):
