@@ -114,7 +114,7 @@ MUTANTS = (
         "            for each in list(self._store.host.active.values()):\n"
         "                if each.shard is self._store:\n"
         "                    self._store._changes.pop(each._head, None)\n",
-        1,
+        5,
     ),
     # --- passivation, timers and merging
     _after(

@@ -19,7 +19,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from zactor.durability.commits import RECORDS_MAX, PendingTurn
+from zactor.durability.commits import RECORDS_MAX, CommitQueue, PendingTurn
 from zactor.durability.entries import CLASS, RNG, Changes, Entries
 from zactor.durability.kept_values import KeptValue
 from zactor.durability.parked import ParkedMessages
@@ -95,18 +95,18 @@ class Shard:
         self.node = host.node
         self.title = f"a shard of {host.node}" if host.is_keyed else host.node
         self.entries = Entries({})
-        self.shell = DurableShell(host.cell, self, self.entries, host.outboxes.receivers)
-        self.commits = self.shell.commits
-        self.timers = ShardTimers(self)
+        self.shell: DurableShell = DurableShell(host.cell, self, self.entries, host.outboxes.receivers)
+        self.commits: CommitQueue = self.shell.commits
+        self.timers: ShardTimers = ShardTimers(self)
         self.outboxes: ShardOutboxes = ShardOutboxes(self)
-        self.erased_steps = ErasedSteps(self)
-        self.erasures = ShardErasures(self)
-        self.askers = WaitingAskers(self)
-        self.serve = ShardOperating(self).serve
+        self.erased_steps: ErasedSteps = ErasedSteps(self)
+        self.erasures: ShardErasures = ShardErasures(self)
+        self.askers: WaitingAskers = WaitingAskers(self)
+        self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.may_try = host.strikes.may_try
-        self.is_running = True
-        self.is_loaded = False
-        self.active = 0  # the count of its entities in memory
+        self.is_running: bool = True
+        self.is_loaded: bool = False
+        self.active: int = 0  # the count of its entities in memory
         self.stored: SlotCounter = SlotCounter(self.entries, rows.STORED)  # of entities
         self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
         self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=host.is_keyed)

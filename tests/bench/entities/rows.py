@@ -360,6 +360,21 @@ async def _growth(_stack: AsyncExitStack, size: int) -> list[Row]:
     ]
 
 
+async def _shards(stack: AsyncExitStack, size: int) -> list[Row]:
+    """The price of shards: the same calls with one shard for each process, with the default, and with the most."""
+    rows = []
+    keys = 1000
+    for replicas, copies in ((2, 1), (3, 3)) if size > 1 else ((2, 1),):
+        for shards in (replicas, 12, 64):
+            running = Running(stack, f"shards-{copies}-{shards}")
+            await running.up(_nodes(replicas, copies, shards))
+            ours = Side(running.call, running.pids)
+            await ours.fill(keys)
+            case = f"shards: {shards} in {replicas} processes, copies {copies}"
+            rows.append(Row(case, "1/s", partial(ours.many, 15 * size, keys)))
+    return rows
+
+
 async def _purge(stack: AsyncExitStack, size: int) -> list[Row]:
     running, count = Running(stack, "purge"), 60_000 if size > 1 else 4000
     await running.up("  counters: {kind: ./actors.py:Device, copies: 3}\n")
@@ -384,6 +399,7 @@ GROUPS = {
     "million": _million,
     "waiting": _waiting,
     "growth": _growth,
+    "shards": _shards,
     "purge": _purge,
 }
 
