@@ -195,7 +195,7 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
             context.timers.after(0, _filled(handler.message, fields, RESULT, loads(message.body)))
         except (TypeError, ValueError, Failure) as problem:
             because = f"NotStorable: the result of the step {message.step} cannot be stored: {problem}"
-    if because and handler is not None and ERROR in handler.message.__struct_fields__:
+    if because and handler is not None and ERROR in getattr(handler.message, "__struct_fields__", ()):
         context.timers.after(0, _filled(handler.message, fields, ERROR, because))
     elif because:
         _park(context, message.step, key, row, f"the step {message.step} has failed: {because}")
@@ -217,7 +217,7 @@ def has_unfinished_steps(entries: Entries) -> bool:
     return any(kind.startswith(StepDue.wire) for kind, _ in messages)
 
 
-def check_steps(actor: Actor) -> None:
+def check_steps(actor: Any) -> None:
     """Raise `Refused` if the code has lost the function of an unfinished step, or the handler for its `then`."""
     for row in vars(actor).get(STEPS, {}).values():
         name = name_in(row)

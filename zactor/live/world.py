@@ -283,6 +283,10 @@ class LiveWorld:
             self._operations.discard(token)
             self.kernel.complete(token, value, error)
 
+    def interrupt(self, token: int) -> None:
+        """Do an `InterruptibleCalls.interrupt`."""
+        self._calls.interrupt(token)
+
     def cancel(self, token: int) -> None:
         self._operations.discard(token)
         self._ports.cancel(token)

@@ -1,5 +1,5 @@
 # The trial of limits with three copies of the limit and of the runs, so that shards move while their attempts run.
-# For trials. Run with: zactor sim configs/trials/limits-copies-trial.yaml
+# Run with: zactor sim tests/jobs/trial/limits-copies-trial.yaml
 include: limits-trial.yaml
 name: limits-copies-trial
 nodes:

@@ -10,6 +10,8 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from nodes.entities.limit.actor import StepLimiter
+from nodes.entities.limit.ledger import LedgerHolder
 from zactor import (
     Actor,
     Attempt,
@@ -28,6 +30,7 @@ from zactor import (
 )
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy
+from zactor.durability.permits.process import permits_of
 from zactor.workflows.messages import EraseRun, RetryRun
 
 SECOND_NS = 10**9
@@ -40,8 +43,8 @@ INTERVAL_EACH_NS = SECOND_NS // 2
 LATE_NS = INTERVAL_NS // 2
 """A start may be a quarter of an interval late, by a clock that is known within another quarter."""
 
-RUN_KEYS = 8
-MAILS_MAX = 4
+RUN_KEYS = 6
+MAILS_MAX = 3
 
 
 class Job(Message[None]):
@@ -132,11 +135,11 @@ class Site(Workload):
         self.exports: dict[str, bytes] = {}
         while True:
             with contextlib.suppress(Failure):
-                if self.rng.random() < 0.55:
+                if self.rng.random() < 0.4:
                     await self._visit(self.jobs[str(self.rng.randrange(RUN_KEYS))])
                 elif await self._do(self.mailer, CountMails()) < MAILS_MAX:
                     await self._do(self.mailer, self._job())
-            await self.sleep(0.22)
+            await self.sleep(0.18)
 
     async def _visit(self, run: Ref[Any]) -> None:
         status = await self._do(run, GetStatus())
@@ -144,7 +147,7 @@ class Site(Workload):
         if status is None or status.ended_ns:
             await self._do(run, start_of(self._job(), again=True))
         elif status.status == "parked":
-            await self._do(run, RetryRun() if lot < 0.4 else EraseRun())
+            await self._do(run, RetryRun() if lot < 0.6 else EraseRun())
         elif lot < 0.3:
             done = await self._disturb(run, lot)
             if status.waits_for.startswith("limit"):
@@ -170,8 +173,8 @@ class Site(Workload):
         return Job(
             tenant=rng.choice("aabc"),
             priority=rng.choice((0, 0, 1)),
-            takes_s=rng.choice((0.05, 0.05, 0.05, 1.5, 4.0)),
-            failures=rng.choice((0,) * 12 + (1, 2)),
+            takes_s=rng.choice((0.05, 0.05, 1.5, 4.0)),
+            failures=rng.choice((0,) * 8 + (1, 2)),
             timeout_s=rng.choice((60.0,) * 9 + (1.0,)),
         )
 
@@ -229,6 +232,33 @@ def _excess(calls: list[_Call], at_once: int, interval_ns: int) -> str:
         if now_ns - earlier.began_ns < gaps * interval_ns - LATE_NS:
             return f"{gaps + 1} attempts began within {(now_ns - earlier.began_ns) / 1e6:.0f} ms"
     return ""
+
+
+class NoPermitIsLost:
+    """No step goes on waiting for a permit that the limit counts as delivered. A later crash would hide that loss."""
+
+    is_local = True
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Compare the permits of a limit with the lines of their holders."""
+        for actor in actors.values():
+            if isinstance(actor, StepLimiter) and (limit := actor._cell.durable.shown_actor()) is not None:
+                for holder in limit._ledger().holders.values():
+                    if lost := _lost_tickets(holder, actor._cell.kernel.world.sim):
+                        return f"{holder.row.holder} waits for the permits {lost}, which the limit has given long ago"
+        return None
+
+
+def _lost_tickets(holder: LedgerHolder, sim: Any) -> list[int]:
+    origin = holder.row.origin
+    world = sim.processes[origin.process]
+    if not world.up or world.kernel.incarnation != origin.incarnation:
+        return []
+    (own,) = permits_of(world.kernel.cells[origin.actor]).holders.values()
+    if own._last is None or own._last.session != holder.row.session:
+        return []
+    delivered = (each.id for each in holder.permits.values() if 0 < each.told_in < holder.row.number)
+    return [ticket for ticket in delivered if ticket in own._lines.waiters]
 
 
 def all_jobs_have_ended(actors: Mapping[str, Actor]) -> str | None:

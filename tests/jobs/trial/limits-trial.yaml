@@ -1,5 +1,5 @@
 # Runs and a durable actor share one limit, while clients cancel, park, erase and restore their jobs.
-# For trials. Run with: zactor sim configs/trials/limits-trial.yaml
+# Run with: zactor sim tests/jobs/trial/limits-trial.yaml
 name: limits-trial
 nodes:
   crm:
@@ -17,5 +17,5 @@ sim:
   damage: 0
   without: [double, reorder]
   sometimes: [permits_freed, run_parked, run_retried, state_restored, waiter_cancelled, waiter_erased, waiter_restored]
-  judges: [./limited.py:AttemptsKeepTheLimit]
+  judges: [./limited.py:AttemptsKeepTheLimit, ./limited.py:NoPermitIsLost]
   settles: [./limited.py:all_jobs_have_ended]
