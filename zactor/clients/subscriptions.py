@@ -18,7 +18,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell
-from zactor.kernel.scheduler import Kernel
+from zactor.kernel.interface import ClientKernel
 from zactor.kernel.topics.missed import MissedCount
 from zactor.kernel.topics.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
@@ -143,7 +143,7 @@ class AsyncSubscription(Generic[M]):
             if feed.refusal:
                 raise UserError(feed.refusal)
 
-    def _join(self, kernel: Kernel) -> None:
+    def _join(self, kernel: ClientKernel) -> None:
         """Subscribe in the kernel of a run: the first one, or the next."""
         if self._has_ended:
             return

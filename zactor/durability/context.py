@@ -26,6 +26,7 @@ from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, Use
 from zactor.kernel.addresses import NotYet, channel_of
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.runtime import class_of
 from zactor.kernel.topics.publishing import check_topic
 from zactor.kernel.versions import read_message
@@ -75,7 +76,7 @@ class DurableContext:
 
     def __init__(self, cell: Cell) -> None:
         self.cell = cell
-        self._kernel = cell.kernel
+        self._kernel: RuntimeKernel = cell.kernel
         self._about = class_of(cell.kind)
         self.must_write = self._is_stepping = False
         self._interruption = ""

@@ -35,6 +35,7 @@ from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled
 from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
 from zactor.kernel.events import StepOwner, step_owner
 from zactor.kernel.formats.wire import IsDurable
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import Tap
 from zactor.limit import StepLimit
 from zactor.message import Message, Ref
@@ -60,7 +61,7 @@ class StepRunner:
 
     def __init__(self, cell: Cell, hold: Callable[..., None]) -> None:
         self._cell = cell
-        self._kernel = cell.kernel
+        self._kernel: RuntimeKernel = cell.kernel
         self._hold = hold
         self._jobs: dict[str, StepJob] = {}
         self._running: dict[StepJob, None] = {}

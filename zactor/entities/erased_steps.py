@@ -18,6 +18,7 @@ from zactor.durability.steps import ERASED, StepDue, job_of, name_in
 from zactor.durability.stored_errors import error_text
 from zactor.entities import rows
 from zactor.kernel.addresses import slot_of
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.versions import read_message
 from zactor.message import Message
 from zactor.values.stored import dumps, loads
@@ -41,7 +42,7 @@ class ErasedSteps:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        self._kernel = shard.cell.kernel
+        self._kernel: RuntimeKernel = shard.cell.kernel
 
     def load(self) -> None:
         """Go on with the steps that the term before has left."""

@@ -16,6 +16,7 @@ from zactor.entities import rows
 from zactor.errors import Failure
 from zactor.kernel.addresses import WAITING
 from zactor.kernel.cell import chain_of, sender_name
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
 from zactor.message import UNSIGNED, Message
 from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, Deed
@@ -144,7 +145,7 @@ class EntityRecorder(EntityTap):
     def __init__(self, host: EntityHost) -> None:
         super().__init__()
         self._host = host
-        self._kernel = host.cell.kernel
+        self._kernel: RuntimeKernel = host.cell.kernel
         self._recorder: Any = None
         self.segment = -1
         self._shared: set[str] = set()  # those that this segment has

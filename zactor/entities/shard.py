@@ -40,6 +40,7 @@ from zactor.entities.timers import ShardTimers
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import SLOTS, WAITING, NotServed, NotYet, OutOfOrder, channel_of, slot_of
 from zactor.kernel.cell import Cell, Mail
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, encode
 from zactor.values.codec import decode_any
@@ -91,7 +92,7 @@ class Shard:
         self.host = host
         self.store = store
         self.cell = host.cell
-        self._kernel = host.cell.kernel
+        self._kernel: RuntimeKernel = host.cell.kernel
         self.node = host.node
         self.title = f"a shard of {host.node}" if host.is_keyed else host.node
         self.entries = Entries({})

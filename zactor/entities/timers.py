@@ -25,6 +25,7 @@ from zactor.entities.store import NotCached
 from zactor.entities.timer_clock import TimerClock
 from zactor.errors import Corrupt, Failure
 from zactor.kernel.cell import Mail, Wait
+from zactor.kernel.interface import RuntimeKernel
 from zactor.message import encode
 from zactor.values.codec import decode_any
 
@@ -48,7 +49,7 @@ class ShardTimers:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        self._kernel = shard.cell.kernel
+        self._kernel: RuntimeKernel = shard.cell.kernel
         self._next: SortedDict[bytes, bytes] = SortedDict()
         self._cursor = FIRST_TIMED_ROW
         self.queued = ShardQueuedSteps(shard, self._add)

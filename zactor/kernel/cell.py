@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from zactor.context import ClusterClock
     from zactor.kernel.actors.dispatcher import Dispatcher
     from zactor.kernel.addresses import Sharding
+    from zactor.kernel.asking.routed import RoutedMessage
     from zactor.kernel.delivery.deferring import DeferredWork
     from zactor.kernel.runtime import DurableRuntime
     from zactor.kernel.scheduler import Kernel
@@ -118,7 +119,7 @@ class Wait(msgspec.Struct, eq=False):
     depth: int = 1  # the number of asks that wait for each other, this one included
     message: Message[Any] | None = None
     flags: int = 0
-    operation: Operation | None = None
+    operation: Operation | RoutedMessage | None = None  # the world's operation, or the call that a router attempts
     task: Task | None = None  # the handler that waits
     others: list[Task] | None = None  # further handlers that wait for the same result
     notify: Callable[[Wait], None] | None = None  # the callback of `Actor.then`, called if no handler waits

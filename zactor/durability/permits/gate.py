@@ -16,6 +16,7 @@ from zactor.durability.permits.lines import PermitWaiter, Release
 from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.permits.process import linked_limits, permits_of
 from zactor.kernel.cell import Cell
+from zactor.kernel.interface import RuntimeKernel
 from zactor.limit import StepLimit
 
 QUEUE_AFTER_NS = 500_000_000
@@ -26,7 +27,7 @@ class StepGate:
     """The attempts of one runner that wait for a permit or a thread."""
 
     def __init__(self, cell: Cell) -> None:
-        self._kernel = cell.kernel
+        self._kernel: RuntimeKernel = cell.kernel
         self.node = permits_of(cell)
         self._waiters: dict[str, dict[str, PermitWaiter]] = {}  # by owner, and by the idempotency key of the step
         self._thread_waiters: dict[str, Callable[[], None]] = {}

@@ -13,6 +13,7 @@ from zactor.durability.permits.holder import ANSWER_NS, PermitHolder
 from zactor.durability.permits.messages import ExchangePermits, HolderOrigin, PermitsWait
 from zactor.durability.permits.threads import StepThreads
 from zactor.kernel.cell import Cell
+from zactor.kernel.interface import RuntimeKernel
 from zactor.message import Ref
 from zactor.world import Threads
 
@@ -117,7 +118,7 @@ class LimitProcess:
 
     def __init__(self, actor: Actor) -> None:
         self._cell = actor._cell
-        self._kernel = actor._cell.kernel
+        self._kernel: RuntimeKernel = actor._cell.kernel
 
     def clock(self) -> int:
         """Return a number that stays the same as long as `now_ns` is the same clock."""

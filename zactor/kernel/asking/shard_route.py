@@ -338,7 +338,8 @@ class ShardRoute:
 
     def _answered(self, in_round: int, attempt: Wait) -> None:
         """Take the end of any attempt, in a turn of the router."""
-        routed: RoutedMessage = attempt.operation
+        routed = attempt.operation
+        assert isinstance(routed, RoutedMessage)
         error = attempt.error
         is_current = in_round == self._round
         if is_current:
