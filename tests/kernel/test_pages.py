@@ -15,14 +15,21 @@ def test_what_the_readme_shows_is_what_the_code_does() -> None:
     assert drawn(text) == text, "python -m tests.kernel.pages writes it again"
 
 
+def words_in(*files: str) -> set[str]:
+    paths = [ZACTOR.parent / file if file.startswith("nodes/") else ZACTOR / file for file in files]
+    return {word for path in paths for word in re.findall(r"\w+", path.read_text())}
+
+
 def test_the_reading_order_names_files_and_functions_that_exist() -> None:
     order = (ZACTOR / "README.md").read_text().partition("## Reading order")[2].partition("\n## ")[0]
     items = re.findall(r"^\d+\. `([\w/]+\.py)`: (.*(?:\n {3,}.*)*)", order, re.MULTILINE)
+    everywhere = words_in(*(file for file, _ in items))
     missing = []
     for file, text in items:
-        path = ZACTOR.parent / file if file.startswith(("nodes/", "zactor/")) else ZACTOR / file
-        words = set(re.findall(r"\w+", path.read_text()))
-        missing += [f"{file}: {name}" for name in re.findall(r"`(?:\w+\.)?(?!py`)(\w+)`", text) if name not in words]
+        here = words_in(file, *re.findall(r"`([\w/]+\.py)`", text))
+        missing += [f"{file}: {name}" for name in re.findall(r"`([a-z_]+)`", text) if name not in here]
+        for name in re.findall(r"`(_?[A-Z][\w.]*)`", text):  # a class, or its method, may be in another item's file
+            missing += [f"{file}: {name}" for part in name.split(".") if part not in everywhere]
 
     assert len(items) > 20
     assert missing == []
