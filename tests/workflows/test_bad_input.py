@@ -84,8 +84,51 @@ def test_check_finds_the_usual_causes_of_a_run_that_differs(module_of):
                 await asyncio.gather(*[self.step(fetch) for name in names])
     """).Flow
     found = {each.message.partition(":")[0]: each.hint for each in escapes_in(flow)}
-    assert list(found) == ["time.time", "uuid.uuid4", "os.environ", "hash", "asyncio.gather", "the order of a set"]
-    assert "self.gather" in found["asyncio.gather"]
+    assert list(found) == ["time.time", "uuid.uuid4", "os.environ", "hash", "the order of a set"]
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("async with asyncio.TaskGroup(), asyncio.timeout(1): await asyncio.create_task(asyncio.sleep(1))", ""),
+        ("await self.patiently(fetch), await twice(self, function=functools.partial(fetch))", ""),
+        ("await self.patiently(lambda: time.time())", ""),
+        ("for each in (fetch, uuid.uuid4): await self.patiently(each)", ""),
+        ("await self.patiently(fetch), fetch()", "time.time"),
+        ("await self.patiently(functools.partial(print, fetch()))", "time.time"),
+        ("await self.also_itself(fetch)", "time.time"),
+        ("now = time.time(); await self.step(lambda: now)", "time.time"),
+        ("self.draw()", "uuid.uuid4"),
+        ("await asyncio.open_unix_connection('path')", "asyncio.open_unix_connection"),
+        ("await asyncio.to_thread(print)", "asyncio.to_thread"),
+        ("await asyncio.get_running_loop().run_in_executor(None, print)", "loop.run_in_executor"),
+        ("await asyncio.create_subprocess_exec('true')", "asyncio.create_subprocess_exec"),
+        ("await PLACES.acquire()", "the global Semaphore PLACES"),
+    ],
+)
+def test_check_accepts_tasks_and_what_only_runs_as_a_step(module_of, line, expected):
+    flow = module_of(f"""
+        import functools
+        PLACES = asyncio.Semaphore()
+        def fetch():
+            return time.time()
+        async def twice(flow, function):
+            return [await flow.patiently(function) for _ in "ab"]
+        class Flow(Workflow):
+            def draw(self):
+                return uuid.uuid4()
+            def own(self):
+                return self.draw()
+            async def patiently(self, function):
+                self.log.info("trying", name=function.__name__)
+                return await self.step(function, retries=10)
+            async def also_itself(self, function):
+                return function(), await self.step(function)
+            async def run(self, go: Go):
+                await self.patiently(self.own)
+                {line}
+    """).Flow
+    assert "".join(each.message.partition(":")[0] for each in escapes_in(flow)) == expected
 
 
 def test_check_finds_a_run_that_looks_at_files_or_calls_a_service_itself(module_of):

@@ -2,8 +2,8 @@
 
 Checked are the methods of a kind, and all functions and classes that they name in the same package or folder. A name is
 looked up in the loaded module, so that an alias hides nothing. A function that is given to `self.call`,
-`self.in_thread` or `self.step` may do anything. Calls by other ways, such as methods of a library's object, are found
-by `guarded` while a simulation runs.
+`self.in_thread` or `self.step` may do anything: see `step_uses.py`. Calls by other ways, such as methods of a library's
+object, are found by `guarded` while a simulation runs.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
+import inspect
 import sys
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -21,8 +22,10 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.plugins import registry
 from zactor.sim.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
+from zactor.sim.step_uses import Callee, Function, step_methods, step_nodes
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.model import Topology
+from zactor.workflows.loop.frames import PRIMITIVE_MODULES
 
 _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("time", "", ("localtime", "gmtime", "ctime", "process_time", "process_time_ns", "thread_time"), CLOCK),
@@ -45,7 +48,28 @@ _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
 
 STEP = "self.step(function, ...)"
 _IN_A_WORKFLOW = {CLOCK: "self.wall_ns() and self.sleep(...)", DISK: STEP, THREAD: STEP, MESSAGES: STEP}
-_TASKS = ("asyncio.gather", "asyncio.create_task", "asyncio.wait", "asyncio.as_completed", "asyncio.TaskGroup")
+_ON_THE_LOOP = frozenset(
+    f"asyncio.{name}" for name in ("sleep", "wait_for", "timeout", "create_task", "gather", "get_running_loop")
+)
+"""The names that are forbidden to other actors, and work on the loop of a run."""
+
+_LOOP_METHODS = frozenset(
+    (
+        "run_in_executor",
+        "subprocess_exec",
+        "subprocess_shell",
+        "create_connection",
+        "create_server",
+        "create_datagram_endpoint",
+        "getaddrinfo",
+        "sock_connect",
+        "add_reader",
+        "add_writer",
+    )
+)
+"""The usual methods of an event loop that a run is refused."""
+
+_ALL_TASKS = importlib.import_module("asyncio").all_tasks
 _FILE_QUERIES = ("exists", "isfile", "isdir", "getsize", "getmtime")
 _OF_A_PROCESS = {
     "hash": hash,
@@ -54,11 +78,24 @@ _OF_A_PROCESS = {
     **{f"os.{name}": getattr(importlib.import_module("os"), name) for name in ("getcwd", "stat", "walk")},
     **{f"os.path.{name}": getattr(importlib.import_module("os.path"), name) for name in _FILE_QUERIES},
     "glob.glob": importlib.import_module("glob").glob,
-    **{name: getattr(importlib.import_module("asyncio"), name.partition(".")[2]) for name in _TASKS},
 }
 """Further names that a workflow must not use, since another process gets other values of them."""
 
 _CLIENTS = {
+    "asyncio": (
+        "open_connection",
+        "open_unix_connection",
+        "start_server",
+        "start_unix_server",
+        "create_subprocess_exec",
+        "create_subprocess_shell",
+        "run_coroutine_threadsafe",
+        "wrap_future",
+        "new_event_loop",
+    ),
+    "anyio": ("connect_tcp", "connect_unix", "create_tcp_listener", "run_process", "open_process", "open_file", "run"),
+    "anyio.to_thread": ("run_sync",),
+    "anyio.to_process": ("run_sync",),
     "requests": ("get", "post", "put", "patch", "delete", "head", "request", "Session"),
     "httpx": ("get", "post", "put", "patch", "delete", "head", "request", "stream", "Client", "AsyncClient"),
     "aiohttp": ("request", "ClientSession"),
@@ -89,14 +126,48 @@ def escapes_in(kind: type[Actor]) -> Iterator[Diagnostic]:
     house = sys.modules[kind.__module__]
     todo: list[Any] = [each for each in kind.__mro__ if _is_near(each, house)]
     seen = set(map(id, todo))
+    classes = [(each, _definition(each)) for each in todo if hasattr(kind, "_declare_handlers")]
+    steps = step_methods(
+        [
+            Callee(method, True, partial(_callee, kind, sys.modules[base.__module__]))
+            for base, definition in classes
+            for method in getattr(definition, "body", ())
+            if isinstance(method, Function)
+        ]
+    )
     while todo:
         piece = todo.pop(0)
-        look = _Look(sys.modules[piece.__module__], piece.__qualname__, is_replayed=hasattr(kind, "_declare_handlers"))
+        look = _Look(sys.modules[piece.__module__], piece.__qualname__, kind, steps)
         yield from look.found
         for other in look.named:
             if id(other) not in seen and _is_near(other, house):
                 seen.add(id(other))
                 todo.append(other)
+
+
+def _definition(piece: Any) -> ast.AST | None:
+    """Return the source of a function or a class that `_is_near` its kind."""
+    _lines, tree = _source(str(sys.modules[piece.__module__].__file__))
+    return _piece(tree, piece.__qualname__.split("."))
+
+
+def _callee(kind: type, module: ModuleType, called: ast.expr) -> Callee | None:
+    """Return the helper that some code of a module calls: a function near the kind, or a method of the kind."""
+    is_bound = False
+    match called:
+        case ast.Name(id=name):
+            function = vars(module).get(name)
+        case ast.Attribute(value=ast.Name(id=owner), attr=name) if isinstance(vars(module).get(owner), ModuleType):
+            function = getattr(vars(module)[owner], name, None)
+        case ast.Attribute(value=ast.Name(), attr=name):
+            function = inspect.getattr_static(kind, name, None)
+            is_bound = not isinstance(function, staticmethod)
+        case _:
+            return None
+    definition = _definition(function) if _is_near(function, sys.modules[kind.__module__]) else None
+    if not isinstance(definition, Function):
+        return None
+    return Callee(definition, is_bound, partial(_callee, kind, sys.modules[function.__module__]))
 
 
 def _is_near(piece: Any, house: ModuleType) -> bool:
@@ -114,8 +185,10 @@ def _is_near(piece: Any, house: ModuleType) -> bool:
 class _Look(ast.NodeVisitor):
     """Visits one function or class, and collects its forbidden calls and the functions and classes that it names."""
 
-    def __init__(self, module: ModuleType, name: str, *, is_replayed: bool) -> None:
-        self._is_replayed = is_replayed
+    def __init__(self, module: ModuleType, name: str, kind: type, steps: set[Function]) -> None:
+        self._is_replayed = hasattr(kind, "_declare_handlers")
+        self._find = partial(_callee, kind, module)
+        self._in_steps: set[ast.AST] = set()
         self._sets: set[str] = set()  # the variables that were given a set
         self.found: list[Diagnostic] = []
         self.named: list[Any] = []
@@ -125,9 +198,12 @@ class _Look(ast.NodeVisitor):
         self._path = [name]
         piece = _piece(tree, name.split("."))
         if isinstance(piece, ast.ClassDef):  # the body outside of methods runs at import
-            steps = _steps_in(piece) if is_replayed else ()
+            if self._is_replayed and not any(base.__qualname__ == name for base in kind.__mro__):
+                steps = step_methods(
+                    [Callee(each, True, self._find) for each in piece.body if isinstance(each, Function)]
+                )
             for each in piece.body:
-                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each.name not in steps:
+                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each not in steps:
                     self._look_into(each)
         elif isinstance(piece, ast.FunctionDef | ast.AsyncFunctionDef):
             self._path = name.split(".")[:-1]
@@ -146,15 +222,19 @@ class _Look(ast.NodeVisitor):
                 self._sets.update(each.id for each in node.targets if isinstance(each, ast.Name))
         self._known = {name: value for name, value in outer.items() if name not in own}
         body = function.body if isinstance(function.body, list) else [function.body]
-        steps = _steps_in(function) if self._is_replayed else ()
         if not isinstance(function, ast.Lambda):
+            if self._is_replayed:
+                self._in_steps |= step_nodes(function, self._find)
             self._path.append(function.name)
         for each in body:
-            if getattr(each, "name", None) not in steps:
-                self.visit(each)
+            self.visit(each)
         if not isinstance(function, ast.Lambda):
             self._path.pop()
         self._known = outer
+
+    def visit(self, node: ast.AST) -> None:
+        if node not in self._in_steps:
+            super().visit(node)
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> None:
         self._look_into(node)
@@ -181,7 +261,7 @@ class _Look(ast.NodeVisitor):
 
     def _is_set(self, node: ast.expr) -> bool:
         if isinstance(node, ast.Call):
-            return any(self._meaning(node.func)[0] is kind for kind in (set, frozenset))
+            return any(self._meaning(node.func)[0] is kind for kind in (set, frozenset, _ALL_TASKS))
         return isinstance(node, ast.Set | ast.SetComp) or (isinstance(node, ast.Name) and node.id in self._sets)
 
     def visit_Import(self, node: ast.Import) -> None:
@@ -206,6 +286,13 @@ class _Look(ast.NodeVisitor):
         methods = _PATH_METHODS | _PATH_QUERIES if self._is_replayed else _PATH_METHODS
         if isinstance(function, ast.Attribute) and function.attr in methods and self._is_path(function.value):
             self._add(node, f"pathlib.Path.{function.attr}", DISK)
+        if (
+            self._is_replayed
+            and isinstance(function, ast.Attribute)
+            and function.attr in _LOOP_METHODS
+            and "loop" in ast.unparse(function.value).lower()
+        ):
+            self._add(node, f"loop.{function.attr}", STEP)
         self.visit(function)
         for argument in node.args[1:] if is_door else node.args:
             self.visit(argument)
@@ -230,6 +317,10 @@ class _Look(ast.NodeVisitor):
         by_value, by_owner = _forbidden()
         name = node.attr if isinstance(node, ast.Attribute) else node.id
         reached = by_owner.get((id(owner), name)) or by_value.get(id(value))
+        if self._is_replayed and reached is not None and reached[0] in _ON_THE_LOOP:
+            return True
+        if self._is_replayed and type(value).__module__ in PRIMITIVE_MODULES:
+            reached = f"the global {type(value).__name__} {name}", "one that `run` makes"
         if reached is None and self._is_replayed:
             reached = next(
                 ((shown, STEP) for shown, each in (_OF_A_PROCESS | _clients()).items() if each is value), None
@@ -256,7 +347,6 @@ class _Look(ast.NodeVisitor):
         where, message = ".".join(self._path), f"{name}: an actor cannot use it in a simulation"
         if self._is_replayed:
             message, instead = f"{name}: a replay of a workflow would differ", _IN_A_WORKFLOW.get(instead, instead)
-            instead = "self.gather(...) or self.first(...)" if name in _TASKS else instead
         self.found.append(Diagnostic(self._file, node.lineno, column, where, message, f"; use {instead}", line))
 
 
@@ -264,14 +354,6 @@ def _clients() -> dict[str, Any]:
     """Return those of `_CLIENTS` that were imported, by their names."""
     loaded = ((module, name) for module, names in _CLIENTS.items() if module in sys.modules for name in names)
     return {f"{module}.{name}": getattr(sys.modules[module], name, None) for module, name in loaded}
-
-
-def _steps_in(piece: ast.AST) -> set[str]:
-    """Return the last names of the functions that are given to `step`, such as `charge` for `self.charge`."""
-    calls = [
-        each for each in ast.walk(piece) if isinstance(each, ast.Call) and getattr(each.func, "attr", "") == "step"
-    ]
-    return {getattr(each.args[0], "attr", getattr(each.args[0], "id", "")) for each in calls if each.args}
 
 
 @cache

@@ -1,18 +1,23 @@
 """The guard of simulations: an actor that uses the real clock, randomness, threads, sockets or files gets an error.
 
 Inside `guarded`, these functions are replaced by others that check their caller. Calls of Python's library count as
-calls of its caller, so `uuid.uuid4()` is found in the actor; zactor itself may use everything. Names that a module
-imported with `from time import time` are replaced, too. So is `datetime`, by a class that makes the same objects.
+calls of its caller, so `uuid.uuid4()` is found in the actor; zactor itself may use everything.
+
+Refusing all other callers would shut out each library that stamps a time or draws an id, and most steps. So installed
+packages and steps get virtual clocks and dice, which follow from the seed.
+
+`datetime.now` is replaced within its class. Another class in the place of `datetime` would break pydantic, and each
+other library that knows types by their identity.
 """
 
 from __future__ import annotations
 
 import builtins
-import contextvars
+import ctypes
 import datetime
-import inspect
+import functools
+import gc
 import io
-import itertools
 import os
 import random
 import socket
@@ -21,14 +26,16 @@ import sys
 import sysconfig
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from types import FrameType, FunctionType
-from typing import Any
+from types import ClassMethodDescriptorType, FrameType, FunctionType, MethodType
+from typing import Any, NamedTuple
 
-from zactor.errors import Cancelled, ZactorError
-from zactor.world import Call, CallCancelled, InThread, Iterate, as_result
+from zactor.errors import ZactorError
+from zactor.kernel.events import step_owner
+from zactor.sim.heap import WALL_NS
 
 
 class SimulationEscape(ZactorError):
@@ -60,85 +67,70 @@ FORBIDDEN: list[tuple[Any, tuple[str, ...], str]] = [
 """The owner, the names of its forbidden functions, and the replacement to suggest."""
 
 DATES: list[tuple[type, tuple[str, ...]]] = [
-    (datetime.datetime, ("now", "utcnow", "today")),
+    (datetime.datetime, ("now", "utcnow")),
     (datetime.date, ("today",)),
 ]
-"""Classes with methods that read the clock. Such methods cannot be replaced, so the whole class is."""
+"""Classes with methods that read the clock."""
+
+_SECRETS = "random._urandom"
+"""The source of the module `secrets`. It is virtual for actors, too: their tokens must not come from `self.rng`."""
+
+_UNWATCHED = ("logging", "structlog", "importlib")
+"""Packages whose calls are real. No actor sees the time of a log event, and only the first seed makes an import."""
+
+_CALLS_STEPS = "_outcome_of"
+"""The function of `stand_ins.py` that calls a step, which may be `uuid.uuid4` itself."""
 
 
 StandIns = dict[Callable[..., Any], Callable[..., Any]]
 """Replacements for coroutines of libraries in simulations: plain functions with the same arguments."""
 
-_slept_s: list[float] = []
-"""Has one entry while `timed_stand_in` runs."""
+sleeps_s: list[float] = []
+"""While `timed_stand_in` calls a function, this has the seconds that the function has slept."""
+
+READ_NS = 1_000
+"""The virtual clocks gain this with each reading, so that no duration is 0, and a loop that watches the time ends."""
 
 
-def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
-    """Return what `self.call` or `self.in_thread` gives. Functions run at once; coroutines need a stand-in."""
-    if isinstance(operation, Iterate):  # the steps of a generator share their context variables
-        return _outcome_of(operation, stand_ins)
-    return contextvars.copy_context().run(_outcome_of, operation, stand_ins)  # as a thread or a task has its own
+class _Watch:
+    """One `guarded` block, with its virtual clocks and dice."""
+
+    def __init__(self, is_on: Callable[[], bool], now_ns: Callable[[], int], seed: int) -> None:
+        self.is_on = is_on
+        self.thread = threading.get_ident()
+        self.escapes: list[str] = []
+        self.rng = random.Random(f"{seed}/libraries")  # noqa: S311
+        self._now_ns = now_ns
+        self._gain_ns = 0
+
+    def monotonic_ns(self) -> int:
+        self._gain_ns += READ_NS
+        return self._now_ns() + int(sum(sleeps_s) * 1e9) + self._gain_ns
+
+    def wall_s(self) -> float:
+        return (WALL_NS + self.monotonic_ns()) / 1e9
 
 
-def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
-    function = stand_ins.get(operation.function, operation.function)
-    try:
-        if isinstance(operation, Iterate):
-            return _iterated(operation, function, stand_ins), None
-        value = function(*operation.values, **operation.keywords)
-        return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
-    except BaseException as error:
-        is_result = isinstance(error, Exception | SystemExit | Cancelled) or type(error).__name__ == "CancelledError"
-        if not is_result:  # Ctrl-C, or a test that ends itself
-            raise
-        if isinstance(operation, Call) and not isinstance(error, Exception | SystemExit | Cancelled):
-            return None, CallCancelled("the coroutine was cancelled")
-        if isinstance(operation, InThread) and operation.threads is not None and operation.threads.on_error:
-            operation.threads.on_error(error)
-        return None, as_result(error)
+_watches: list[_Watch] = []
+
+_VIRTUAL: dict[str, Callable[..., Any]] = {
+    "time.time": _Watch.wall_s,
+    "time.time_ns": lambda watch: WALL_NS + watch.monotonic_ns(),
+    **dict.fromkeys(("time.monotonic", "time.perf_counter"), lambda watch: watch.monotonic_ns() / 1e9),
+    **dict.fromkeys(("time.monotonic_ns", "time.perf_counter_ns"), _Watch.monotonic_ns),
+    **dict.fromkeys(("os.urandom", "os.getrandom", _SECRETS), lambda watch, size, *_: watch.rng.randbytes(size)),
+    "datetime.now": lambda watch, kind, tz=None: kind.fromtimestamp(watch.wall_s(), tz),
+    "datetime.utcnow": lambda watch, kind: kind.fromtimestamp(watch.wall_s(), datetime.UTC).replace(tzinfo=None),
+    "date.today": lambda watch, kind: kind.fromtimestamp(watch.wall_s()),
+}
+"""What an installed package or a step gets instead of a function. Those of `random` come from the watch's `rng`."""
 
 
-def timed_stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[int, Any, BaseException | None]:
-    """Do `stand_in`, in which `time.sleep` only counts. Return the nanoseconds that it has slept, and its outcome."""
-    _slept_s.append(0.0)
-    try:
-        value, error = stand_in(operation, stand_ins)
-    finally:
-        slept_s = _slept_s.pop()
-    return int(slept_s * 1e9), value, error
+class _Caller(NamedTuple):
+    """The code that has called a guarded function. `place` is the nearest line of a user, or ""."""
 
-
-def _iterated(operation: Iterate, function: Callable[..., Any], stand_ins: StandIns) -> list[Any] | None:
-    """Do a step of `self.iterate`. A blocking generator runs as it is; an asynchronous one needs a stand-in."""
-    iteration = operation.iteration
-    if operation.is_last:
-        return getattr(iteration.state, "close", lambda: None)()
-    if iteration.state is None:
-        source = function(*operation.values, **operation.keywords)
-        is_async = inspect.isawaitable(source) or hasattr(source, "__aiter__")
-        iteration.state = iter(_instead_of(source, stand_ins, "iterate") if is_async else source)
-    return list(itertools.islice(iteration.state, 1))
-
-
-def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> Any:
-    """Call the stand-in of the function of a coroutine or an async generator, with the same arguments."""
-    name = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
-    frame = getattr(awaitable, "cr_frame", None) or getattr(awaitable, "ag_frame", None)
-    if frame is not None:
-        code, known = frame.f_code, dict(frame.f_locals)
-        if inspect.iscoroutine(awaitable):
-            awaitable.close()
-        for function, instead in stand_ins.items():
-            if getattr(function, "__code__", None) is code:
-                signature = inspect.signature(function, follow_wrapped=False)
-                given = {  # the stand-in may not have the parameters that the actor leaves out
-                    each.name: known[each.name]
-                    for each in signature.parameters.values()
-                    if known[each.name] is not each.default
-                }
-                arguments = inspect.BoundArguments(signature, given)
-                return instead(*arguments.args, **arguments.kwargs)
-    raise SimulationEscape(f"self.{method}({name}) needs a stand-in here: stand_ins[{name}] = function")
+    place: str
+    is_package: bool
 
 
 def _always() -> bool:
@@ -146,86 +138,176 @@ def _always() -> bool:
 
 
 @contextmanager
-def guarded(is_on: Callable[[], bool] = _always) -> Iterator[list[str]]:
-    """Raise `SimulationEscape` where an actor makes a forbidden call. Each call is also added to the list, as the actor
-    may catch the error.
+def guarded(
+    is_on: Callable[[], bool] = _always, now_ns: Callable[[], int] = lambda: 0, seed: int = 0
+) -> Iterator[list[str]]:
+    """Raise `SimulationEscape` where an actor makes a forbidden call.
 
-    While `is_on` returns False, all calls are allowed.
+    Each such call is also added to the list, as the actor may catch the error. While `is_on` returns False, all calls
+    are real. `now_ns` and `seed` are the sources of the virtual clocks and dice.
     """
-    escapes: list[str] = []
-    replaced: list[tuple[Any, str, Any]] = []
-    guards: dict[int, Any] = {}
-    for owner, names, instead in FORBIDDEN:
-        for name in names:
-            if hasattr(owner, name):
-                original = getattr(owner, name)
-                guard = _guard(f"{owner.__name__}.{name}", original, instead, escapes, is_on)
-                guards[id(original)] = guard
-                replaced.append((owner, name, original))
-                setattr(owner, name, guard)
-    for kind, names in DATES:
-        found = {name: _guard(f"{kind.__name__}.{name}", getattr(kind, name), CLOCK, escapes, is_on) for name in names}
-        guards[id(kind)] = _with_guards(kind, found)
-        replaced.append((datetime, kind.__name__, kind))
-        setattr(datetime, kind.__name__, guards[id(kind)])
-    for module in list(sys.modules.values()):
-        if not _is_foreign(getattr(module, "__file__", None) or _OWN):
-            continue
-        for name, value in list(vars(module).items()):
-            if id(value) in guards:
-                replaced.append((module, name, value))
-                setattr(module, name, guards[id(value)])
+    watch = _Watch(is_on, now_ns, seed)
+    if not _watches:
+        _install(is_guarded=True)
+    _watches.append(watch)
     try:
-        yield escapes
+        yield watch.escapes
     finally:
-        for owner, name, original in replaced:
-            setattr(owner, name, original)
+        _watches.remove(watch)
+        if not _watches:
+            _install(is_guarded=False)
 
 
-def _guard(name: str, original: Callable[..., Any], instead: str, escapes: list[str], is_on: Callable[[], bool]) -> Any:
-    def guard(*values: Any, **named: Any) -> Any:
-        if _slept_s and name == "time.sleep" and is_on():
-            _slept_s[-1] += max(0, *values)
+def escape(because: str) -> SimulationEscape:
+    """Return the error for the calling line of a user. The test fails by it even if the code catches it."""
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)) if _is_foreign(frame.f_code.co_filename))
+    text = next((f"{frame.f_code.co_filename}:{frame.f_lineno}: {because}" for frame in frames), because)
+    if _watches:
+        _watches[-1].escapes.append(text)
+    return SimulationEscape(text)
+
+
+# --- the guards
+class _Guard:
+    """Stands for a forbidden function. It outlives `guarded` in each module that was imported meanwhile.
+
+    It is no function of Python, since `timer = time.monotonic` in the body of a class must not become a method.
+    """
+
+    def __init__(self, name: str, original: Callable[..., Any], instead: str) -> None:
+        functools.update_wrapper(self, original)
+        self._name = name
+        self._original = original
+        self._instead = instead
+
+    def __get__(self, owner: object, _kind: type | None = None) -> Any:
+        is_method = isinstance(self._original, FunctionType | ClassMethodDescriptorType)
+        return MethodType(self, owner) if is_method and owner is not None else self
+
+    def __call__(self, /, *values: Any, **named: Any) -> Any:
+        watch = _watches[-1] if _watches else None
+        if watch is None or not watch.is_on() or watch.thread != threading.get_ident():
+            return self._original(*values, **named)
+        name = self._name
+        if name == "time.sleep" and (sleeps_s or step_owner.get()):
+            if sleeps_s:
+                sleeps_s[-1] += max(0, *values)
             return None
-        place = _culprit(sys._getframe(1)) if is_on() else None
-        if place is not None:
-            escapes.append(f"{place}: {name}: an actor cannot use it in a simulation; use {instead}")
-            raise SimulationEscape(escapes[-1])
-        return original(*values, **named)
-
-    assert isinstance(guard, FunctionType)
-    return guard
-
-
-def _with_guards(kind: type, guards: dict[str, Any]) -> type:
-    """Return a class that replaces another: it makes objects of that one, and counts them as its own."""
-
-    class Stand(type):
-        def __call__(cls, *values: Any, **named: Any) -> Any:
-            return kind(*values, **named)
-
-        def __instancecheck__(cls, value: Any) -> bool:
-            return isinstance(value, kind)
-
-        def __subclasscheck__(cls, other: type) -> bool:
-            return issubclass(other, kind)
-
-    return Stand(kind.__name__, (kind,), {name: staticmethod(guard) for name, guard in guards.items()})
+        caller = _caller_of(sys._getframe(1))
+        if caller.is_package or (caller.place and (step_owner.get() or name == _SECRETS)):
+            if name in _VIRTUAL:
+                return _VIRTUAL[name](watch, *values, **named)
+            if name.startswith("random."):
+                return getattr(watch.rng, name.removeprefix("random."))(*values, **named)
+        if not caller.place or (caller.is_package and _reads_package(name, values)):
+            return self._original(*values, **named)
+        if step_owner.get():
+            raise escape(
+                f"{name}: a step cannot use it in a simulation; it needs a stand-in: stand_ins[function] = other"
+            )
+        raise escape(f"{name}: an actor cannot use it in a simulation; use {self._instead}")
 
 
-def _culprit(frame: FrameType | None) -> str | None:
-    """Return the place in foreign code that made the call, directly or through Python's library; None if zactor did."""
+def _reads_package(name: str, values: tuple[Any, ...]) -> bool:
+    """Return whether a call opens a file that was installed, as libraries do for their data and their plugins."""
+    return name.endswith(".open") and bool(values) and _is_installed(str(values[0]))
+
+
+def _caller_of(frame: FrameType | None) -> _Caller:
+    """Return who has made a call, directly or through Python's library. zactor, an import and a log are nobody."""
+    is_package = False
     while frame is not None:
         file = frame.f_code.co_filename
-        if frame.f_globals.get("__name__", "").partition(".")[0] in ("logging", "structlog"):
-            return None  # the time of a log event reaches no actor
+        if frame.f_globals.get("__name__", "").partition(".")[0] in _UNWATCHED:
+            return _Caller("", is_package=False)
+        if file.startswith(_OWN):
+            break
         if _is_foreign(file):
-            return f"{file}:{frame.f_lineno}"
-        if file.startswith((_OWN, "<frozen importlib")):  # an import opens files, under pytest by `open`
-            return None
+            return _Caller(f"{file}:{frame.f_lineno}", is_package)
+        is_package = is_package or _is_installed(file)
         frame = frame.f_back
-    return None
+    return _Caller("", is_package or (frame is not None and frame.f_code.co_name == _CALLS_STEPS))
 
 
 def _is_foreign(file: str) -> bool:
-    return not file.startswith((_OWN, "<frozen", *_LIBRARIES))
+    return not (file.startswith((_OWN, "<frozen", *_LIBRARIES)) or _is_installed(file))
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_installed(file: str) -> bool:
+    """Return whether a file belongs to an installed package, also to one of `pip install --target`."""
+    if "/site-packages/" in file or "/dist-packages/" in file:
+        return True
+    folders = (os.path.abspath(each) + os.sep for each in sys.path)
+    return any(file.startswith(each) and _is_recorded(each, file.removeprefix(each)) for each in folders)
+
+
+def _is_recorded(folder: str, file: str) -> bool:
+    package = file.partition(os.sep)[0].removesuffix(".py")
+    return package.endswith(".dist-info") or package.lower() in _distributions_in(folder)
+
+
+@functools.cache
+def _distributions_in(folder: str) -> frozenset[str]:
+    return frozenset(each.name.partition("-")[0].lower() for each in Path(folder).glob("*.dist-info"))
+
+
+# --- putting the guards in place
+class _Replacement(NamedTuple):
+    """An attribute of a module or a class, without and with its guard."""
+
+    owner: Any
+    name: str
+    original: object
+    guard: object
+
+
+def _replacements() -> Iterator[_Replacement]:
+    for owner, names, instead in (*FORBIDDEN, (random, ("_urandom",), CHANCE)):
+        for name in names:
+            if (original := getattr(owner, name, None)) is not None:
+                yield _Replacement(owner, name, original, _Guard(f"{owner.__name__}.{name}", original, instead))
+
+
+def _date_replacements() -> Iterator[_Replacement]:
+    for kind, names in DATES:
+        for name in names:
+            original = vars(kind)[name]
+            yield _Replacement(kind, name, original, classmethod(_Guard(f"{kind.__name__}.{name}", original, CLOCK)))
+
+
+_FUNCTIONS = list(_replacements())
+_DATE_METHODS = list(_date_replacements())
+_BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
+
+_aliases_of_packages: dict[str, list[str]] = {}
+"""The names of forbidden functions in each installed module. Looking through all of them is too slow for each seed."""
+
+
+def _install(*, is_guarded: bool) -> None:
+    """Put the guards in the places of their functions, or take them away."""
+    for each in _FUNCTIONS:
+        if id(getattr(each.owner, each.name)) in _BY_IDENTITY:  # else a test has replaced it
+            setattr(each.owner, each.name, each.guard if is_guarded else each.original)
+    for each in _DATE_METHODS:
+        (attributes,) = gc.get_referents(vars(each.owner))  # a class of C refuses `setattr`
+        attributes[each.name] = each.guard if is_guarded else each.original
+        ctypes.pythonapi.PyType_Modified(ctypes.py_object(each.owner))
+    for module in list(sys.modules.values()):
+        names = getattr(module, "__dict__", {})
+        for name in _aliases_in(names):
+            if (known := _BY_IDENTITY.get(id(names.get(name)))) is not None:
+                names[name] = known.guard if is_guarded else known.original
+
+
+def _aliases_in(names: dict[str, Any]) -> list[str]:
+    """Return the names that a module of a user or a package has imported, as by `from time import time`."""
+    file = names.get("__file__") or _OWN
+    if file in _aliases_of_packages:
+        return _aliases_of_packages[file]
+    is_foreign = _is_foreign(file)
+    is_watched = is_foreign or (not file.startswith(_OWN) and _is_installed(file))
+    aliases = [name for name, value in list(names.items()) if id(value) in _BY_IDENTITY] if is_watched else []
+    if not is_foreign:
+        _aliases_of_packages[file] = aliases
+    return aliases

@@ -228,7 +228,7 @@ def run(
     enabled = gc.isenabled()
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:
-        with guarded() as escapes:
+        with guarded(now_ns=whole.now_ns, seed=plan.seed) as escapes:
             return whole.run(escapes)
     finally:
         whole.close()
@@ -292,6 +292,9 @@ class _Run:
         self._marks: Counter[str] = Counter(dict.fromkeys(self._trial.sometimes, 0))
         if self._marks:
             sim.listen.append(self._mark)
+
+    def now_ns(self) -> int:
+        return self._sim.now_ns
 
     def close(self) -> None:
         """Free all memory of the simulation."""

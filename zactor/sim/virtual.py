@@ -19,8 +19,10 @@ from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.disk import MemoryDisk
-from zactor.sim.escapes import StandIns, stand_in
+from zactor.sim.escapes import StandIns
 from zactor.sim.heap import WALL_NS, Heap
+from zactor.sim.stand_ins import AsyncStep, stand_in
+from zactor.sim.step_loop import StepLoop
 from zactor.sim.world import Log
 from zactor.units import TimeSpan, to_ns
 from zactor.world import Call, Hear, InThread, Listen, Operation, Say, Write
@@ -86,6 +88,7 @@ class Virtual(Heap):
     def kill(self, process: str) -> None:
         """End a process between two events, as `kill -9` does. Its disk stays."""
         self.processes[process].up = False
+        self.processes[process].steps.unload()
         self._paused.pop(process, None)
         self.publish()
 
@@ -173,6 +176,7 @@ class VirtualWorld:
         self.kernel: Kernel
         self._alarm = 0
         self._cancelled: set[int] = set()
+        self.steps = StepLoop(self.now_ns, self._push, self._complete)
 
     def now_ns(self) -> int:
         return self.virtual.now_ns
@@ -247,13 +251,17 @@ class VirtualWorld:
                 value = self.virtual.disk.perform(operation)
         except Exception as problem:
             error = problem
+        if isinstance(value, AsyncStep):
+            self.steps.begin(token, value.awaitable)
+        else:
+            self._complete(token, value, error, SYNC_NS if type(operation).__name__.startswith("Sync") else DISK_NS)
 
+    def _complete(self, token: int, value: Any, error: BaseException | None, span_ns: int = DISK_NS) -> None:
         def complete() -> None:
             if self.up and token not in self._cancelled:
                 self.kernel.complete(token, value, error)
             self._cancelled.discard(token)
 
-        span_ns = SYNC_NS if type(operation).__name__.startswith("Sync") else DISK_NS
         self._push(self.virtual.now_ns + span_ns, complete)
 
     def overwrite(self, folder: str, file: str, data: bytes) -> None:
@@ -262,6 +270,7 @@ class VirtualWorld:
 
     def cancel(self, token: int) -> None:
         self._cancelled.add(token)
+        self.steps.cancel(token)
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         self.virtual.logs.append((level, node, event, fields))

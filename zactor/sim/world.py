@@ -29,9 +29,11 @@ from zactor.kernel.scheduler import Kernel
 from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine
-from zactor.sim.escapes import StandIns, timed_stand_in
+from zactor.sim.escapes import StandIns
 from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Network
+from zactor.sim.stand_ins import AsyncStep, timed_stand_in
+from zactor.sim.step_loop import StepLoop
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
 from zactor.sim.tracebacks import repeatable
 from zactor.storage.statefolder import StateNote, carry_out, noting
@@ -117,6 +119,7 @@ class Simulation(Heap):
         """Free all messages, which Python's garbage collector does not search."""
         for world in self.processes.values():
             world.up = False
+            world.steps.unload()
         for kernel in self._kernels:
             for cell in kernel.cells.values():
                 _end_tasks(cell)
@@ -127,6 +130,7 @@ class Simulation(Heap):
     def end(self, world: ProcessWorld) -> None:
         """End a process between two events. Its disk keeps what was written."""
         world.up = False
+        world.steps.unload()
         world.missed = None
         self.deaths += 1
         self.ends.append((self.now_ns, world.process))
@@ -192,6 +196,7 @@ class ProcessWorld:
         self._busy_ns = 0
         self._alarm = self._alarm_ns = 0
         self._cancelled: set[int] = set()
+        self.steps = StepLoop(lambda: sim.now_ns, self._plan_for_steps, self._complete_call)
         self.send = partial(sim.network.send, self)
         self._queues: dict[str, deque[tuple[int, Operation]]] = {}  # by folder: operations that run one after another
         self.kernel = Kernel(
@@ -374,8 +379,11 @@ class ProcessWorld:
             return
         machine, sim = self._machine, self.sim
         if isinstance(operation, Call | InThread):
-            slept_ns, *outcome = timed_stand_in(operation, sim.stand_ins)
-            sim.push(sim.now_ns + sim.knobs.disk_ns + slept_ns, self.complete, token, *outcome)
+            slept_ns, value, error = timed_stand_in(operation, sim.stand_ins)
+            if isinstance(value, AsyncStep):
+                self.steps.begin(token, value.awaitable)
+            else:
+                self._complete_call(token, value, error, slept_ns)
             return
         if isinstance(operation, PortOperation):
             self._use_port(token, operation)
@@ -502,6 +510,18 @@ class ProcessWorld:
 
     def cancel(self, token: int) -> None:
         self._cancelled.add(token)
+        self.steps.cancel(token)
+
+    def _complete_call(self, token: int, value: Any, error: BaseException | None, slept_ns: int = 0) -> None:
+        sim = self.sim
+        sim.push(sim.now_ns + sim.knobs.disk_ns + slept_ns, self.complete, token, value, error)
+
+    def _plan_for_steps(self, at_ns: int, event: Callable[[], None]) -> None:
+        def happen() -> None:
+            if not self._is_away(happen):
+                event()
+
+        self.sim.push(at_ns, happen)
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         if not self.up:

@@ -260,8 +260,8 @@ class Execution:
     def unread_failures(self) -> list[Future[Any]]:
         """Return the failed tasks whose errors the code has not read, the oldest task first."""
         unread: list[Any] = [each for each in (*self._unread, *self.loop.new_errors) if each._log_traceback]
-        tasks = [each for each in unread if isinstance(each, LoopTask | NumberedGathering)]
-        return sorted(tasks, key=lambda task: task.number)
+        unread.sort(key=lambda each: each.number)
+        return [each for each in unread if isinstance(each, LoopTask | NumberedGathering)]
 
     def _settle(self, promise: CommandPromise, turn: RunTurn) -> None:
         value = loads(turn.body) if turn.event == RETURNED else None

@@ -22,7 +22,7 @@ from zactor.workflows.ending import ContinueAsNew
 from zactor.workflows.history import SLEEP, TIMEOUT, RunCommand
 from zactor.workflows.loop.backports import install_backports
 from zactor.workflows.loop.driven import CALLBACKS_MAX, DrivenLoop
-from zactor.workflows.loop.frames import asyncio_function, waiting_frames
+from zactor.workflows.loop.frames import PRIMITIVE_MODULES, asyncio_function, waiting_frames
 from zactor.workflows.loop.set_order import has_fixed_order
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
 from zactor.workflows.user_code import first_place, global_name_of, place_of, place_of_caller
@@ -38,8 +38,6 @@ WARNINGS_MAX = 100
 
 _ROUNDING_S = 2e-6
 """A timer has whole microseconds, since a float has no more for the seconds since 1970."""
-
-_OF_PRIMITIVES = ("asyncio.locks", "asyncio.queues")
 
 install_backports()
 
@@ -181,7 +179,7 @@ class RunLoop(DrivenLoop):
 
     def check_new_future(self, caller: FrameType) -> None:
         """Park the run before it waits for a lock that runs share, or for futures without an order."""
-        if caller.f_globals.get("__name__") in _OF_PRIMITIVES:
+        if caller.f_globals.get("__name__") in PRIMITIVE_MODULES:
             self._check_primitive(caller.f_locals["self"])
         elif asyncio_function(caller) == "_wait" and not has_fixed_order(caller.f_locals["fs"]):
             hint = "make each future by asyncio.get_running_loop().create_future()"
@@ -241,6 +239,7 @@ class RunLoop(DrivenLoop):
     def warn_of_error(self, future: Future[Any]) -> None:
         """Log the error of a task that the run's code has not got."""
         error = future._exception
+        assert error is not None, "it has failed"
         place = place_of(error, self.module) or getattr(future, "place", "")
         self.warn("task_failed", place=place, exc_info=error)
 

@@ -23,8 +23,7 @@ from zactor.values.comparing import is_handle
 from zactor.values.copying import copied_with
 from zactor.workflows.arguments import is_plain_class
 from zactor.workflows.execution import Execution
-
-_OF_PRIMITIVES = ("asyncio.locks", "asyncio.queues")
+from zactor.workflows.loop.frames import PRIMITIVE_MODULES
 
 _own_attribute = object.__getattribute__
 
@@ -80,7 +79,7 @@ class ViewMaker(msgspec.Struct):
             return Table(self._copy(dict(value)))
         if isinstance(value, asyncio.Future):
             return _FutureView(value, self)
-        if kind.__module__ in _OF_PRIMITIVES or is_plain_class(kind, self.execution.loop.module):
+        if kind.__module__ in PRIMITIVE_MODULES or is_plain_class(kind, self.execution.loop.module):
             made = object.__new__(kind)
             self._copies[id(value)] = made  # before its attributes, which may lead back to it
             return with_attributes(made, self._copy(attributes_in(value)))

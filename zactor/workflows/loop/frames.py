@@ -13,6 +13,9 @@ from typing import Any
 WRAPPER_NAME = "_wrap_awaitable"
 """The name of asyncio's coroutine around an awaitable that is neither a coroutine nor a future."""
 
+PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
+"""The modules of asyncio's locks, semaphores, events, conditions and queues."""
+
 _HOLDERS = frozenset((CoroutineType, AsyncGeneratorType, CellType, list, tuple, dict, set, deque, asyncio.Queue))
 """The classes in which a run usually keeps coroutines that it has not begun."""
 

@@ -1,0 +1,92 @@
+"""Makes the calls of the outside in a stage: a function runs at once, and a test may give it a stand-in."""
+
+from __future__ import annotations
+
+import contextvars
+import inspect
+import itertools
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+from zactor.errors import Cancelled
+from zactor.kernel.events import step_owner
+from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
+from zactor.world import Call, CallCancelled, InThread, Iterate, as_result
+
+
+class AsyncStep(NamedTuple):
+    """Stands for the result of a step that has given an awaitable. The world runs that on its `StepLoop`."""
+
+    awaitable: Awaitable[Any]
+
+
+def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
+    """Return what `self.call` or `self.in_thread` gives. A coroutine needs a stand-in, unless it is a step."""
+    if isinstance(operation, Iterate):  # the steps of a generator share their context variables
+        return _outcome_of(operation, stand_ins)
+    return contextvars.copy_context().run(_outcome_of, operation, stand_ins)  # as a thread or a task has its own
+
+
+def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
+    function = stand_ins.get(operation.function, operation.function)
+    try:
+        if isinstance(operation, Iterate):
+            return _iterated(operation, function, stand_ins), None
+        value = function(*operation.values, **operation.keywords)
+        return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
+    except BaseException as error:
+        is_result = isinstance(error, Exception | SystemExit | Cancelled) or type(error).__name__ == "CancelledError"
+        if not is_result:  # Ctrl-C, or a test that ends itself
+            raise
+        if isinstance(operation, Call) and not isinstance(error, Exception | SystemExit | Cancelled):
+            return None, CallCancelled("the coroutine was cancelled")
+        if isinstance(operation, InThread) and operation.threads is not None and operation.threads.on_error:
+            operation.threads.on_error(error)
+        return None, as_result(error)
+
+
+def timed_stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[int, Any, BaseException | None]:
+    """Do `stand_in`, in which `time.sleep` only counts. Return the nanoseconds that it has slept, and its outcome."""
+    sleeps_s.append(0.0)
+    try:
+        value, error = stand_in(operation, stand_ins)
+    finally:
+        slept_s = sleeps_s.pop()
+    return int(slept_s * 1e9), value, error
+
+
+def _iterated(operation: Iterate, function: Callable[..., Any], stand_ins: StandIns) -> list[Any] | None:
+    """Do a step of `self.iterate`. A blocking generator runs as it is; an asynchronous one needs a stand-in."""
+    iteration = operation.iteration
+    if operation.is_last:
+        return getattr(iteration.state, "close", lambda: None)()
+    if iteration.state is None:
+        source = function(*operation.values, **operation.keywords)
+        is_async = inspect.isawaitable(source) or hasattr(source, "__aiter__")
+        iteration.state = iter(_instead_of(source, stand_ins, "iterate") if is_async else source)
+    return list(itertools.islice(iteration.state, 1))
+
+
+def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> Any:
+    """Call the stand-in of the function of a coroutine or an async generator, with the same arguments."""
+    name = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
+    frame = getattr(awaitable, "cr_frame", None) or getattr(awaitable, "ag_frame", None)
+    if frame is not None:
+        code, known = frame.f_code, dict(frame.f_locals)
+        for function, instead in stand_ins.items():
+            if getattr(function, "__code__", None) is code:
+                if inspect.iscoroutine(awaitable):
+                    awaitable.close()
+                signature = inspect.signature(function, follow_wrapped=False)
+                given = {  # the stand-in may not have the parameters that the actor leaves out
+                    each.name: known[each.name]
+                    for each in signature.parameters.values()
+                    if known[each.name] is not each.default
+                }
+                arguments = inspect.BoundArguments(signature, given)
+                return instead(*arguments.args, **arguments.kwargs)
+    if step_owner.get():
+        return AsyncStep(awaitable)
+    if inspect.iscoroutine(awaitable):
+        awaitable.close()
+    raise SimulationEscape(f"self.{method}({name}) needs a stand-in here: stand_ins[{name}] = function")
