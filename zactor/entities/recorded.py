@@ -97,7 +97,11 @@ class EntityTap:
             self.failed(error)
         elif kept is not None:
             _, body = kept
-            self.add("answer", "", "", body)
+            if self.deeds is not None and len(body) <= INLINE_BYTES:  # `add`, written out for each usual call
+                self.size += len(body) + DEED_BYTES
+                self.deeds.append(("answer", "", "", body))
+            else:
+                self.add("answer", "", "", body)
 
     def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:
         """Add the effects and the timers of a handler that has ended."""

@@ -248,7 +248,7 @@ class Shard:
         except Corrupt:
             return
         mail = self.host.feed(entity, request.message, request.mail.root, request.mail.cause)
-        if self._kernel.run_for(mail, entity.open) is not None:
+        if not entity.is_ready() and self._kernel.run_for(mail, entity.open) is not None:
             self.start.again_later()
             return
         if request.handler is not None:

@@ -82,7 +82,8 @@ class Routing:
         node = self._nodes.get(name)
         wire = message.name if message.__class__ is Opaque else message.wire
         is_usual = key and not (wire.startswith(_OWN_MESSAGES) or message._is_stream or self.ended_because)
-        if node is None or not is_usual or node.objection(place := colon + key):
+        place = colon + key
+        if node is None or not is_usual or node.objection(place):
             return kernel.ask(cell, target, message, timeout_ns)
         kernel.sequence = number = kernel.sequence + 1
         deadline_ns = kernel.world.now_ns() + timeout_ns
