@@ -219,6 +219,13 @@ def test_a_peer_of_the_version_before_gets_ordinary_letters(monkeypatch, older):
     assert [(letter.calls, letter.answers) for letter in market.letters()] == [(None, None)] * 6
 
 
+def test_an_older_client_that_was_forgotten_is_told_to_greet_again(monkeypatch):
+    market = Market(monkeypatch, older="client")
+    market.server.peers.lose(market.server.peers.links["@client"], "it was silent")
+
+    assert market.outcomes([market.ask("ada", Put())]) == [1]
+
+
 def test_a_damaged_bundle_ends_no_process(market):
     market.outcomes([market.ask(key, Put()) for key in ("ada", "bo", "cy")])
     whole = market.frames[0]
