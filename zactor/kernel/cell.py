@@ -130,6 +130,7 @@ class Wait(msgspec.Struct, eq=False):
     error: BaseException | None = None
     chain: Chain | None = None  # the line of parents, cached by `chain_of`
     reader: StreamInflow | StreamRelay | None = None  # if the answer is a stream
+    routed: RoutedMessage | None = None  # of an attempt of the router
     process: ClassVar[str] = ""  # the asker's process, as in `RemoteAsk`; "" means this process
 
     def __await__(self) -> Generator[Wait, None, Any]:

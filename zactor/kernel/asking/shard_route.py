@@ -263,7 +263,8 @@ class ShardRoute:
             # An attempt is pending like any ask. So a lost link, a deadline or an error ends it by itself.
             kernel.sequence = routed.newest = number = kernel.sequence + 1
             deadline_ns = now_ns + TELL_NS if routed.wait is None else routed.wait.deadline_ns
-            attempt = kernel.pending[number] = Wait(cell, number, deadline_ns, leader, None, 2, mail.message, 0, routed)
+            attempt = kernel.pending[number] = Wait(cell, number, deadline_ns, leader, None, 2, mail.message)
+            attempt.routed = routed
             attempt.chain = _BUNDLED
             attempt.notify = answered
             if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
@@ -313,7 +314,7 @@ class ShardRoute:
             self._flying[routed.number] = None
         routed.open += 1
         routed.newest = attempt.id
-        attempt.operation = routed
+        attempt.routed = routed
         attempt.notify = partial(self._answered, self._round)
         return True
 
@@ -338,7 +339,7 @@ class ShardRoute:
 
     def _answered(self, in_round: int, attempt: Wait) -> None:
         """Take the end of any attempt, in a turn of the router."""
-        routed = attempt.operation
+        routed = attempt.routed
         assert isinstance(routed, RoutedMessage)
         error = attempt.error
         is_current = in_round == self._round

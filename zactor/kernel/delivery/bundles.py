@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from msgspec import Raw
 
-from zactor.kernel.asking.routed import RoutedMessage
 from zactor.kernel.cell import Cell, Effect, Mail, RemoteAsk
 from zactor.kernel.connections.link import OPEN, PeerLink
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
@@ -96,8 +95,8 @@ def take_answers(kernel: Kernel, link: PeerLink, names: list[str], letter: Lette
         attempt: Any = pending.get(answer.id)
         if attempt is None:
             continue
-        routed = attempt.operation
-        is_awaited = routed.__class__ is RoutedMessage and routed.newest == answer.id and attempt.target.peer is link
+        routed = attempt.routed
+        is_awaited = routed is not None and routed.newest == answer.id and attempt.target.peer is link
         if not is_awaited or router.inputs:  # an answer must not pass the errors that came before it
             take_letter(link, names, letter_of_answer(letter, answer), 0, ())
             continue
