@@ -6,13 +6,15 @@ import asyncio
 import concurrent.futures
 import contextlib
 import gc
+import io
 import linecache
 import logging
+import pdb
 
 import anyio
 import pytest
 
-from tests.workflows.kinds import Approve, Declined, Go, Release, calls, charge, failures, fee
+from tests.workflows.kinds import Approve, Declined, Go, Release, Scripted, calls, charge, failures, fee
 from zactor import Cancelled, CancelRun
 from zactor.workflows import execution
 from zactor.workflows.loop import driven
@@ -145,6 +147,30 @@ def test_asyncio_sleep_is_durable_and_has_the_line_of_the_user(virtual, runs):
     assert runs.result(within=3000) == 3600
 
 
+def test_equal_times_end_together_as_in_asyncio(runs):
+    async def run(self, go):
+        tasks = [asyncio.create_task(asyncio.sleep(seconds)) for seconds in (2, 2, 2, 4)]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await tasks[-1]
+        return len(done)
+
+    runs.begin(run)
+    assert runs.result() == 3
+
+
+def test_the_debugger_stops_in_the_task_that_goes_on(runs):
+    async def work(seconds):
+        await asyncio.sleep(seconds)
+        return seconds
+
+    runs.begin(lambda self, go: asyncio.gather(work(3), work(2)))
+    shown = io.StringIO()
+    debugger = pdb.Pdb(stdin=io.StringIO("p seconds * 100\nc\n"), stdout=shown, nosigint=True, readrc=False)
+    Scripted._break_in_run(debugger)
+    assert runs.result() == [3, 2]
+    assert "-> return seconds\n(Pdb) 200" in shown.getvalue()
+
+
 def test_as_completed_begins_bare_coroutines_in_the_order_given(runs):
     async def run(self, go):
         for each in asyncio.as_completed([*(paid(self, cents) for cents in range(1, 40)), self.step(charge, 0)]):
@@ -174,6 +200,27 @@ def test_anyio_cancels_the_oldest_task_first(runs):
     runs.begin(run)
     runs.result()
     assert charged() == list(range(20))
+
+
+def test_first_in_a_loop_awaits_each_step_once_and_still_cancels_its_losers(runs, monkeypatch):
+    async def run(self, go):
+        pending = [self.step(charge, 0, retries=5, pause_s=2), *(self.sleep(60) for _ in range(10))]
+        receipts = []
+        for cents in range(1, 30):
+            pending.append(self.step(charge, cents))
+            index, receipt = await self.first(*pending)
+            receipts.append((await pending.pop(index), receipt))
+        await self.sleep(go.number)
+        return receipts
+
+    awaited = []
+    awaits = execution.Execution.awaits
+    monkeypatch.setattr(execution.Execution, "awaits", lambda *values: awaited.append(awaits(*values)))
+    failures.append(OSError())
+    runs.begin(run, number=4)
+
+    assert list(map(tuple, runs.result())) == [(f"receipt-{cents}",) * 2 for cents in range(1, 30)]
+    assert (len(calls), len(awaited)) == (30, 41)
 
 
 # --- bad input

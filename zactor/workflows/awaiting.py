@@ -23,6 +23,9 @@ from zactor.workflows.loop.tasks import DirectWait, LoopTask, Waiter
 if TYPE_CHECKING:
     from zactor.workflows.execution import Execution
 
+RACE_PARTS_MIN = 8
+"""Commands of one `first` from which it is a `Race`."""
+
 
 class Promise(DirectWait):
     """A result that comes later. It may be awaited several times."""
@@ -93,6 +96,8 @@ class CommandPromise(Promise):
 
     def add_waiter(self, waiter: Waiter) -> None:
         """Note the waiter, and with the first one that this is awaited."""
+        if self.waiters and self.execution.race is not None:  # else the order of the waiters would change
+            self.execution.race.leave()
         if not self.waiters:
             self.execution.awaits(self)
         self.waiters.append(waiter)
@@ -153,6 +158,53 @@ class Join(Promise):
                 part.remove_waiter(self)
 
 
+class Race(Promise):
+    """A `first` of many commands. Its value is the index of the winner.
+
+    A loop gives the losers to the next `first` at once. A `Join` would cancel all of them and await them again each
+    time, which takes quadratic time. So a race leaves its losers only at the end of its turn, unless it goes on.
+    """
+
+    __slots__ = ("parts", "task")
+
+    def __init__(self, execution: Execution) -> None:
+        Promise.__init__(self, execution)
+        self.parts: list[Any] = []
+        self.task = execution.loop.task
+
+    def wake(self, part: Promise, /) -> None:
+        """Take the winner out."""
+        if self.execution.race is not None:
+            self.execution.race.leave()
+        self.execution.race = self
+        index = self.parts.index(part)
+        del self.parts[index]
+        self.settle(index, None)
+
+    def go_on_with(self, awaitables: list[Any]) -> bool:
+        """Wait for these, if they are the losers so far, and then commands that nobody waits for. Else return False."""
+        new = awaitables[len(self.parts) :]
+        if not all(isinstance(each, CommandPromise) and not (each.is_done or each.waiters) for each in new):
+            return False
+        self.parts += new
+        if self.parts != awaitables or len(set(new)) != len(new):
+            del self.parts[len(self.parts) - len(new) :]
+            return False
+        self.execution.race = None
+        self.is_done = False
+        for part in new:
+            part.add_waiter(self)
+        return True
+
+    def leave(self) -> None:
+        """Wait for no part any more."""
+        if self.execution.race is self:
+            self.execution.race = None
+        for part in self.parts:
+            part.remove_waiter(self)
+        self.parts = []
+
+
 async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], return_exceptions: bool) -> list[Any]:
     """Wait for all awaitables. Unlike in asyncio, the first error cancels the others, and waits for their ends."""
     parts = _promises(execution, "gather", awaitables)
@@ -170,9 +222,28 @@ async def first(execution: Execution, awaitables: tuple[Awaitable[Any], ...]) ->
     """Wait for one awaitable. The others are cancelled, and their compensations are over when this returns."""
     if not awaitables:
         raise TypeError("self.first takes at least one awaitable; with none it would wait for ever")
+    if len(awaitables) >= RACE_PARTS_MIN and (race := _race_of(execution, list(awaitables))) is not None:
+        try:
+            index = await race
+        except Cancelled:
+            race.leave()
+            raise
+        return index, await awaitables[index]
     parts = _promises(execution, "first", awaitables)
     winner = await _joined(execution, parts, 1, ends_at_error=True)
     return parts.index(winner), await winner
+
+
+def _race_of(execution: Execution, awaitables: list[Any]) -> Race | None:
+    """Return the race of the last `first` if it can go on, or else a new one. None: not all are open commands."""
+    if execution.is_closed:
+        return None
+    if (last := execution.race) is not None:
+        if last.task is execution.loop.task and last.go_on_with(awaitables):
+            return last
+        last.leave()
+    race = Race(execution)
+    return race if race.go_on_with(awaitables) else None
 
 
 async def _joined(execution: Execution, parts: list[Promise], count: int, *, ends_at_error: bool) -> Promise:

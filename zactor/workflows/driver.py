@@ -287,7 +287,7 @@ class RunDriver:
         run = self.run
         arrivals = self._arrivals
         for _ in range(TURNS_MAX):
-            due = execution.next_due()
+            due = execution.next_due() if execution.times else None
             due_ns = due.due_ns if due is not None and due.due_ns <= run.now_ns else _NEVER
             if due is not None and due.number in self._overdue:
                 due_ns = run.now_ns
@@ -402,6 +402,10 @@ class RunDriver:
     def _watch(self, execution: Execution, due: CommandPromise | None, is_watchdog: bool) -> None:
         """Set the timer of a run that waits. As the watchdog, begin again what a crash has lost."""
         run = self.run
+        has_watchdog = 0 < run.header.alarm_ns <= run.now_ns + WATCHDOG_NS_MIN
+        has_limit = QUEUED in run.attributes or self._effects.permitted is not None
+        if has_watchdog and execution.in_flight and due is None and not (is_watchdog or has_limit):
+            return  # steps in a row: the timer stays as it is
         alarm_ns = 0 if due is None else due.due_ns
         if is_watchdog and execution.in_flight:
             self._effects.repeat_lost(execution)

@@ -83,6 +83,8 @@ async def _finish(execution: Execution, *, with_cancelled: bool) -> None:
         if loop.uses_asyncio:
             await _finish_tasks(execution)
     execution.has_ended = True
+    if execution.race is not None:
+        execution.race.leave()
     if execution.keyed or execution.unseen_errors:
         await _finish_steps(execution, with_cancelled=with_cancelled)
 

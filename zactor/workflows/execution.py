@@ -13,16 +13,17 @@ from __future__ import annotations
 import heapq
 import random
 import sys
-from asyncio import Future, _get_running_loop
+from asyncio import Future
 from collections.abc import Iterable
 from itertools import zip_longest
+from threading import get_ident
 from typing import Any
 
 from zactor.durability.stored_errors import error_from
 from zactor.errors import Refused
 from zactor.kernel import events
 from zactor.values.stored import dumps, loads
-from zactor.workflows.awaiting import Branch, CommandPromise, Promise
+from zactor.workflows.awaiting import Branch, CommandPromise, Promise, Race
 from zactor.workflows.calls import Call, RunCalls, advice_on_renames, origin_of
 from zactor.workflows.ending import ContinueAsNew, leaves_of, run_to_end
 from zactor.workflows.history import (
@@ -92,11 +93,52 @@ class Execution:
 
     # Beyond 30 attributes in its `__dict__`, Python would give each waiting run its own keys: 1.6 KB.
     __slots__ = (
-        "__weakref__", "_cleaning_tasks", "_commands", "_given", "_is_long", "_is_unloaded", "_marks", "_patches",
-        "_python", "_recorded", "_rng", "_streams", "_times", "_unread", "abandoned", "address", "awaited", "calls",
-        "caught", "cleanups", "exits", "failed", "has_ended", "has_returned", "in_flight", "is_cancelled", "is_closed",
-        "is_for_queries", "is_live", "keyed", "length", "loop", "main", "new_errors", "nonce", "now_ns", "numbers",
-        "open", "outputs", "receiving", "size", "turns", "unseen_errors", "woken", "workflow",
+        "__weakref__",
+        "_cleaning_tasks",
+        "_commands",
+        "_given",
+        "_is_long",
+        "_is_unloaded",
+        "_marks",
+        "_patches",
+        "_python",
+        "_recorded",
+        "_rng",
+        "_streams",
+        "_unread",
+        "abandoned",
+        "address",
+        "awaited",
+        "calls",
+        "caught",
+        "cleanups",
+        "exits",
+        "failed",
+        "has_ended",
+        "has_returned",
+        "in_flight",
+        "is_cancelled",
+        "is_closed",
+        "is_for_queries",
+        "is_live",
+        "keyed",
+        "length",
+        "loop",
+        "main",
+        "new_errors",
+        "nonce",
+        "now_ns",
+        "numbers",
+        "open",
+        "outputs",
+        "race",
+        "receiving",
+        "size",
+        "times",
+        "turns",
+        "unseen_errors",
+        "woken",
+        "workflow",
     )  # fmt: skip
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
@@ -123,6 +165,7 @@ class Execution:
         self.exits = 0
         self.main: Branch | None = None
         self.woken: CommandPromise | None = None  # the last one that has got its result
+        self.race: Race | None = None  # decided in this turn, and still among the waiters of its losers
         self.open: dict[int, CommandPromise] = {}  # by number: all without a result
         self.keyed: dict[str, CommandPromise] = {}  # the steps and asks among them
         self.awaited: dict[CommandPromise, None] = {}  # without the timeouts of asyncio
@@ -141,7 +184,7 @@ class Execution:
         self._streams: dict[int, Any] = {}  # those that steps have got, by their ids
         self._python = ""  # the last `PYTHON_MARK`
         self._is_long = False
-        self._times: list[tuple[int, int]] = []  # a heap of due times with numbers; some are outdated
+        self.times: list[tuple[int, int]] = []  # a heap of due times with numbers; some are outdated
         self._commands: list[RunCommand] = []  # of this turn
         self._recorded: list[RunCommand] = []  # of the row that is replayed
         self._marks: list[str] = []  # of the same
@@ -239,6 +282,8 @@ class Execution:
         else:
             self._settle(self.open[turn.number], turn)
         loop.run_ready()
+        if self.race is not None:
+            self.race.leave()
         if loop.new_errors:
             self._keep_unread()
 
@@ -269,7 +314,8 @@ class Execution:
         self.woken = self.open.pop(turn.number)
         self.keyed.pop(promise.key, None)
         self.awaited.pop(promise, None)
-        self.receiving.pop(promise, None)
+        if self.receiving:
+            self.receiving.pop(promise, None)
         self.in_flight.pop(promise, None)
         if promise.command.sort == STEP and promise.details.streams:
             promise.details.end_generators()
@@ -278,6 +324,12 @@ class Execution:
             is_seen = promise.waiters and not self.has_ended
             (self.new_errors if is_seen else self.unseen_errors)[promise] = self.turns - 1
         promise.settle(value, error)
+
+    def end_sleep(self, sleep: CommandPromise) -> None:
+        """End a sleep in the turn of another one with the same due time. A replay finds the same ones without a row."""
+        del self.open[sleep.number]
+        self.awaited.pop(sleep, None)
+        sleep.settle(None, None)
 
     def _cancel(self, all_steps: bool) -> None:
         assert self.main is not None
@@ -303,7 +355,7 @@ class Execution:
             step.attempt += 1
         step.due_ns = self.now_ns + pause_ns
         self.in_flight.pop(step, None)
-        heapq.heappush(self._times, (step.due_ns, step.number))
+        heapq.heappush(self.times, (step.due_ns, step.number))
 
     def skip_cleanups(self) -> None:
         """Give each of the `cleanups` the result None, and those that follow. The execution is useless afterwards."""
@@ -314,6 +366,8 @@ class Execution:
             if not (promise := self.cleanups.pop(0)).is_done:
                 self._settle(promise, RunTurn(self.now_ns, RETURNED, promise.number, dumps(None)))
                 self.loop.run_ready()
+                if self.race is not None:
+                    self.race.leave()
 
     def _compare(self, turn: RunTurn, *, is_end: bool) -> None:
         assert self.main is not None
@@ -388,7 +442,7 @@ class Execution:
         promise = CommandPromise(self, command, self.numbers, details)
         if self.is_closed and self.is_silent:
             return promise
-        if _get_running_loop() is not self.loop:
+        if self.loop.thread != get_ident():
             raise RuntimeError("a workflow uses self only in its `run`, and not in the function of a step")
         recorded = self._recorded[self._given] if not self.is_live and self._given < len(self._recorded) else None
         if recorded is None and (self.length >= ENTRIES_MAX or self.size > SIZE_MAX):
@@ -502,7 +556,7 @@ class Execution:
         if promise.command.sort == RECEIVE:
             self.receiving[promise] = None
         if promise.due_ns != NO_TIME:
-            heapq.heappush(self._times, (promise.due_ns, promise.number))
+            heapq.heappush(self.times, (promise.due_ns, promise.number))
         elif promise.is_abandoned:
             self.in_flight[promise] = None
             self.outputs.append(promise)
@@ -540,13 +594,13 @@ class Execution:
 
     def next_due(self) -> CommandPromise | None:
         """Return the sleep, the timeout or the pause of a step that ends first."""
-        while self._times:
-            due_ns, number = self._times[0]
+        while self.times:
+            due_ns, number = self.times[0]
             promise = self.open.get(number)
             is_wanted = promise is not None and (promise.waiters or promise.command.sort == STEP)
             if promise is not None and is_wanted and promise.due_ns == due_ns and not promise.is_abandoned:
                 return promise
-            heapq.heappop(self._times)
+            heapq.heappop(self.times)
         return None
 
     def end_pause(self, step: CommandPromise) -> None:

@@ -56,14 +56,16 @@ def query_handler(handler: Handler) -> Handler:
         execution = context.memory or _load(entity, context)
         maker = ViewMaker(execution)
         process_loop = _get_running_loop()
-        _set_running_loop(None)  # a task of the query would outlive it there
+        if process_loop is not None:
+            _set_running_loop(None)  # a task of the query would outlive it there
         try:
             value = query(maker.new_view(), *values)
             return copied(value, shares_handles=True) if maker.has_shared else value  # `close` may change it
         except (ContinueAsNew, Cancelled) as end:
             raise TypeError("a query only reads its run, and cannot end it").with_traceback(end.__traceback__) from None
         finally:
-            _set_running_loop(process_loop)
+            if process_loop is not None:
+                _set_running_loop(process_loop)
             maker.forget()
             if maker.has_shared or execution is not context.memory:
                 context.memory = None

@@ -8,10 +8,12 @@ end with its work left out. So a refusal sets the loop's `failure`, which parks 
 from __future__ import annotations
 
 import asyncio
+import functools
 import sys
-from asyncio import CancelledError, Future, _get_running_loop
+from asyncio import CancelledError, Future
 from collections.abc import Callable
 from contextvars import Context
+from threading import get_ident
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -67,6 +69,9 @@ class _DurableTimer(LoopTimer):
             loop.earliest_s = self.due_s
         if not sleep.execution.has_ended:
             loop.ready.append(self)
+        for other in loop.timers.pop(sleep.due_ns, ()):  # asyncio ends equal times in one round, so one turn has them
+            if other.sleep is not None:
+                sleep.execution.end_sleep(other.sleep)
 
     def cancel(self) -> None:
         super().cancel()
@@ -90,6 +95,11 @@ class RunLoop(DrivenLoop):
     _checked_primitive = 0
 
     # --- time
+    @functools.cached_property
+    def timers(self) -> dict[int, list[_DurableTimer]]:
+        """The timers of asyncio by their due times, also those that were cancelled."""
+        return {}
+
     def time(self) -> float:
         """Return the time of this turn, in seconds since 1970."""
         return max(self.execution.now_ns / 1e9, self.earliest_s)
@@ -120,6 +130,7 @@ class RunLoop(DrivenLoop):
         command = RunCommand(SLEEP, name, "", self.place_of(caller), span_ns("the delay", round(delay_s, 6)))
         timer.sleep = self.execution.command(command, None)
         timer.sleep.add_waiter(timer)
+        self.timers.setdefault(timer.sleep.due_ns, []).append(timer)
         return timer
 
     # --- users' lines
@@ -171,7 +182,7 @@ class RunLoop(DrivenLoop):
 
     def check_caller(self) -> None:
         """Park the run if a step, a thread or another run wakes one of its tasks."""
-        if _get_running_loop() is not self and not (self.is_unloaded or self.execution.is_closed):
+        if self.thread != get_ident() and not (self.is_unloaded or self.execution.is_closed):
             hint = "make them in `run`, and let a step return its result"
             error = RuntimeError(f"only a run's own code may use its tasks, locks, events and queues: {hint}")
             self.fail(error, place_of_caller(sys._getframe(1), self.module))

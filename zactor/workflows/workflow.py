@@ -11,6 +11,7 @@ import random
 import sys
 import typing
 from collections.abc import Awaitable, Callable
+from types import FunctionType
 from typing import Any, ClassVar, NoReturn, TypeVar, overload
 
 from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
@@ -198,9 +199,14 @@ class Workflow(Actor):
             Exception: At the await: that of the last attempt, `TimeoutError`, `NotStorable` or `TooLarge`.
         """
         limit = take_limit(values, named)
-        call = call_of(function, values, named)
-        function = call.subject
-        command = RunCommand(STEP, step_name(function), "", _caller(self))
+        if function.__class__ is FunctionType:  # the usual step saves two calls
+            call = Call(function, values, named)
+            name = function.__name__
+        else:
+            call = call_of(function, values, named)
+            function = call.subject
+            name = step_name(function)
+        command = RunCommand(STEP, name, "", _caller(self))
         details = StepCall(self, function, values, named, step_options(retries, pause_s, timeout_s))
         details.limit = limit
         return self._execution.command(command, details, call)

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import functools
 import sys
+from _thread import get_ident
 from asyncio import CancelledError, Future, _get_running_loop, _set_running_loop
 from asyncio.tasks import _enter_task, _leave_task, _register_task
 from collections.abc import Callable, Coroutine
@@ -108,12 +109,14 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         self.last_task = 0
         self.failure: Exception | None = None
         self.is_unloaded = False
+        self.thread = 0  # while `run_ready` runs; asking asyncio for the running loop is a system call in Python 3.11
 
     # --- for the owner
     def run_ready(self) -> None:
         """Run tasks and callbacks in their order, until all of them wait."""
         ready = self.ready
         is_silent = is_muted.get()
+        self.thread = get_ident()
         outer = self._enter()
         try:
             for entry in ready:  # the list grows meanwhile
@@ -134,6 +137,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
                 if len(ready) > CALLBACKS_MAX:
                     self.stop_spinning()
         finally:
+            self.thread = 0
             ready.clear()
             self._leave(outer)
 
