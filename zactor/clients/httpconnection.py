@@ -332,8 +332,20 @@ class HttpConnection(HttpToolsProtocol):
     def _on_parser_error(self, data: bytes) -> None:
         if self._fault is not None:  # a head was refused, which has stopped the parser
             self._refuse_in_turn(self._fault)
-        else:  # these bytes may belong to the body before them, so that request is not done if it has not begun
-            self._refuse(HttpFault("not_http", CR_TWICE if b"\r\r\n" in data else NOT_HTTP))
+            return
+        fault = HttpFault("not_http", CR_TWICE if b"\r\r\n" in data else NOT_HTTP)
+        if self._owes_an_answer():
+            self._refuse_in_turn(fault)
+        else:  # these bytes may belong to the body before them, so that request is not done
+            self._refuse(fault)
+
+    def _owes_an_answer(self) -> bool:
+        """Return whether the request before some wrong bytes keeps its answer. A 400 would say that it was not done."""
+        if self.cycle is None or self.cycle.more_body or self._short_body is not None:
+            return False
+        is_next_request = self._is_in_head and bool(self.url)
+        is_later_read = self._plain_bytes > 0
+        return is_next_request or is_later_read or bool(self.pipeline) or isinstance(self.running, _ShortCycle)
 
     def _after_offer(self, rest: bytes) -> bytes:
         """Open a WebSocket, or pass over the offer (RFC 9110 7.8). Return the bytes to read next."""

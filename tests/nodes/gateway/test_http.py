@@ -399,3 +399,11 @@ def test_a_caller_that_holds_its_body_back_hears_at_once(http, message, first):
 def test_a_request_just_past_a_limit_or_from_windows_is_told_the_cause(http, request_, said):
     with raw(http.base_url, request_) as connection:
         assert said in connection.recv(1 << 16)
+
+
+@pytest.mark.parametrize("path", ["/v1/shop/Wait", "/v1/shop/Wait?x"], ids=["shortcut", "task"])
+def test_a_request_keeps_its_answer_although_the_next_one_is_no_http(http, path):
+    with raw(http.base_url, post(path, b'{"seconds": 0.01}') + b"GET / HTTP/1.1\r\nhost : a\r\n\r\n") as connection:
+        answers = b"".join(iter(lambda: connection.recv(4096), b""))
+
+    assert [each[:3] for each in answers.split(b"HTTP/1.1 ")[1:]] == [b"204", b"400"]
