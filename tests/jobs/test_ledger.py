@@ -75,6 +75,14 @@ def test_an_unused_start_is_given_again():
     assert ledger.exchange(exchange("a", 3, ended=(2,)), 0, 9).grants.starts_ns == {}
 
 
+def test_a_void_permit_does_not_cost_its_key_the_turn():
+    ledger = PermitLedger(LimitNumbers(1), LimitNumbers())
+    ledger.exchange(exchange("a", 1, added=tickets(1, key="x") + tickets(2, key="y")), 0, 0)
+    again = PermitTicket(3, "x", 0, 1, has_turn=True)
+
+    assert list(ledger.exchange(exchange("a", 2, added=(again,), unused=(1,)), 0, 0).grants.starts_ns) == [3]
+
+
 def test_a_limit_that_has_lost_its_state_waits_for_the_attempts_that_run():
     ledger = PermitLedger(LimitNumbers(1), LimitNumbers())
 

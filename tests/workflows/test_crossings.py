@@ -79,6 +79,10 @@ def test_a_key_has_only_the_runs_of_its_nodes_and_erases_none(shop):
             with pytest.raises(Forbidden):
                 program.ask(address, message, PATIENCE_S)
         assert program.cancel("trips:keyed").status == "cancelled"
+        for _ in range(2):
+            assert program.start("trips:keyed", Plan(city="rome"), again=True, idempotency_key="once").is_new
+        assert program.retry("trips:keyed").status == "running"
+        program.cancel("trips:keyed")
 
 
 @pytest.mark.extra

@@ -61,6 +61,9 @@ class ClientThread:
     def start(self) -> None:
         """Start the thread, which connects at once."""
         if self._thread is None:
+            # The first hub imports gevent's loop. Two threads in that import would deadlock on gevent's import locks.
+            sys.modules["gevent"].get_hub()
+            importlib.import_module("gevent.event")
             self._is_serving = True
             sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(self._serve, ())
         else:
@@ -106,7 +109,7 @@ class ClientThread:
         if self._thread is not None and self._thread.ident is not None:  # else a Ctrl-C came during the start
             self._thread.join()
         while self._is_serving:
-            importlib.import_module("gevent").sleep(0.005)
+            sys.modules["gevent"].sleep(0.005)
         problem = self._undelivered
         self._undelivered = None
         if problem is not None:
@@ -125,7 +128,7 @@ class ClientThread:
                 runner.run(self._until_closed())
         finally:
             if self._thread is None:  # gevent's selector has given this thread a hub, with files of its own
-                importlib.import_module("gevent").get_hub().destroy(destroy_loop=True)
+                sys.modules["gevent"].get_hub().destroy(destroy_loop=True)
             self._is_serving = False
 
     async def _until_closed(self) -> None:
@@ -188,8 +191,8 @@ class _GreenCall(_Call[A]):
 
     def __init__(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> None:
         super().__init__(begin)
-        self._event = importlib.import_module("gevent.event").Event()
-        self._watcher = importlib.import_module("gevent").get_hub().loop.async_()
+        self._event = sys.modules["gevent.event"].Event()
+        self._watcher = sys.modules["gevent"].get_hub().loop.async_()
         self._watcher_lock = _real_lock()  # a closed watcher must not be sent
 
     def _ended(self, _task: object) -> None:

@@ -1,7 +1,8 @@
-"""`Attempt` is what the function of a step knows and hears while it runs.
+"""An `Attempt` tells the function of a step its idempotency key, and whether the function should give up.
 
-The runner makes one for a function that has a parameter of this type, and is the only one that changes it.
-`with_attempt` and `traits_of` find that parameter, and the one for the idempotency key.
+Python cannot stop a thread, so a cancellation or a stop can only ask the function to end. The runner makes an `Attempt`
+for each function with a parameter of this type, and only the runner changes the `Attempt`. `traits_of` finds that
+parameter and the parameter `idempotency_key`; `with_attempt` fills in the former.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from zactor.units import TimeSpan, to_seconds
 KEY_PARAMETER = "idempotency_key"
 
 BY_NAME = 1 << 30
-"""The position of a parameter that takes its value only by name."""
+"""The position of a keyword-only parameter."""
 
 
 class Attempt:
-    """One attempt of a step. The function of a step gets it in a parameter of this type, also in a thread.
+    """One attempt of a step. The function of a step gets this object by a parameter of this type, also in a thread.
 
         def send_newsletter(addresses: list[str], attempt: Attempt) -> None:
             for address in addresses:
@@ -43,16 +44,17 @@ class Attempt:
     ) -> None:
         self._number = number
         self._key = key
-        self._is_cancelled = self._is_stopping = False
+        self._is_cancelled = False
+        self._is_stopping = False
         self._event = threading.Event()
         self._listeners: list[Callable[[], Any]] = []
-        self._inline_thread = 0  # that of the runner, in which a stage calls the function
+        self._inline_thread = 0  # the runner's thread, in which a stage calls the function
         if is_cancelled or is_stopping:
             self._interrupt(is_cancelled=is_cancelled, is_stopping=is_stopping)
 
     @property
     def number(self) -> int:
-        """The number of this attempt, from 1 on. An attempt that a crash or a stop has cut is made again with it."""
+        """The number of this attempt, from 1 on. After a crash or a stop, the attempt is made with the same number."""
         return self._number
 
     @property
@@ -62,7 +64,7 @@ class Attempt:
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether nobody waits for the result any more: the step was cancelled or erased, or its time is over."""
+        """Whether nobody waits for the result any more: the step was cancelled or erased, or has timed out."""
         return self._is_cancelled
 
     @property
@@ -71,26 +73,26 @@ class Attempt:
         return self._is_stopping
 
     def check(self) -> None:
-        """Give up if the step is cancelled or its node stops.
+        """Give up if the step is cancelled or the node stops.
 
-        An attempt that gives up has not failed, and uses none of the `retries`. After a stop it is made again.
+        An attempt that gives up has not failed, and uses none of the `retries`. After a stop the step runs again.
 
         Raises:
-            Cancelled: `is_cancelled` or `is_stopping` is true. Let it leave the function.
+            Cancelled: `is_cancelled` or `is_stopping` is true. Do not catch the exception.
         """
         if self._event.is_set():
             raise Cancelled("the step was cancelled" if self._is_cancelled else "the node of the step stops")
 
     def wait(self, timeout_s: TimeSpan) -> bool:
-        """Sleep in a thread, and wake early for a cancellation or a stop. Return whether there is one."""
+        """Sleep in a thread, and wake early for a cancellation or a stop. Return whether either has come."""
         if threading.get_ident() == self._inline_thread:  # nothing can happen meanwhile; a simulation counts the time
             time.sleep(to_seconds(timeout_s))
             return self._event.is_set()
         return self._event.wait(to_seconds(timeout_s))
 
     async def interrupted(self) -> None:
-        """Wait in an `async def` until the step is cancelled or its node stops."""
-        import asyncio  # a simulation never loads it
+        """Wait in an `async def` until the step is cancelled or the node stops."""
+        import asyncio  # only now: most steps never wait here
 
         event = asyncio.Event()
         listener = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, event.set)
@@ -106,7 +108,7 @@ class Attempt:
         self._is_stopping |= is_stopping
         self._event.set()
         for listener in list(self._listeners):
-            with contextlib.suppress(RuntimeError):  # its loop has ended
+            with contextlib.suppress(RuntimeError):  # the listener's loop has ended
                 listener()
 
     def __repr__(self) -> str:
@@ -114,7 +116,7 @@ class Attempt:
 
 
 class FunctionTraits(NamedTuple):
-    """What a runner needs to know of a function. A position counts from 0, and is None without that parameter."""
+    """The facts by which a runner calls a function. A position counts from 0, and is None without that parameter."""
 
     is_async: bool
     key_position: int | None = None
@@ -126,8 +128,8 @@ _known_traits: dict[CodeType, FunctionTraits] = {}
 
 
 def traits_of(function: Any) -> FunctionTraits:
-    """Return whether a function is async, and where it takes its key and its `Attempt`."""
-    is_plain = function.__class__ is FunctionType and not function.__dict__  # else it may wrap another one
+    """Return whether a function is async, and the positions of the idempotency key and of the `Attempt`."""
+    is_plain = function.__class__ is FunctionType and not function.__dict__  # else this may be a wrapper
     if is_plain and function.__code__ in _known_traits:
         return _known_traits[function.__code__]
     own = inspect.unwrap(function)
@@ -156,7 +158,7 @@ def _is_attempt(annotation: Any, function: Any) -> bool:
     names = getattr(function, "__globals__", None) or getattr(type(function).__call__, "__globals__", {})
     try:
         return _is_attempt(eval(annotation, names), function)  # noqa: S307 - as `typing.get_type_hints` does
-    except (NameError, AttributeError):  # it is imported only for the type checker
+    except (NameError, AttributeError):  # `Attempt` is imported only for the type checker
         return annotation.removesuffix(" | None") in ("Attempt", "zactor.Attempt")
     except Exception:
         return False
@@ -165,9 +167,9 @@ def _is_attempt(annotation: Any, function: Any) -> bool:
 def with_attempt(
     traits: FunctionTraits, values: tuple[Any, ...], named: dict[str, Any], attempt: Attempt
 ) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    """Return the arguments of a function with its `Attempt`, at whatever position that parameter stands."""
+    """Return the arguments of a call with the `Attempt`, at whatever position that parameter stands."""
     position = traits.attempt_position
-    assert position is not None, "it has that parameter"
+    assert position is not None, "the function takes an Attempt"
     attempt._inline_thread = threading.get_ident()
     if position <= len(values) and traits.attempt_name not in named:
         return (*values[:position], attempt, *values[position:]), named

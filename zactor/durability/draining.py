@@ -1,10 +1,11 @@
-"""Lets the running steps of a node end before it stops, and those of a shard before it is handed over.
+"""Lets the running steps of a node end before a stop, and the steps of a shard before a handover.
 
-A runner that drains begins no attempt. When the last one has ended, or the node's `stop_timeout` is over, the owners
-note each step that is left. So its next attempt does not count as one that a crash has lost.
+A stop that acted like a crash would repeat each running call, and a few deploys would make a long step a suspect (see
+`lost_steps.py`). So a runner first *drains*: the runner begins no attempt, and waits for the attempts that run. After
+the last attempt, or after the node's `stop_timeout`, the owners note each step that is left as excused.
 
-Invariant: a result counts as kept only when its record is committed. With copies that takes a majority, so a process
-that stops stays while the others of its node drain, too. Read `NodeSteps.works`.
+Invariant: a result counts as kept only when its record is committed. With copies a commit takes a majority. So a
+process that stops must stay while other processes of the node still drain. Read `NodeSteps.works`.
 """
 
 from __future__ import annotations
@@ -22,14 +23,19 @@ COMMIT_NS = 300_000_000
 """The time after the `stop_timeout` for the record that notes the steps which are left."""
 
 LEASE_NS = 3_000_000_000
-"""A shard begins attempts again when its copy has not asked to hand it over for so long. One transfer takes 1.2 s."""
+"""A shard begins attempts again when nobody has asked for the handover for so long. One transfer takes 1.2 s."""
 
-TOGETHER_NS, ANSWER_NS, PAUSE_NS = 300_000_000, 500_000_000, 50_000_000
-"""The time within which processes that stop together have all heard so; that for the answer of one; and the pause
-between two questions."""
+TOGETHER_NS = 300_000_000
+"""Processes that stop together have all heard of the stop within this time."""
+
+ANSWER_NS = 500_000_000
+"""The timeout of `GetStepsState`."""
+
+PAUSE_NS = 50_000_000
+"""The pause before a process that still drains is asked again."""
 
 NAMED_NS = 120_000_000_000
-"""The time for which a stop still names the steps that a handover has cut. A restart hands over before it stops."""
+"""The time for which a stop still names the steps that a handover has cut. A restart begins with a handover."""
 
 NAMES_MAX = 3
 """Steps that the reason of a stop names. The log has all."""
@@ -38,7 +44,7 @@ IDLE, RUNNING, DRAINING = range(3)
 
 
 class GetStepsState(Message[int], wire=f"{BUILT_IN}GetStepsState"):
-    """Asks another process of a node whether it has steps `RUNNING`, is `DRAINING` them for its stop, or is `IDLE`."""
+    """Asks another process of a node for the state of the steps there: `IDLE`, `RUNNING`, or `DRAINING` for a stop."""
 
 
 class Drainable(Protocol):
@@ -46,20 +52,20 @@ class Drainable(Protocol):
 
     @property
     def is_busy(self) -> bool:
-        """Whether an attempt runs, or its end is not committed."""
+        """Whether an attempt runs, or the end of an attempt is not committed."""
 
     def drain(self) -> None:
-        """Begin no more attempts, and tell those that run."""
+        """Begin no more attempts, and tell the functions that run."""
 
     def resume(self) -> None:
         """Undo `drain`."""
 
     def leave(self) -> list[str]:
-        """Give each step without a result back to its owner. Return those whose attempts are cut off."""
+        """Give each step without a result back to the owner. Return the names of the steps that are cut off."""
 
 
 class _Drain:
-    """The progress of one runner: it waits for attempts until `until_ns`, and then for the record of what is left."""
+    """One runner waits for attempts until `until_ns`, and from `left_ns` on for the record of the steps left."""
 
     def __init__(self, until_ns: int) -> None:
         self.until_ns = until_ns
@@ -68,7 +74,7 @@ class _Drain:
 
 
 class NodeSteps:
-    """The runners of one node in this process. `others` returns the processes whose commits need this one."""
+    """The runners of one node in this process. `others` returns the processes whose commits need this process."""
 
     def __init__(self, cell: Cell) -> None:
         self._cell = cell
@@ -108,7 +114,9 @@ class NodeSteps:
                 return False
             drain.left_ns = now_ns
             if cut := runner.leave():
-                self._cut = [*(self._cut if now_ns - self._cut_ns < NAMED_NS else ()), *cut]
+                if now_ns - self._cut_ns >= NAMED_NS:
+                    self._cut = []
+                self._cut += cut
                 self._cut_ns = now_ns
         return not runner.is_busy or now_ns >= max(drain.until_ns, drain.left_ns) + COMMIT_NS
 
@@ -120,8 +128,9 @@ class NodeSteps:
             self._drain_of(runner, now_ns)
 
     def works(self, now_ns: int) -> bool:
-        """Return whether the stop has to wait for steps: those of this process, and then those of the others."""
-        if [runner for runner in self._runners if not self._has_drained(runner, now_ns)]:
+        """Return whether the stop has to wait for the steps of this process, or then of the other processes."""
+        drained = [self._has_drained(runner, now_ns) for runner in self._runners]  # each call moves a runner on
+        if not all(drained):
             return True
         if self._awaited is None:
             self._awaited = set(self.others())
@@ -154,13 +163,13 @@ class NodeSteps:
             self._awaited.discard(name)
 
     def _heard(self, name: str, asked: Wait) -> None:
-        """Go on asking a process that drains. One that is gone or older fails the ask."""
+        """Go on asking a process that drains. A process that is gone or older fails the ask."""
         now_ns = self._kernel.world.now_ns()
         state = IDLE if asked.error is not None else asked.value
         if state == DRAINING or (state == RUNNING and now_ns < self._stop_ns + TOGETHER_NS):
             self._kernel.waits.sleep(self._cell, PAUSE_NS).notify = lambda _pause: self._ask(name)
             return
-        assert self._awaited is not None, "it has asked"
+        assert self._awaited is not None, "`works` has asked"
         self._awaited.discard(name)
         if not self._awaited:  # turns have given further steps meanwhile
             for drain in filter(None, self._runners.values()):
@@ -187,7 +196,7 @@ class NodeSteps:
 
 
 def steps_of(cell: Cell) -> NodeSteps:
-    """Return the steps of a node, for which its stop waits from now on."""
+    """Return the steps of a node, and have the node's stop wait for the steps from now on."""
     stopping = cell.kernel.stopping
     steps = stopping.steps.get(cell)
     if not isinstance(steps, NodeSteps):

@@ -1,8 +1,12 @@
 """Finds the function that a step really calls, behind partials, decorators, methods, closures and lambdas. Pure.
 
-A history names that function by its path, such as `hotels.book`. The path must be the same in each process and after
-harmless edits, since a replay parks the run for another one. So the path never depends on an attribute that code may
-set later. Values that a wrapper holds count as arguments, which only the check of new code compares.
+A replay must notice when new code calls another function, or the new call would get the old call's result. The name of
+the callable is not enough: all lambdas have the same name, and so do many wrappers. So a history names the real
+function by its path, such as `hotels.book`.
+
+Another path parks the run. So the path must be the same in each process and after harmless edits, and never depends on
+an attribute that code may set later. Values that a wrapper holds count as arguments, which only the check of new code
+compares. Read `RealCall._behind`.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ from zactor.values.plain import PLAIN
 F = TypeVar("F")
 
 WRAPPERS_MAX = 16
-"""Wrappers around one function that are looked through. A mock has an endless chain of them."""
+"""Wrappers around one function that are looked through. A mock has an endless chain of wrappers."""
 
 LAMBDA = "<lambda>"
 
@@ -37,7 +41,7 @@ _NAMESPACES = (ModuleType, type)
 _MISSING = object()
 
 _new_paths: dict[str, str] = {}
-"""The present `module:name` of each renamed function, by its former path."""
+"""The present `module:name` of each renamed function, by the former path."""
 
 
 def renamed(*, was: str) -> Callable[[F], F]:
@@ -47,7 +51,7 @@ def renamed(*, was: str) -> Callable[[F], F]:
         def reserve(city: str, idempotency_key: str) -> str: ...
 
     Runs that have made the step keep its result, and a step in flight keeps its idempotency key. Remove the decorator
-    after `zactor state upgrade`. For two renames, write it twice.
+    after `zactor state upgrade`. For two renames, write the decorator twice.
 
     Args:
         was: The former module and name. A name alone means the same module.
@@ -78,7 +82,7 @@ def new_path_of(path: str) -> str | None:
 
 
 class RealFunction(NamedTuple):
-    """A function behind its wrappers. `former_paths` are those of `renamed`; `parameters` the names of its own."""
+    """A function behind all wrappers, with the `former_paths` from `renamed` and the names of the `parameters`."""
 
     path: str
     former_paths: tuple[str, ...] = ()
@@ -86,10 +90,10 @@ class RealFunction(NamedTuple):
 
 
 class RealCall:
-    """The `functions` that a callable leads to, and the arguments that these get. Only a lambda has several.
+    """The `functions` that a callable leads to, with the arguments of the call. Only a lambda leads to several.
 
     `captured` are the values that closures, lambdas and bound methods bring along. `path` has the paths of all
-    functions, joined by `+`, and `last_name` is the end of that.
+    functions, joined by `+`, and `last_name` is the last part of `path`.
     """
 
     __slots__ = ("captured", "functions", "last_name", "named", "path", "values")
@@ -107,7 +111,7 @@ class RealCall:
         else:
             self.functions = sorted(set(self.functions))
             self.path = "+".join(each.path for each in self.functions)
-        self.last_name = self.path.rpartition(".")[2]
+        _, _, self.last_name = self.path.rpartition(".")
 
     def _behind(self, function: Any, former: tuple[str, ...], depth: int) -> list[RealFunction]:
         if function.__class__ is FunctionType and not function.__dict__ and depth <= WRAPPERS_MAX:  # the fast path
@@ -142,7 +146,7 @@ class RealCall:
         code = function.__code__
         is_lambda = code.co_name == LAMBDA
         if not is_lambda and "<locals>" not in code.co_qualname:
-            return [_described(function, former)] if former else _plain_function(function)[0]
+            return [_described(function, former)] if former else _plain_function(function).functions
         called = []
         used = []
         for operand, is_fixed in _operands(function):
@@ -164,7 +168,7 @@ class RealCall:
         return [_described(function, former), *inner]
 
     def _of_object(self, function: Any, former: tuple[str, ...], depth: int) -> list[RealFunction]:
-        """Look into an object with `__call__`. One that passes its arguments on is a decorator."""
+        """Look into an object with `__call__`. An object that passes the arguments on is a decorator."""
         call = inspect.getattr_static(type(function), "__call__", None)
         if isinstance(call, FunctionType) and _passes_on(call.__code__):
             held = [each for each in getattr(function, "__dict__", {}).values() if _is_function(each)]
@@ -177,10 +181,17 @@ class RealCall:
         return [_described(function, former)]
 
 
+class _PlainFunction(NamedTuple):
+    functions: list[RealFunction]
+    path: str
+    last_name: str
+
+
 @functools.lru_cache(maxsize=4096)
-def _plain_function(function: FunctionType) -> tuple[list[RealFunction], str, str]:
+def _plain_function(function: FunctionType) -> _PlainFunction:
     real = _described(function, ())
-    return [real], real.path, real.path.rpartition(".")[2]
+    _, _, last_name = real.path.rpartition(".")
+    return _PlainFunction([real], real.path, last_name)
 
 
 def _described(function: Any, former: tuple[str, ...]) -> RealFunction:
@@ -189,7 +200,7 @@ def _described(function: Any, former: tuple[str, ...]) -> RealFunction:
     code = getattr(function, "__code__", None)
     parameters = code.co_varnames[: code.co_argcount] if isinstance(code, CodeType) else ()
     name = named.__qualname__
-    if "<" in name:  # the functions around it may change: its own name counts
+    if "<" in name:  # the enclosing functions may change, so only the last name counts
         name = named.__name__ if named.__name__ == LAMBDA else f"<locals>.{named.__name__}"
     return RealFunction(f"{module}.{name}", former and tuple(dict.fromkeys(former)), parameters)
 
@@ -210,12 +221,13 @@ def _is_function(value: Any) -> bool:
 def _is_standard(function: Any) -> bool:
     if isinstance(function, functools.partial):
         return False
-    return (getattr(function, "__module__", None) or "builtins").partition(".")[0] in sys.stdlib_module_names
+    package, _, _ = (getattr(function, "__module__", None) or "builtins").partition(".")
+    return package in sys.stdlib_module_names
 
 
 # --- what a lambda or a closure uses
 class _Chain(NamedTuple):
-    """A variable with the attributes that code takes of it, such as `self.hotels.book`."""
+    """A variable with a chain of attributes, such as `self.hotels.book`."""
 
     is_global: bool
     names: tuple[str, ...]
@@ -228,7 +240,7 @@ class _Usage(NamedTuple):
 
 
 def _instructions(code: CodeType) -> Iterator[dis.Instruction]:
-    """Yield the instructions of a function, with those of its comprehensions in their places."""
+    """Yield the instructions of a function, with the instructions of each comprehension in place."""
     for each in dis.get_instructions(code):
         if isinstance(each.argval, CodeType):
             yield from _instructions(each.argval)
@@ -262,9 +274,9 @@ def _usage_of(code: CodeType) -> _Usage:
 
 
 def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
-    """Yield what a closure or a lambda uses, each with whether it is the same at each time in each process.
+    """Yield each value that a closure or a lambda uses, and whether the value is always the same in each process.
 
-    The body of a `def` is free to change, so only its closure counts. A lambda is a call with its arguments.
+    The body of a `def` is free to change, so only the closure counts. A lambda stands for a call with arguments.
     """
     code = function.__code__
     usage = _usage_of(code)
@@ -296,7 +308,7 @@ def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
 
 
 def _followed(value: Any, attributes: tuple[str, ...]) -> tuple[Any, bool]:
-    """Return an attribute of a value without running its code, and whether no attribute of an object was needed."""
+    """Return an attribute of a value without running user code, and whether no attribute of an object was needed."""
     is_fixed = True
     for name in attributes:
         if _is_field(value, name):  # the fast path

@@ -141,6 +141,8 @@ class PermitLedger:
                 row = TicketRow(message.holder, each.id, each.key, each.priority, each.since_ns, start_ns, told_in)
                 self._add(row)
                 self.changes.put(row)
+                if each.has_turn and start_ns is None:
+                    self.order.give_turn_back(row)
         unused = [holder.permits[ticket_id] for ticket_id in message.unused if ticket_id in holder.permits]
         self._refund(unused)
         for ticket_id in (*message.ended, *message.unused):
@@ -186,6 +188,7 @@ class PermitLedger:
             self._remove(holder, ticket.id)
             ticket.start_ns = None
             self._add(ticket)
+            self.order.give_turn_back(ticket)
             self.changes.put(ticket)
 
     # --- grants

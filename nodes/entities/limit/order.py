@@ -73,6 +73,12 @@ class WaiterOrder:
         if ticket.priority not in key.row.turns:
             self._to_back(key, ticket.priority)
 
+    def give_turn_back(self, ticket: TicketRow) -> None:
+        """Let the key of a waiter go first. Else a void permit would cost a round, of maybe 100,000 keys."""
+        row = self._key(ticket.key).row
+        row.turns[ticket.priority] = 0
+        self._changes.put(row)
+
     def remove_waiter(self, ticket: TicketRow) -> None:
         """Remove a waiter."""
         key = self._key(ticket.key)

@@ -149,6 +149,7 @@ class PermitHolder:
             waiter.on_void(waiter)
 
     def _take(self, waiter: PermitWaiter, start_ns: int, tolerance_ns: int) -> None:
+        waiter.has_had_permit = True
         is_timed = not tolerance_ns or self._clock.is_known_within(tolerance_ns)
         if not is_timed or (self._threads is not None and not self._threads.take()):
             self._void(waiter)
@@ -156,7 +157,6 @@ class PermitHolder:
         self._lines.remove(waiter)
         self._granted[waiter.ticket] = waiter
         waiter.stage = "granted"
-        waiter.has_had_permit = True
         self._spare_until_ns = 0
         waiter.start_ns = start_ns
         waiter.void_ns = start_ns + (tolerance_ns or UNUSED_NS)
@@ -292,4 +292,4 @@ class PermitHolder:
 
 
 def _ticket_of(waiter: PermitWaiter) -> PermitTicket:
-    return PermitTicket(waiter.ticket, waiter.limit.key, waiter.limit.priority, waiter.since_ns)
+    return PermitTicket(waiter.ticket, waiter.limit.key, waiter.limit.priority, waiter.since_ns, waiter.has_had_permit)

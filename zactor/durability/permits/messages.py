@@ -14,12 +14,16 @@ UNUSED_NS = 2_000_000_000
 
 
 class PermitTicket(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The request for one permit. `id` is unique within its holder. `since_ns` orders the tickets of one limit key."""
+    """The request for one permit. `id` is unique within its holder. `since_ns` orders the tickets of one limit key.
+
+    A ticket `has_turn` if its waiter had to give a permit back. The key of such a waiter does not wait for a new turn.
+    """
 
     id: int
     key: str
     priority: int
     since_ns: int
+    has_turn: bool = False
 
 
 class HolderOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):

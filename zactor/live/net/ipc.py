@@ -13,6 +13,7 @@ import os
 import select
 import socket
 import struct
+import sys
 import time
 from abc import ABC, abstractmethod
 from collections import deque
@@ -202,7 +203,8 @@ class Dialled(UnixConnection):
     def _dial(self) -> None:
         self._timer = made = None
         try:
-            made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+            made.setblocking(False)  # a socket of gevent overlooks SOCK_NONBLOCK
             made.connect(reachable(self._path))
         except OSError:  # nobody listens, too many wait, or no file is left here
             if made is not None:
@@ -274,13 +276,21 @@ class InboundConnection(UnixConnection):
         self.close(0)
 
 
+def _new_epoll() -> select.epoll:
+    """Return an epoll, also where gevent has removed that class: a client runs in a real thread, and may use it."""
+    if hasattr(select, "epoll"):
+        return select.epoll()
+    epoll: select.epoll = sys.modules["gevent.monkey"].get_original("select", "epoll")()
+    return epoll
+
+
 class Ipc:
     """All Unix sockets of a process: see `Transport`."""
 
     def __init__(self, owner: Owner) -> None:
         self.owner = owner
         self.loop = asyncio.get_running_loop()
-        self.epoll = select.epoll()
+        self.epoll = _new_epoll()
         self.connections: set[UnixConnection] = set()
         self.unauthenticated: dict[
             InboundConnection, int
