@@ -14,7 +14,7 @@ import pdb
 import anyio
 import pytest
 
-from tests.workflows.kinds import Approve, Declined, Go, Release, Scripted, calls, charge, failures, fee
+from tests.workflows.kinds import Approve, Declined, Go, Release, Scripted, calls, charge, failures, fee, script
 from zactor import Cancelled, CancelRun
 from zactor.workflows import execution
 from zactor.workflows.loop import driven
@@ -131,6 +131,26 @@ def test_the_tools_of_asyncio_work_in_a_run(virtual, runs, run, crashes):
 
     assert runs.result(within=60) == charged() == [1, 2, 3]
     assert not virtual.logged("task_failed") + virtual.logged("tasks_cancelled") + virtual.logged("cleanup_cancelled")
+
+
+@pytest.mark.parametrize("copies", [1, pytest.param(3, marks=pytest.mark.extra)])
+def test_tasks_outlive_a_kill_of_their_process_at_every_await(simulated, copies):
+    script[:] = [with_anyio]
+    simulated.add("runs", Scripted, shards=1, replicas=copies, copies=copies)
+    simulated.crash_at_every_await("runs")
+    simulated.start("runs:1", Go(), 30)
+
+    assert simulated.result("runs:1", 300) == charged() == [1, 2, 3]
+    assert simulated.faults["kill"] >= 6
+
+
+def test_a_run_has_its_own_loop_within_a_task_of_another(runs):
+    async def outer():
+        task = asyncio.current_task()
+        runs.begin(with_a_group)
+        return runs.result(within=60), asyncio.current_task() is task
+
+    assert asyncio.run(outer()) == ([1, 2, 3], True)
 
 
 def test_asyncio_sleep_is_durable_and_has_the_line_of_the_user(virtual, runs):

@@ -433,7 +433,7 @@ class Execution:
 
     def __del__(self) -> None:
         """Unload a run that nobody has closed. Python would end its tasks on any loop, even on that of another run."""
-        if self.loop.uses_asyncio:
+        if self.workflow is not None:
             self.close()
 
     # --- the context of the code
