@@ -76,7 +76,7 @@ def test_one_sees_the_queue_up_changes_the_numbers_and_all_replays(tmp_path):
         assert "holding" in run("logs", "-n", "runs", "--where", "key=b")
         run("down")
     for target in ("crm", "runs:b", "worker", "workers:d", "clock"):
-        run("replay", target)
+        assert "as recorded" in run("replay", target, "-t", str(launched.file))
 
 
 def test_a_lazy_client_connects_when_its_topology_runs(tmp_path):

@@ -91,7 +91,7 @@ class Simulated(Stage):
 
     def guard(self) -> AbstractContextManager[list[str]]:
         """`time.time()` in an actor would make each run another: it raises `SimulationEscape`."""
-        return guarded(lambda: self._is_running, lambda: self.now_ns, self.seed)
+        return guarded(lambda: self._is_running, lambda: self.now_ns, self.seed or 0)
 
     # --- faults
     def kill(self, node: Any, *, stay: bool = False) -> None:
