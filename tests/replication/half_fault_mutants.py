@@ -1,0 +1,51 @@
+"""Mutants of what copies do under half faults, each with the trial that must find it.
+
+python -m tests.replication.half_fault_mutants --starts 1
+
+A `seed` has found its mutant. Seeds move with the code, so the tests go on from there until one finds it.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
+
+TRIALS = ROOT / "configs" / "trials"
+UNITS = ("tests/replication", "tests/storage", "--ignore=tests/replication/test_half_fault_trials.py", "-m=not live")
+
+_READ_JOURNAL = "            records = await self._read_journal(number)\n"
+_HAND_OVER = "        self._member.let_another_lead()\n"
+
+MUTANTS = {
+    "paxos-half-faults-trial.yaml": Mutant(
+        "zeros at the end of a journal count towards its length",
+        "nodes/paxos/storage.py",
+        _READ_JOURNAL,
+        "            file_size = await self._disk.size(f'{JOURNAL}{number}')\n"
+        + _READ_JOURNAL
+        + "            if not self._journal.torn_size:\n                self._sizes[number] = file_size\n",
+    ),
+    "half-faults-trial.yaml": Mutant(
+        "a copy gives rows for a repair that it has removed since its last merge",
+        "nodes/entities/repair.py",
+        "        found = SpanRows(*table.known_rows(span, contents))\n",
+        "        found = SpanRows(*table.known_rows(span, contents))\n"
+        "        from .table import rows_known_in\n"
+        "        for block, content in contents.items():\n"
+        "            for row, value in rows_known_in(block, content, table.patches, table.cleared)[0].items():\n"
+        "                found.rows.setdefault(row, value)\n",
+    ),
+    "raft-half-faults-trial.yaml": Mutant(
+        "a leader that hands over spares its slow disk further saves, also when the disk is well again",
+        "zactor/replication/coretimer.py",
+        _HAND_OVER,
+        _HAND_OVER + "        self._member.saving.is_held = True\n",
+    ),
+}
+
+if __name__ == "__main__":
+    for trial, mutant in MUTANTS.items():
+        units = (*UNITS, "tests/nodes/entities", "tests/nodes/paxos/test_storage.py")
+        main(sys.argv[1:], Ground(TRIALS / trial, [mutant], units, ("tests/storage/test_any_file.py",)))
