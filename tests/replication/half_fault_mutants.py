@@ -26,22 +26,21 @@ MUTANTS = {
         "            file_size = await self._disk.size(f'{JOURNAL}{number}')\n"
         + _READ_JOURNAL
         + "            if not self._journal.torn_size:\n                self._sizes[number] = file_size\n",
+        20,
     ),
     "half-faults-trial.yaml": Mutant(
-        "a copy gives rows for a repair that it has removed since its last merge",
-        "nodes/entities/repair.py",
-        "        found = SpanRows(*table.known_rows(span, contents))\n",
-        "        found = SpanRows(*table.known_rows(span, contents))\n"
-        "        from .table import rows_known_in\n"
-        "        for block, content in contents.items():\n"
-        "            for row, value in rows_known_in(block, content, table.patches, table.cleared)[0].items():\n"
-        "                found.rows.setdefault(row, value)\n",
+        "a merge that is the first to meet a damaged block gives its rows up, and waits for no repair",
+        "nodes/entities/storage.py",
+        "unsettled = unsettled or error",
+        "unsettled = unsettled or (error if block in patches else None)",
+        11,
     ),
     "raft-half-faults-trial.yaml": Mutant(
         "a leader that hands over spares its slow disk further saves, also when the disk is well again",
         "zactor/replication/coretimer.py",
         _HAND_OVER,
         _HAND_OVER + "        self._member.saving.is_held = True\n",
+        10,
     ),
 }
 
