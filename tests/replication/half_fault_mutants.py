@@ -16,17 +16,17 @@ TRIALS = ROOT / "configs" / "trials"
 UNITS = ("tests/replication", "tests/storage", "--ignore=tests/replication/test_half_fault_trials.py", "-m=not live")
 
 _READ_JOURNAL = "            records = await self._read_journal(number)\n"
-_HAND_OVER = "        self._member.let_another_lead()\n"
+_DURABLE = "            self._storage.on_durable(written.length)\n"
 
 MUTANTS = {
     "paxos-half-faults-trial.yaml": Mutant(
-        "zeros at the end of a journal count towards its length",
+        "after a snapshot, a cut within the header of a record counts as a write that had not begun",
         "nodes/paxos/storage.py",
         _READ_JOURNAL,
-        "            file_size = await self._disk.size(f'{JOURNAL}{number}')\n"
-        + _READ_JOURNAL
-        + "            if not self._journal.torn_size:\n                self._sizes[number] = file_size\n",
-        20,
+        _READ_JOURNAL + "            if 0 < self._journal.torn_size < 12 and number > 1 and self._lost_end():\n"
+        "                self._sizes[number] = self._length.known.size\n"
+        "                self._journal.torn_size = 0\n",
+        65,
     ),
     "half-faults-trial.yaml": Mutant(
         "a merge that is the first to meet a damaged block gives its rows up, and waits for no repair",
@@ -36,10 +36,11 @@ MUTANTS = {
         11,
     ),
     "raft-half-faults-trial.yaml": Mutant(
-        "a leader that hands over spares its slow disk further saves, also when the disk is well again",
-        "zactor/replication/coretimer.py",
-        _HAND_OVER,
-        _HAND_OVER + "        self._member.saving.is_held = True\n",
+        "a member that has handed over takes no more saves after its disk has stalled",
+        "zactor/replication/saving.py",
+        _DURABLE,
+        _DURABLE
+        + "            self.is_held |= self.pace.is_behind and self.pace.trouble(self._actor.now_ns()) == 'stalled'\n",
         10,
     ),
 }
