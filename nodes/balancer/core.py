@@ -495,7 +495,7 @@ class Balancer:
     def is_busy(self) -> bool:
         """Whether time alone may change something, so that `ready` must be called now and then."""
         has_requests = self._held or self.waiting or self._again or self._deferred
-        return bool(has_requests or any(each.rate for each in self.workers.all.values()))
+        return bool(has_requests or any(each.rate or each.ejected_until_ns for each in self.workers.all.values()))
 
     @property
     def is_deserted(self) -> bool:

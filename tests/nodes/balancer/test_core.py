@@ -513,3 +513,12 @@ def test_an_idle_worker_gets_half_of_what_another_one_holds():
     balancer.ready(3)
 
     assert (list(busy.held), sorted(idle.held)) == (list(range(21)), list(range(21, 41)))
+
+
+def test_seed_190_an_idle_balancer_watches_the_time_while_a_worker_is_ejected() -> None:
+    world = World()
+    assert not world.balancer.is_busy
+
+    world.balancer.workers.all["w0"].ejected_until_ns = world.now_ns + EJECTED_NS
+
+    assert world.balancer.is_busy
