@@ -22,8 +22,9 @@ from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
-FORMAT = 2
-"""Format 2 has longer timers, and more forms of objects. A copy without both has format 1, for zactor 0.1.0."""
+FORMAT = 3
+"""Format 2 has longer timers, and more forms of objects. Format 3 has timers with a `Cron`. An export gets the lowest
+format that holds it, so that older versions refuse only what they would misread."""
 
 PIECE_SIZE = 512 << 10
 """Bytes of a copy in one message, unless one entry has more."""
@@ -59,10 +60,17 @@ def _entry(key: str, content: msgspec.Raw) -> Any:
     return Timer(*msgspec.structs.astuple(value)).entry() if isinstance(value, _Timer) else value
 
 
+def _format_of(entries: Entries) -> int:
+    timers = [_Timer(*entry) for _, entry in entries.of(TIMER)]
+    if any(timer.line for timer in timers):
+        return 3
+    return 2 if timers or entries.shapes() else 1
+
+
 def write_copy(entries: Entries) -> bytes:
     """Return a copy of attributes, tables, timers and rng."""
     values = entries.values
-    number = FORMAT if entries.shapes() or any(entries.of(TIMER)) else 1
+    number = _format_of(entries)
     body = encode(
         (number, VERSION, {key: values[key] for key in sorted(values) if key[0] in OWN or key == NUMBER + TIMER})
     )
