@@ -53,6 +53,13 @@ def work(label):
     return label
 
 
+def timeout(seconds):
+    """Before Python 3.11.3 a timeout raises the wrong class in a task that was cancelled once. A run corrects that."""
+    while sys.hexversion < 0x030B03F0 and asyncio.current_task().uncancel():
+        pass
+    return asyncio.timeout(seconds)
+
+
 class Program:
     """One seed's program. `trail` has all that it does and sees, with the microsecond."""
 
@@ -72,9 +79,9 @@ class Program:
         self.tasks = []
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.gather(*map(self.begin, self.trees), return_exceptions=True)
-        while self.tasks:
+        while self.tasks or len(asyncio.all_tasks()) > 1:  # `wait_for` and `as_completed` may leave tasks
             with contextlib.suppress(Exception, asyncio.CancelledError):
-                await self.tasks.pop()
+                await (self.tasks.pop() if self.tasks else asyncio.sleep(1000))
 
     def begin(self, tree):
         self.tasks.append(asyncio.create_task(self.noted(tree)))
@@ -123,7 +130,7 @@ class Program:
                 async with self.condition:
                     self.condition.notify_all()
             case "condition":
-                async with asyncio.timeout(span_s), self.condition:
+                async with timeout(span_s), self.condition:
                     await self.condition.wait()
         return None
 
@@ -159,7 +166,7 @@ class Program:
         return [await each for each in asyncio.as_completed(list(map(self.begin, parts)))]
 
     async def _timeout(self, parts, span_s):
-        async with asyncio.timeout(span_s):
+        async with timeout(span_s):
             return await self.sequence(parts)
 
     async def _wait_for(self, parts, span_s):
@@ -174,11 +181,11 @@ class Program:
         return [task.cancel() for task in tasks]
 
     async def _lock(self, parts, span_s):
-        async with asyncio.timeout(3 * span_s), self.lock:
+        async with timeout(3 * span_s), self.lock:
             return await self.sequence(parts)
 
     async def _semaphore(self, parts, span_s):
-        async with asyncio.timeout(3 * span_s), self.semaphore:
+        async with timeout(3 * span_s), self.semaphore:
             return await self.sequence(parts)
 
     async def _undo(self, parts, span_s):

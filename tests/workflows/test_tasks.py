@@ -10,8 +10,10 @@ import io
 import linecache
 import logging
 import pdb
+import socket
 
 import anyio
+import httpx
 import pytest
 
 from tests.workflows.kinds import Approve, Declined, Go, Release, Scripted, calls, charge, failures, fee, script
@@ -222,6 +224,23 @@ def test_anyio_cancels_the_oldest_task_first(runs):
     assert charged() == list(range(20))
 
 
+def test_a_scope_of_anyio_waits_for_a_compensation_without_spinning(runs):
+    async def work(self):
+        try:
+            await self.sleep(60)
+        except Cancelled:
+            await paid(self, 1, 2)
+            raise
+
+    async def run(self, go):
+        with anyio.move_on_after(1) as scope:
+            await self.gather(work(self))
+        return scope.cancelled_caught
+
+    runs.begin(run)
+    assert (runs.result(), charged()) == (True, [1])
+
+
 def test_first_in_a_loop_awaits_each_step_once_and_still_cancels_its_losers(runs, monkeypatch):
     async def run(self, go):
         pending = [self.step(charge, 0, retries=5, pause_s=2), *(self.sleep(60) for _ in range(10))]
@@ -301,6 +320,30 @@ def test_a_step_that_wakes_a_task_parks_the_run(runs):
 
     runs.begin(run)
     assert "only a run's own code may use" in runs.status().error
+
+
+@pytest.mark.parametrize("has_tasks", [True, False])
+def test_no_step_fills_a_queue_of_its_run_without_a_word(virtual, runs, has_tasks):
+    async def run(self, go):
+        queue = asyncio.Queue()
+        if has_tasks:
+            await asyncio.gather(self.sleep(0))
+        await self.step(lambda: queue.put_nowait(1))
+
+    runs.begin(run)
+    assert "gets the run's Queue" in (runs.status().error if has_tasks else str(virtual.logged("step_shares_object")))
+
+
+def test_httpx_in_a_run_parks_it_before_it_connects(runs):
+    async def run(self, go):
+        with contextlib.suppress(Exception):
+            async with httpx.AsyncClient(trust_env=False) as client:
+                await client.get(f"http://127.0.0.1:{go.number}")
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        runs.begin(run, number=server.getsockname()[1])
+    assert "cannot use a socket" in runs.status().error
+    assert line_at(runs.status().place).startswith("await client.get")
 
 
 def test_a_full_history_parks_a_run_with_tasks(runs, monkeypatch):

@@ -11,6 +11,7 @@ not see what another did. Each object is one of three sorts:
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import functools
@@ -265,6 +266,13 @@ class _Copier:
         kind = type(value)
         if kind is FunctionType:
             return self._copy_function(value)
+        shared = value.__self__ if kind is MethodType else value
+        if (
+            isinstance(shared, (asyncio.Queue, asyncio.Event))
+            and self._workflow is not None
+            and not self._is_outside(shared)
+        ):
+            self._workflow._execution.loop.check_shared(shared)
         if isinstance(value, Actor):
             return self._copy_workflow(value)
         if kind in _VIEWS and not self._is_outside(value):

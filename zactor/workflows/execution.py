@@ -512,7 +512,8 @@ class Execution:
     def _interrupt(self, promise: CommandPromise) -> CommandPromise:
         """End the code of a turn that parks the run. Code that swallows even that stays at its next await."""
         self.exits += 1
-        if self.exits < EXITS_MAX:
+        is_timeout = promise.command.name == TIMEOUT  # `wait_for` would drop its coroutine, with a warning
+        if self.exits < EXITS_MAX and not is_timeout:
             raise TurnInterrupted
         return promise
 

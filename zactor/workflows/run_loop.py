@@ -193,8 +193,16 @@ class RunLoop(DrivenLoop):
         if caller.f_globals.get("__name__") in PRIMITIVE_MODULES:
             self._check_primitive(caller.f_locals["self"])
         elif asyncio_function(caller) == "_wait" and not has_fixed_order(caller.f_locals["fs"]):
-            hint = "make each future by asyncio.get_running_loop().create_future()"
-            raise self._refuse(f"asyncio.wait would give an asyncio.Future() in another order in a replay: {hint}")
+            hint = "wrap a step in asyncio.ensure_future(...), and make a future by the loop's create_future()"
+            raise self._refuse(f"asyncio.wait takes only the tasks and futures of the run, which have an order: {hint}")
+
+    def check_shared(self, primitive: object) -> None:
+        """Park a run with tasks that gives a step its queue or event. Without tasks, only steps may be using that."""
+        hint = "let the step return its result"
+        because = f"a step gets the run's {type(primitive).__name__}, and a replay would miss what it does there"
+        if self.uses_asyncio and self.execution.is_live:
+            raise self._refuse(f"{because}: {hint}")
+        self.warn("step_shares_object", because=because, place=self.place_of(sys._getframe(1)), fix=hint)
 
     def _check_primitive(self, primitive: Any) -> None:
         if id(primitive) == self._checked_primitive or self.is_unloaded:

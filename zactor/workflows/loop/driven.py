@@ -35,6 +35,7 @@ from zactor.workflows.loop.set_order import (
     ANYIO_CANCELS,
     AS_COMPLETED,
     CancelOrder,
+    CancelRepeats,
     Gathering,
     GivenOrder,
     NumberedGathering,
@@ -99,6 +100,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     _generators_max = 64
     _futures = 0
     _given_order: GivenOrder | None = None
+    _cancel_repeats: CancelRepeats | None = None
     _cancel_order: CancelOrder | None = None
 
     def __init__(self) -> None:
@@ -115,6 +117,9 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     def run_ready(self) -> None:
         """Run tasks and callbacks in their order, until all of them wait."""
         ready = self.ready
+        if self._cancel_repeats is not None:
+            ready += self._cancel_repeats.resting
+            self._cancel_repeats = None
         is_silent = is_muted.get()
         self.thread = get_ident()
         outer = self._enter()
@@ -335,6 +340,10 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         if not self.uses_asyncio:
             self.begin_asyncio()
         entry = LoopCallback(callback, args, context)
+        if args and getattr(callback, "__qualname__", "") == ANYIO_CANCELS:
+            self._cancel_repeats = self._cancel_repeats or CancelRepeats()
+            if self._cancel_repeats.lets_rest(args[0], entry):
+                return entry
         self.ready.append(entry)
         return entry
 

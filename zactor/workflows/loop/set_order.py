@@ -14,6 +14,7 @@ in the other order, and each would get the result of the other. Numbered tasks a
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection
 from types import FrameType
 from typing import Any
@@ -24,6 +25,9 @@ AS_COMPLETED = ("as_completed", "_AsCompletedIterator.__init__")
 """The function of asyncio that makes the tasks of `as_completed`: until Python 3.12, and later."""
 
 ANYIO_CANCELS = "CancelScope._deliver_cancellation"
+
+REPEATS_MAX = 100
+"""Rounds in which one scope of anyio cancels its tasks between two events."""
 
 Gathering: Any = vars(asyncio.tasks)["_GatheringFuture"]
 
@@ -53,6 +57,26 @@ class GivenOrder:
         awaitables = list(dict.fromkeys(given or ())) if is_ordered else []
         self.is_known = is_ordered and not any(map(asyncio.isfuture, awaitables))
         self.left: list[Any] = awaitables[::-1] if self.is_known else []
+
+
+class CancelRepeats:
+    """Lets the cancel scopes of anyio rest until the next event.
+
+    A scope cancels its tasks again in each round until they have left it. A task that first waits for a compensation
+    needs an event for that, and no event comes while the loop has work.
+    """
+
+    def __init__(self) -> None:
+        self._counts: Counter[object] = Counter()
+        self.resting: list[LoopCallback] = []
+
+    def lets_rest(self, scope: object, entry: LoopCallback) -> bool:
+        """Count a round of a scope. Return True if its callback is kept for the next event."""
+        self._counts[scope] += 1
+        if self._counts[scope] <= REPEATS_MAX:
+            return False
+        self.resting.append(entry)
+        return True
 
 
 class CancelOrder:
