@@ -93,7 +93,7 @@ class StreamArgument(NamedTuple):
 
 
 class StepCall:
-    """The call of a step as it was when the run gave it. No attempt gets these very objects."""
+    """A copy of a step's function and arguments from the moment of `self.step`. Each attempt copies them again."""
 
     __slots__ = (
         "_cell_names",
@@ -217,7 +217,7 @@ def _position_of(stream: Any) -> int | None:
 
 
 class _Copier:
-    """Copies one call. With the `workflow` it is called by the run, and finds out what is from outside of that."""
+    """Copies one call. The first copier has the `workflow`, and finds the objects from outside of the run."""
 
     def __init__(
         self, module: str, workflow: Any, passed_on: dict[int, Any] | None = None, cells: set[str] | None = None
@@ -339,7 +339,7 @@ class _Copier:
         return value
 
     def _copy_function(self, function: FunctionType) -> FunctionType:
-        """Copy a function that has variables of the run. It gets the values that they have now."""
+        """Copy a closure with the present values of the run's variables, since a loop may change them."""
         if not _holds_values(function):
             return function
         if self._workflow is not None:
@@ -390,7 +390,7 @@ class _Copier:
 
     @functools.cached_property
     def _named_outside(self) -> set[int]:
-        """The ids of the settings and globals that the calling code names, and of what it names within these."""
+        """The ids of the settings and globals in the calling code, and of their items and named attributes."""
         kind = type(self._workflow)
         found = [getattr(self._workflow, name, None) for name in describe(kind).settings]
         names: set[str] = set()

@@ -95,7 +95,7 @@ class CommandPromise(Promise):
         self.was_awaited = False
 
     def add_waiter(self, waiter: Waiter) -> None:
-        """Note the waiter, and with the first one that this is awaited."""
+        """Add a waiter. The first waiter makes the command awaited, so a signal or a time can end the command."""
         if self.waiters and self.execution.race is not None:  # else the order of the waiters would change
             self.execution.race.leave()
         if not self.waiters:
@@ -103,7 +103,7 @@ class CommandPromise(Promise):
         self.waiters.append(waiter)
 
     def remove_waiter(self, waiter: Waiter) -> None:
-        """Remove the waiter, and note with the last one that this is not awaited any more."""
+        """Remove a waiter. A step without waiters is abandoned, and a `receive` takes no signal."""
         self.waiters.remove(waiter)
         if not self.waiters:
             self.execution.gives_up(self)
@@ -123,7 +123,7 @@ class Branch(Promise):
 
 
 class Join(Promise):
-    """Waits until `count` of its parts are done, or with `ends_at_error` one has failed. Its value is the last one."""
+    """Waits for `count` parts, or with `ends_at_error` for an error. The value is the part that ends the wait."""
 
     __slots__ = ("_count", "_ends_at_error", "_parts")
 

@@ -58,7 +58,7 @@ class Backlog(deque[Arrived]):
         return left_out
 
     def replace(self, change: Callable[[Any], RunArrival | None]) -> None:
-        """Replace each arrival by what a function returns for it. None removes it."""
+        """Replace each arrival by the result of `change`. The result None removes the arrival."""
         changed = [
             Arrived(each.at_ns, arrival, each.has_waited)
             for each in self

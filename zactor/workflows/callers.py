@@ -1,4 +1,4 @@
-"""The result of a run for its callers, and the other workflows that wait for that.
+"""Gives the result of a run to clients, and to the workflows that wait for the run.
 
 A workflow that asks is a row in the table `ASKERS` of the run that it waits for, by its address and the key of its ask.
 """
@@ -41,7 +41,7 @@ RING_LENGTH_MAX = 64
 """Asks of a ring that is still found."""
 
 AskPath: TypeAlias = tuple[tuple[str, str], ...]
-"""Asks of which each waits for the run of the next one. Each is the address of its run, and its key."""
+"""A chain of asks between waiting runs. An entry has the asker's address, and the ask's idempotency key."""
 
 
 def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
@@ -72,7 +72,7 @@ def probe(run: RunState, path: AskPath) -> None:
 
 
 def answer_askers(run: RunState) -> None:
-    """Answer the workflows that wait for the end. The timer brings those that are left, and then the erasure."""
+    """Answer the waiting workflows. The run's timer comes back for further askers, and at last for the erasure."""
     if askers := run.attributes.get(ASKERS):
         _answer_some(run, askers)
     if not askers:

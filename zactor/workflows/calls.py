@@ -38,7 +38,7 @@ ARGUMENTS_MAX = 16
 YEAR_S = 366 * 86_400
 
 _CAPTURED_SEED = 1000
-"""The seed of the digest of the first value that a wrapper brings along. That of an argument is its position."""
+"""The seed for the digest of a wrapper's first captured value. An argument has its position as seed."""
 
 _PLAIN_ANSWERS = (None, *PLAIN)
 _DIGESTS = [struct.Struct(f"<{count}I") for count in range(ARGUMENTS_MAX + 2)]
@@ -82,7 +82,7 @@ def call_of(subject: Any, values: tuple[Any, ...] = (), named: dict[str, Any] | 
 
 
 class ChangedArguments(NamedTuple):
-    """A command whose arguments differ from the recorded ones. `digests` has those that differ, by their positions."""
+    """A command with other arguments than in the history. `digests` has the new digests, by position."""
 
     old: RunCommand
     new: RunCommand
@@ -113,7 +113,7 @@ class RunCalls:
         self.rewritten: list[RunTurn] = []
 
     def begin_turn(self, turn: RunTurn, *, is_live: bool) -> None:
-        """Take what a turn says about the calls that follow on it. A first turn that is live gets that written."""
+        """Read the time and the secrets of a turn. The first turn also fixes the format of the idempotency keys."""
         self._now_ns = turn.at_ns
         if _SECRET_MARK in turn.body:
             self._around.secrets += texts_of_secrets(turn.body)
@@ -132,7 +132,7 @@ class RunCalls:
         self._copy_mark = 0 if turn.origin is None else turn.origin ^ origin
 
     def identify(self, command: RunCommand, call: Call, number: int, recorded: RunCommand | None) -> str:
-        """Fill in a command, and return its key if it has one. A replay has the `recorded` command."""
+        """Fill in a command. Return the idempotency key of a step or an ask. A replay has the `recorded` command."""
         sort = command.sort
         if recorded is None and call.subject.__class__ is FunctionType and self._fill_in_plain(command, call):
             assert command.key_mark is not None
@@ -259,7 +259,7 @@ class RunCalls:
 
 
 def _take_as_renamed(command: RunCommand, call: Call, real: RealCall | None, recorded: RunCommand) -> bool:
-    """Return whether a command is the recorded one under other names. That one gets the present names then."""
+    """Return whether a command is `recorded` under a former name. If so, give `recorded` the present name."""
     if real is None:
         is_same = recorded.name == command.name or recorded.name in aliases_of(call.subject.__class__)
     elif recorded.function:
@@ -320,14 +320,14 @@ def _arguments_of(call: Call, real: RealCall | None) -> list[tuple[int, Any]]:
 
 
 def _had_paths(functions: list[RealFunction], recorded: str) -> bool:
-    """Return whether these are the recorded functions, each under its present path or a former one."""
+    """Return whether the history names exactly the given functions, by present or former paths."""
     old_paths = set(recorded.split("+"))
     names = [{each.path, *each.former_paths} for each in functions]
     return all(each & old_paths for each in names) and old_paths <= set().union(*names)
 
 
 def _were_named(kinds: tuple[type, ...], recorded: str) -> bool:
-    """Return whether these are the recorded classes of signals, each under its present name or a former one."""
+    """Return whether the history names exactly the given classes of signals, by present or former names."""
     old_names = set(recorded.split(" | "))
     names = [{each.__name__, *aliases_of(each)} for each in kinds]
     return all(each & old_names for each in names) and old_names <= set().union(*names)

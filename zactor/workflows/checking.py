@@ -47,7 +47,7 @@ class RunCheck:
         self.only_parked = True  # of the runs that differ
 
     def add(self, run: StoredRun) -> None:
-        """Try the code on a run. One that is parked since it differs already holds up no new code."""
+        """Try the code on a run. A run that a difference has parked already holds up no new code."""
         header = run.header
         if header.status == PARKED and header.error.startswith(DIFFERS):
             return

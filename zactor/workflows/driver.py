@@ -77,7 +77,7 @@ SIGNALS_MAX = 10_000
 """Signals that wait for their `receive`, as in a mailbox."""
 
 TURNS_MAX = 256
-"""Turns of a run in one handler. The rest follows by its timer, so that other entities of its shard do not wait."""
+"""Turns of a run in one transaction. The timer brings the rest, so other entities of the shard do not wait."""
 
 SHORT_TURNS = 32
 """A run with at most so many turns leaves the memory while it waits for a signal or for a long time.
@@ -130,7 +130,7 @@ class RunDriver:
         return True
 
     def signal(self, message: Message[Any]) -> None:
-        """Keep a signal until a `receive` takes it. One that comes before the start waits for the `retention`."""
+        """Keep a signal for a `receive`. Before the start of a run, a signal waits at most for the `retention`."""
         run = self.run
         header = run.header
         name = type(message).__name__
@@ -205,7 +205,7 @@ class RunDriver:
             self.take(is_watchdog=True)
 
     def resume(self) -> None:
-        """Go on with a parked run. Raises its error if it does not get one turn further."""
+        """Retry a parked run. If no turn succeeds, the error is raised, so the command `retry` can show the error."""
         run = self.run
         if run.header.status == PARKED:
             turns = len(run.attributes[HISTORY])
@@ -343,7 +343,7 @@ class RunDriver:
     def _turn(
         self, execution: Execution, turn: RunTurn, signal: _AwaitedSignal | None = None, arrived: Arrived | None = None
     ) -> None:
-        """Do a turn, which may take a `signal` or an arrival. One that fails does not happen, and leaves these."""
+        """Do a turn for a signal, an arrival or a time. If the turn fails, the signal or the arrival waits on."""
         run = self.run
         try:
             execution.turn(turn)

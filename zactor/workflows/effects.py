@@ -71,7 +71,7 @@ class RunEffects(msgspec.Struct):
         context.effect(context.step_runner().add, job)
 
     def attempt_again(self, step: CommandPromise) -> None:
-        """Make sure that an attempt runs, unless it may be what ends the process again and again."""
+        """Repeat an attempt if a crash has lost it. A step that keeps killing the process is held, and then parked."""
         run = self.run
         context = run.context
         if self.permitted is not None and self.permitted.key == step.key:
@@ -120,7 +120,7 @@ class RunEffects(msgspec.Struct):
         return queued is None or any(each.key not in queued for each in execution.in_flight)
 
     def withdraw(self, steps: list[CommandPromise], *, at_once: bool) -> None:
-        """Cancel the steps that are still abandoned. Unless `at_once`, one that has a place begins with its commit."""
+        """Cancel the abandoned steps. Unless `at_once`, a new step still begins if the runner has a free place."""
         context = self.run.context
         runner = context.step_runner()
         for step in dict.fromkeys(steps):

@@ -55,7 +55,7 @@ from zactor.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.workflows.user_code import is_cleaning_up, place_of
 
 CLEANUPS_MAX = 100
-"""Awaits in `finally` blocks that a look ahead skips. A block with more counts as one that catches its error."""
+"""Awaits in `finally` blocks that a look ahead skips for each task. With more, the error counts as caught."""
 
 STUCK = "nothing but a cancellation"
 """The beginning of the `waits_for` of a run whose tasks only wait for each other."""
@@ -67,7 +67,7 @@ _LONG = "$long "
 
 
 class RunDiffers(Exception):
-    """The code goes another way than its history. `did` and `does` are what each has at that point.
+    """The code goes another way than the history. `did` describes the history, and `does` the code.
 
     `advice` is a fix for this difference alone, and `needs_patch` says that `self.patched` is one.
     """
@@ -219,7 +219,7 @@ class Execution:
             self.outputs.clear()
 
     def turn(self, turn: RunTurn) -> None:
-        """Do a live turn, and fill in its row. Raises what parks the run whatever its code does, such as a limit."""
+        """Do a live turn, and fill in the row. Raises the failures that no code can catch, such as a limit."""
         loop = self.loop
         self.is_live = True
         try:
@@ -510,7 +510,7 @@ class Execution:
                 )
 
     def _interrupt(self, promise: CommandPromise) -> CommandPromise:
-        """End the code of a turn that parks the run. Code that swallows even that stays at its next await."""
+        """Stop the code of a failed turn. Code that keeps swallowing the exception stays at the next await."""
         self.exits += 1
         is_timeout = promise.command.name == TIMEOUT  # `wait_for` would drop its coroutine, with a warning
         if self.exits < EXITS_MAX and not is_timeout:

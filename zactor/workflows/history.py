@@ -88,7 +88,7 @@ class RunCommand(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def path(self) -> str:
-        """The path of a step's function. Its `function` leaves out the end of that if it is the `name`."""
+        """The path of a step's function. To save bytes, the field `function` does not repeat the `name`."""
         return self.function + self.name if self.function.endswith(".") else self.function
 
     def is_same_as(self, other: RunCommand) -> bool:

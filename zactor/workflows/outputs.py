@@ -22,7 +22,7 @@ class ToldMessage(NamedTuple):
 
 
 class HandlerFull(Exception):
-    """The turns before this one have filled an outbox for this handler. The turn is made again in the next one."""
+    """Earlier turns of the transaction have filled an outbox. The next transaction repeats the turn."""
 
 
 def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:

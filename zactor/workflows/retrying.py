@@ -1,4 +1,4 @@
-"""Prepares a run that the error of a step or an ask parks, so that `zactor lost retry` makes that call again. Pure.
+"""Lets `zactor lost retry` repeat the step or the ask whose error has parked a run. Pure.
 
 A history cannot be rewound, since its commands have had effects. So a call is made again only under one condition:
 no stored turn has shown the code that error. Then the call can have another result, and nothing that the run has done
@@ -41,7 +41,7 @@ def failed_attempt(at_ns: int, number: int, error: bytes, pause_ns: int) -> RunT
 
 
 def failure_text(execution: Execution, error: BaseException) -> str:
-    """Return why a run is parked: its error, and what a retry cannot do about that."""
+    """Return the error of a parked run, with advice if a retry cannot help."""
     text = _text_of(error)
     if isinstance(error, AttributeError) and isinstance(error.obj, BaseException):
         return f"{text}; the error of a step has only attributes that can be stored: catch it in the step"
@@ -53,7 +53,7 @@ def failure_text(execution: Execution, error: BaseException) -> str:
 
 
 def place_of_failure(execution: Execution, turn: RunTurn, error: BaseException) -> str:
-    """Return the user's line for a turn that has failed. If none has raised, it is that of the last await."""
+    """Return the user's line for a failed turn: the line that has raised, or else the last await."""
     if place := execution.loop.failure_place or execution.place_of(error):
         return place
     call = execution.call_of_error(error) or execution.open.get(turn.number) or execution.woken
@@ -75,7 +75,7 @@ def _text_of(error: BaseException) -> str:
 
 
 def look_ahead(execution: Execution, rows: Iterable[bytes], turn: RunTurn) -> BaseException | None:
-    """Do a turn on a new execution, and then its cleanups. Return the error of a call that leaves `run` by that."""
+    """Try a turn and its cleanups on a new execution. Return the error of a call, if that then leaves `run`."""
     with events.muted():
         try:
             execution.replay(rows)

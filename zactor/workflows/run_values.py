@@ -193,7 +193,7 @@ _current_by_runtime: weakref.WeakKeyDictionary[Any, dict[bytes, bool]] = weakref
 
 
 class RunValues:
-    """The values of one run during one handler. It fits them to the code, and keeps the shapes of new ones."""
+    """Fits the values of a run to today's classes, and keeps the shapes of new values, for one transaction."""
 
     __slots__ = ("_context", "_shapes", "_state", "_unreadable", "has_changed")
 

@@ -27,7 +27,7 @@ def message_classes(kinds: Any) -> tuple[Any, ...]:
 
 
 def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
-    """Return the signals that the methods of these classes receive. Raises NameError for one that comes later."""
+    """Return the signals of a workflow's classes. Raises NameError for a signal that is defined later in the file."""
     found: dict[Any, None] = {}
     todo = [each for kind in classes for each in _code_of(kind)]
     seen = {code for code, _ in todo}

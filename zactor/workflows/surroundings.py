@@ -1,4 +1,4 @@
-"""What the fingerprint of a call needs to know of the run that makes it: its secrets, and its variables. Pure."""
+"""The secrets and variables of a run. A fingerprint leaves out secrets, and knows a client by its variable. Pure."""
 
 from __future__ import annotations
 

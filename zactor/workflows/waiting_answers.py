@@ -38,7 +38,7 @@ def set_stored_answer(arrival: AnswerArrival, content: bytes) -> None:
 
 
 def give_stored_form(arrival: AnswerArrival, history: Iterable[bytes]) -> None:
-    """Convert the value of an answer, if its ask has named its class. One that cannot be read fails in its turn."""
+    """Give an answer the stored form, if the history names the ask's class. An unreadable answer fails later."""
     value = arrival.message.value
     if value is None or value.wire == _STORED:
         return
