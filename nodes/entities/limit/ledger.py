@@ -59,6 +59,7 @@ class PermitLedger:
         self.order = WaiterOrder(each_key, self._totals, self.changes, [row for row in rows if isinstance(row, KeyRow)])
         self.holders = {row.holder: LedgerHolder(row) for row in rows if isinstance(row, HolderRow)}
         self.permit_count = 0
+        self._has_at_once = bool(total.at_once or each_key.at_once)
         intervals = [each.interval_ns for each in (total, each_key) if each.interval_ns]
         self._tolerance_ns = max(TOLERANCE_NS_MIN, min(min(intervals) // 4, UNUSED_NS)) if intervals else 0
         for row in rows:
@@ -98,7 +99,7 @@ class PermitLedger:
         if again_ns < HEARTBEAT_NS and not holder.waiters and (message.ended or message.unused):
             granted_to.update(other.row.holder for other in others if other.waiters)  # this holder may not ask again
         actors = [other.row.origin.actor for other in others if other.row.holder in granted_to]
-        grants = PermitGrants(True, self._tell(holder), clock, now_ns, self._tolerance_ns, again_ns)
+        grants = PermitGrants(True, self._tell(holder), clock, now_ns, self._tolerance_ns, again_ns, self._has_at_once)
         return ExchangeOutcome(grants, actors, ended_count, unused_count)
 
     def count_silence(self, holder: LedgerHolder) -> int:

@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tests.bench.costs import cpu_s, memory_bytes, temporary_disk
 from tests.bench.durable.rows import POSTGRES, costing, postgres
@@ -32,6 +33,7 @@ from zactor import AsyncClient
 HERE = Path(__file__).parent
 CALLERS, KEYS, WORKFLOWS, STEPS = 256, 10_000, 64, 10
 PATIENCE_S = 120
+NARROW = 5
 
 Call = Callable[[int, str, str, int], Awaitable[int]]
 """One request of a caller, by its number: the sort of work, the key, and a count."""
@@ -391,6 +393,98 @@ async def _purge(stack: AsyncExitStack, size: int) -> list[Row]:
     return [Row(f"purge: {keys} of {count} entities, three copies", "s", partial(purge, keys)) for keys in (1, 1000)]
 
 
+def _limited(paced: str) -> str:
+    limits = {"wide": "at_once: 1000", "narrow": f"at_once: {NARROW}", "paced": f"rate: {paced}"}
+    nodes = "".join(f"  {name}: {{kind: entities.limit, settings: {{{each}}}}}\n" for name, each in limits.items())
+    return nodes + "  jobs: {kind: ./runs.py:Limited, links: {wide: wide, narrow: narrow, paced: paced}}\n"
+
+
+async def _limits(stack: AsyncExitStack, size: int) -> list[Row]:
+    running = Running(stack, "limits")
+    await running.up(_limited("100/s"))
+    ours = Side(running.call, running.pids)
+    is_missing = POSTGRES is None or importlib.util.find_spec("dbos") is None
+    url = "" if is_missing else stack.enter_context(postgres())
+    words = sys.executable, "-m", "tests.bench.peers.queues", url, str(100 * size), str(NARROW)
+    dbos = Peer("DBOS", partial(figure_of, *words), is_missing, "apt-get install postgresql; pip install dbos")
+
+    async def backlog(limit: str, count: int) -> float:
+        began_s = time.perf_counter()
+        results = await asyncio.gather(*(running.call(0, limit, f"run-{next(_numbers)}", 1) for _ in range(count)))
+        assert results == [1] * count
+        return count / (time.perf_counter() - began_s)
+
+    wide = partial(ours.workflows, "wide", 3 * size)
+    without = Peer("no limit", partial(ours.workflows, "steps", 3 * size))
+    return [
+        Row("limits: steps under a limit that is not reached", "1/s", wide, without, Bar(ratio=0.6)),
+        Row(f"limits: jobs, {NARROW} at once", "1/s", partial(backlog, "narrow", 100 * size), dbos, Bar(ratio=2)),
+        Row("limits: a backlog at 100/s", "1/s", partial(backlog, "paced", 500 * size), bar=Bar(ours=90), once=True),
+    ]
+
+
+async def _backlog(stack: AsyncExitStack, size: int) -> list[Row]:
+    """Jobs wait at a limit that is nearly closed. `up` opens it for the rows about the cost of a permit."""
+    running = Running(stack, "backlog")
+    count = 100_000 if size > 1 else 2000
+    span_s = 2.5 * size
+    started = itertools.count()
+
+    async def set_rate(rate: str) -> None:
+        await running.up(_limited(rate) + "  counters: {kind: ./actors.py:Device}\n")
+
+    async def about(node: str) -> dict[str, Any]:
+        actors = (await running.client.inspect(node, PATIENCE_S))["actors"]
+        return next(each["durable"] for each in actors if each["name"] == node)
+
+    async def waiting() -> int:
+        return (await about("paced"))["limit"]["waiting"]
+
+    async def fill(total: int) -> None:
+        async def work() -> None:
+            for _ in missing:
+                await running.client.start(f"jobs:{next(started)}", Work(sort="paced", count=1), PATIENCE_S)
+
+        missing = iter(range(total - await waiting()))
+        await _all(work() for _ in range(CALLERS))
+        await asyncio.sleep(3)  # the last jobs are queued, and their journals merged
+
+    async def spent_s(*nodes: str) -> float:
+        def total_s() -> float:  # finer than the ticks of `cpu_s`
+            tasks = (Path(f"/proc/{pid}/task") for node in nodes for pid in running.pids(node))
+            return sum(int(file.read_text().split()[0]) for each in tasks for file in each.glob("*/schedstat")) / 1e9
+
+        before_s = total_s()
+        await asyncio.sleep(span_s)
+        return total_s() - before_s
+
+    async def permit_us() -> float:
+        await set_rate("100/s")
+        await asyncio.sleep(1)
+        before = await waiting()
+        return await spent_s("jobs", "paced") / (before - await waiting()) * 1e6
+
+    async def known(figure: float) -> float:
+        return figure
+
+    await set_rate("1/d")
+    await fill(1000)
+    few = Peer("1000 wait", partial(known, await permit_us()))
+    await set_rate("1/d")
+    await Side(running.call).fill(count)
+    await fill(count)
+    jobs_s, entities_s, limit_s = await asyncio.gather(spent_s("jobs"), spent_s("counters"), spent_s("paced"))
+    idle = Peer("idle entities", partial(known, entities_s / span_s * 1e6))
+    memory = memory_bytes(running.pids("jobs")[0])
+    name = f"backlog of {count}"
+    return [
+        Row(f"{name}: CPU a second", "us", partial(known, jobs_s / span_s * 1e6), idle, Bar(ratio=1), once=True),
+        Row(f"{name}: CPU a second of the limit", "us", partial(known, limit_s / span_s * 1e6), once=True),
+        Row(f"{name}: memory", "B", partial(known, memory), once=True),
+        Row(f"{name}: CPU of a job", "us", partial(known, await permit_us()), few, Bar(ratio=1), once=True),
+    ]
+
+
 GROUPS = {
     "one copy": _one_copy,
     "temporal": _temporal,
@@ -399,6 +493,8 @@ GROUPS = {
     "million": _million,
     "waiting": _waiting,
     "growth": _growth,
+    "limits": _limits,
+    "backlog": _backlog,
     "shards": _shards,
     "purge": _purge,
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor import Keyed, Message, Workflow
+from zactor import Keyed, Limit, Message, Workflow
 
 from .actors import Add
 
@@ -36,3 +36,15 @@ class Job(Workflow):
             else:
                 total = await self.ask(self.counters[f"of {self.key}"], Add())
         return total
+
+
+class Limited(Workflow):
+    """Makes its steps under the limit that `sort` names, or with "steps" under none. Returns their sum."""
+
+    wide: Limit
+    narrow: Limit
+    paced: Limit
+
+    async def run(self, work: Work) -> int:
+        limit = {} if work.sort == "steps" else {"limit": getattr(self, work.sort)}
+        return sum([await self.step(one, **limit) for _ in range(work.count)])

@@ -65,6 +65,7 @@ class PermitHolder:
         self._clock = LimitClock()
         self._lead_ns = 0
         self._was_late = False
+        self._has_at_once = True
         self._sessions = 0
         self._last: ExchangePermits | None = None  # None: the next exchange begins a session
         self._is_asking = False
@@ -118,11 +119,13 @@ class PermitHolder:
         for waiter in list(self._granted.values()):
             now_ns = self._world.now_ns()
             if now_ns > waiter.void_ns:
-                self._was_late = True
+                if not waiter.was_in_time:  # else this process stood still, and no lead would help
+                    self._was_late = True
                 self._void(waiter)
             elif waiter.start is None:
                 self._wake_at(waiter.void_ns + 1)
             elif now_ns < waiter.start_ns:
+                waiter.was_in_time = True
                 self._wake_at(waiter.start_ns)
             else:
                 waiter.stage = "running"
@@ -158,6 +161,7 @@ class PermitHolder:
         self._granted[waiter.ticket] = waiter
         waiter.stage = "granted"
         self._spare_until_ns = 0
+        waiter.was_in_time = False
         waiter.start_ns = start_ns
         waiter.void_ns = start_ns + (tolerance_ns or UNUSED_NS)
         if (wake := waiter.wake) is not None:
@@ -192,7 +196,7 @@ class PermitHolder:
         last = self._last
         if self._unanswered_since_ns is not None:
             is_due = now_ns >= self._ask_ns
-        elif self._ended or self._unused or self._lines.has_unoffered:
+        elif (self._ended and not self._may_delay_ends()) or self._unused or self._lines.has_unoffered:
             is_due = True
         elif not (self._lines.waiters or self._granted or self._running or (last is not None and last.waiting)):
             self._last = None  # the limit forgets a holder that is silent
@@ -213,6 +217,11 @@ class PermitHolder:
         self._is_asking = True
         self._is_called = False
         self._background.ask(self._limit, last, ANSWER_NS, partial(self._answered, now_ns))
+
+    def _may_delay_ends(self) -> bool:
+        """Return whether the ends of attempts may wait for the next exchange, which saves the limit a sync for each."""
+        taken = len(self._granted) + len(self._running) + len(self._ended)
+        return not self._has_at_once and bool(self._granted) and 2 * taken < self._places()
 
     def _next_message(self) -> ExchangePermits:
         added = tuple(map(_ticket_of, self._lines.offer(TICKETS_MAX)))
@@ -258,6 +267,7 @@ class PermitHolder:
         self._unanswered_since_ns = None
         self._trouble = ""
         self._pause_ns = 0
+        self._has_at_once = grants.has_at_once
         self._ask_ns = asked_ns + min(grants.again_ns, HEARTBEAT_NS)
         if not grants.is_session_known:
             self._end_session()

@@ -41,6 +41,7 @@ class PermitWaiter(msgspec.Struct, eq=False):
     has_had_permit: bool = False
     ticket: int = 0
     stage: Literal["behind", "front", "offered", "granted", "running"] = "behind"
+    was_in_time: bool = False  # permit and attempt were both there before `start_ns`
     start_ns: int = 0
     void_ns: int = 0
 

@@ -39,7 +39,8 @@ class PermitGrants(msgspec.Struct, array_like=True, frozen=True):
     """The answer to an exchange. Times are by the limit's `clock`, which read `now_ns` during the exchange.
 
     `starts_ns` has the start time of each new permit, by ticket. An attempt may begin `tolerance_ns` later; a limit
-    without a rate has the tolerance 0, and its attempts begin at once. The holder asks again after `again_ns`.
+    without a rate has the tolerance 0, and its attempts begin at once. The holder asks again after `again_ns`. Only a
+    limit that `has_at_once` needs to hear of each end without delay.
     """
 
     is_session_known: bool = True
@@ -48,6 +49,7 @@ class PermitGrants(msgspec.Struct, array_like=True, frozen=True):
     now_ns: int = 0
     tolerance_ns: int = 0
     again_ns: int = HEARTBEAT_NS
+    has_at_once: bool = True
 
 
 class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
