@@ -327,3 +327,31 @@ def test_a_wrong_use_of_a_limit_parks_the_run_at_its_line(site):
     for how, text in texts.items():
         with pytest.raises(RunParked, match=rf"test_limit.py:\d+.*{text}"):
             site.stage.ask(f"a:{how}", Go(how=how))
+
+
+@pytest.mark.parametrize("site", ["workflow", "durable"], indirect=True)
+def test_a_step_that_kills_its_process_is_parked_also_if_it_is_queued_each_time(site):
+    site.begin(rate="1/15s")
+    site.submit("killer", takes_s=100)
+    for count in range(1, 5):
+        site.stage.until(lambda count=count: len(outside.visits) == count, 90)
+        site.stage.kill("a")
+    site.stage.run(30)
+
+    (parked,) = site.stage.logged("message_set_aside")
+    assert "seems to kill its process" in parked["because"]
+    assert len(outside.visits) == 4
+
+
+@each_worker
+def test_queued_steps_follow_their_link_to_another_limit(site):
+    site.begin(at_once=1)
+    site.stage.add("other", StepLimiter, at_once=1)
+    site.stage.kill("crm", stay=True)
+    site.submit("waits")
+    site.stage.run(3)
+    _, _, links = site.stage._kinds["a"]
+    links["crm"] = "other"
+    site.stage.kill("a")
+
+    site.finish(1, within=5)

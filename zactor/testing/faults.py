@@ -105,10 +105,18 @@ class Simulated(Stage):
         """End a process by a power failure: what was not synced is lost, or torn."""
         self.do("power", node)
 
-    def start(self, node: Any, message: Message[Any] | None = None, timeout_s: TimeSpan = 5.0, **options: Any) -> Any:
+    def start(
+        self,
+        node: Any,
+        message: Message[Any] | None = None,
+        timeout_s: TimeSpan = 5.0,
+        *,
+        again: bool = False,
+        idempotency_key: str | None = None,
+    ) -> Any:
         """Start a process again that was killed with `stay=True`. With a message, start the run of a workflow."""
         if message is not None:
-            return super().start(node, message, timeout_s, **options)
+            return super().start(node, message, timeout_s, again=again, idempotency_key=idempotency_key)
         return self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
 
     def crash_at_every_await(self, node: Any) -> None:
