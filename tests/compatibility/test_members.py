@@ -57,3 +57,15 @@ def test_a_subclass_can_narrow_the_former_property_hosted(virtual):
 
     assert peer.is_serving
     assert peer.hosted is peer.sessions.machine
+
+
+def test_an_override_is_heeded_where_the_part_has_a_plain_attribute(virtual):
+    class Rounded(RaftPeer):
+        @property
+        def time_ns(self):
+            return super().time_ns | 1
+
+    peer = started(virtual, Rounded)
+    virtual.ask("kv", OpenSession())
+
+    assert peer.log_service.time_ns == vars(peer.log_service)["time_ns"] + 1

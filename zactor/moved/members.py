@@ -95,10 +95,9 @@ def _is_overridden(subclass: type, former: str) -> bool:
 
 
 def _redirect(part: object, name: str, holder: object, former: str) -> None:
-    """Make `part.name` mean `holder.former`. A plain attribute of the part is state, and stays."""
-    if hasattr(type(part), name):
-        members = {name: property(lambda _: getattr(holder, former)), "_own_class": _own_class(part)}
-        part.__class__ = type(type(part).__name__, (type(part),), members)
+    """Make `part.name` mean `holder.former`. The part can still assign a plain attribute of that name."""
+    redirected = property(lambda _: getattr(holder, former), _FormerProperty(name).store)
+    part.__class__ = type(type(part).__name__, (type(part),), {name: redirected, "_own_class": _own_class(part)})
 
 
 def _own_class(part: object) -> type:
@@ -116,7 +115,9 @@ class _FormerMember:
             return lambda holder, *arguments: self.__get__(holder)(*arguments)  # as in `RaftPeer.go_on(self)`
         part = reduce(getattr, self._way, holder)
         defined = getattr_static(_own_class(part), self._name, None)
-        return getattr(part, self._name) if defined is None else defined.__get__(part)
+        if defined is not None:
+            return defined.__get__(part)
+        return vars(part)[self._name] if self._name in vars(part) else getattr(part, self._name)
 
 
 class _FormerProperty:
