@@ -50,7 +50,7 @@ ENOUGH_OPERATIONS = 200
 ENOUGH_CLASSES = 3
 """The classes of faults that a seed needs to count. A seed with drawn faults goes on until it has them."""
 
-LONGEST = 8
+LONGEST = 10
 """The longest time for which faults are drawn, in usual spans. A seed that does not count by then is idle."""
 
 INPUTS_MAX = 200_000
