@@ -114,7 +114,7 @@ MUTANTS = (
         "if linked is not None and not linked.is_down:",
     ),
     Mutant(
-        "an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or", 3
+        "an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or", 6
     ),
     Mutant(
         "a worker that answers still hangs",
@@ -303,7 +303,7 @@ MUTANTS = (
         LINKED,
         "            for queue in self.queues.values():\n                queue.drain(",
         "            for queue in list(self.queues.values())[:-1] or [self.rest]:\n                queue.drain(",
-        1,
+        7,
     ),
     Mutant(
         "pool: a worker that is gone is drained in its queues",
