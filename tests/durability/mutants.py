@@ -62,8 +62,8 @@ MUTANTS = (
     Mutant(
         "a snapshot that was begun is whole",
         JOURNALS,
-        "self._uncopied, self._can_append = self._all_keys(), True",
-        "self._can_append = True",
+        "self._uncopied = self._all_entries()  # a snapshot",
+        "pass  # a snapshot",
     ),
     Mutant(
         "the parts of a batch always end",

@@ -1,6 +1,7 @@
-"""A batch has the records that one sync makes durable. This file writes batches and reads them. Pure.
+"""Encodes and decodes batches. A batch has the records that one sync makes durable. Pure.
 
-A long batch takes several records of the journal, and counts only when its last part is there.
+A long batch takes several records of the journal, and a crash may come between two parts. Half a batch could be half a
+transaction, so a batch counts only when the last part is there.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
 
 States: TypeAlias = dict[str, dict[str, Any]]
-"""The entries of actors, by their names."""
+"""The entries of each actor, by the actor's name."""
 
 Batch: TypeAlias = list[tuple[str, Changes | None]]
 """Changes of actors. None: all entries of that actor go."""
 
-IS_FIRST, IS_LAST = 1, 2
+IS_FIRST = 1
+IS_LAST = 2
 """The bits of the first byte of a part. Other bits are for other formats."""
 
 _WHOLE = bytes((IS_FIRST | IS_LAST,))
@@ -32,7 +34,9 @@ def parts_of(batch: Batch, size: int) -> Iterator[bytes]:
     """Yield a batch in parts of about that size."""
     content = encode(batch)
     for offset in range(0, len(content), size):
-        flags = IS_FIRST * (offset == 0) | IS_LAST * (offset + size >= len(content))
+        flags = IS_FIRST if offset == 0 else 0
+        if offset + size >= len(content):
+            flags |= IS_LAST
         yield bytes((flags,)) + content[offset : offset + size]
 
 

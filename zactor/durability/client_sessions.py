@@ -1,8 +1,12 @@
 """The sessions of clients that ask a durable actor directly. Pure.
 
-A client numbers its asks, and their answers are kept until it says that it has them. No message opens a session.
-Instead the highest id of all sessions that were dropped is kept: an unknown session with a higher id was never here.
-Ids begin with the time; no promise depends on it.
+A client numbers the asks, and the actor keeps each answer until the client confirms the receipt. Clients vanish without
+a word, so old sessions must be dropped. If each unknown session then counted as new, a late repetition would run the
+handler twice. A message that opens the session would prevent that, at the price of a round trip.
+
+Instead the actor keeps the highest id of all dropped sessions. An unknown session with a higher id was never here. From
+any other unknown session, only a first attempt is taken. Ids begin with the time, so that new sessions usually have
+higher ids; no promise depends on the clock.
 """
 
 from __future__ import annotations
@@ -36,10 +40,10 @@ class ClientSessions:
         self._entries = entries
         kept = sorted((use, name, lowest) for name, (lowest, use) in entries.of(SESSION))
         self._sessions = OrderedDict((name, _Session(lowest)) for _, name, lowest in kept)
-        self._uses: int = kept[-1][0] if kept else 0
+        self._uses: int = max([use for use, _, _ in kept], default=0)
         self._size = 0
-        for key, answer in entries.of(ANSWER):
-            number, _, name = key.partition(" ")
+        for entry_name, answer in entries.of(ANSWER):
+            number, _, name = entry_name.partition(" ")
             self._count(name, int(number), answer)
 
     def asked(self, name: str, number: int, lowest: int, is_first: bool) -> Literal["new", "done", "unknown"]:
@@ -53,6 +57,7 @@ class ClientSessions:
             # First attempts come in order, so no higher number has come yet.
             session = self._sessions[name] = _Session(number if may_be_dropped else lowest)
         elif lowest > session.lowest:
+            # `lowest` may jump far ahead, so walk the shorter one of the gap and the kept answers.
             is_near = lowest - session.lowest <= len(session.sizes)
             for each in range(session.lowest, lowest) if is_near else sorted(session.sizes):
                 if each < lowest and each in session.sizes:
@@ -64,7 +69,9 @@ class ClientSessions:
         entries.put(SESSION + name, (session.lowest, self._uses))
         if len(self._sessions) > SESSIONS_MAX:
             self._drop_oldest()
-        return "unknown" if number < session.lowest else "done" if number in session.sizes else "new"
+        if number < session.lowest:
+            return "unknown"
+        return "done" if number in session.sizes else "new"
 
     def answer(self, name: str, number: int) -> Any:
         """Return the answer of an ask that is done."""

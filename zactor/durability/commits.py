@@ -1,7 +1,7 @@
 """The commit queue holds the answers and messages of each turn until the store has committed that turn. Pure.
 
-Invariant: effects leave in their order, and none leaves before all records up to its own are committed. That includes
-the answers of turns that changed nothing, since those answers may show the changes of earlier turns.
+Nobody may see a change that a crash can still lose. To hold only the turns that write is not enough: a read may show
+the changes of an earlier turn. So effects leave in order, and each turn waits for all earlier turns.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ import msgspec
 from zactor.kernel.cell import Effect
 
 RECORDS_MAX = 64
-"""Turns that wait for their commit. With so many, a shell takes no more mail."""
+"""When so many turns wait for the commit, a shell takes no more mail."""
 
 
 class PendingTurn(msgspec.Struct):
-    """A turn that has ended. Its `effects` wait for the record with the number `record`.
+    """A turn that has ended. The `effects` wait for the record with the number `record`.
 
-    `changes` belongs to the store, which may have to show them before they are committed.
+    `changes` belongs to the store, which may have to read uncommitted changes.
     """
 
     effects: list[Effect]
@@ -44,7 +44,7 @@ class CommitQueue:
         self.committed = 0
 
     def close_turn(self, *, has_record: bool) -> PendingTurn:
-        """End the running turn. Its effects wait until the store sets `is_committed` in the result."""
+        """End the running turn. The effects wait until the store sets `is_committed` in the result."""
         if has_record:
             self.next_record += 1
         turn = PendingTurn(self.held, self.next_record - 1)
@@ -53,7 +53,7 @@ class CommitQueue:
         return turn
 
     def join_last_turn(self) -> list[Effect]:
-        """End a turn that needs nothing of the store. Return its effects if no earlier turn waits."""
+        """End a turn that needs nothing of the store. Return the turn's effects if no earlier turn waits."""
         held = self.held
         self.held = []
         if not self.turns:
@@ -72,7 +72,7 @@ class CommitQueue:
         return effects
 
     def take_all(self) -> list[Effect]:
-        """Remove all effects, since nobody will report their commit, and return them."""
+        """Remove and return all effects, when the store will report no further commit."""
         effects = [effect for turn in self.turns for effect in turn.effects] + self.held
         self.turns.clear()
         self.held = []

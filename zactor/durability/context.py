@@ -1,7 +1,12 @@
-"""The context of one durable object, a node or an entity: calls of its code that count wholly or not at all.
+"""Transactions: each call of a durable object's code counts wholly or not at all.
 
-A *step* is one call of the object's code. Its changes and what it sends count only if it ends; else they are undone.
-Subclasses say where they go. Read `_step`, then `_finish`.
+A handler may fail after changing an attribute and telling a message. An attribute can be set back, but a sent message
+cannot. So a transaction only collects messages, changes of timers and the use of the rng. `_finish` passes these on
+when the handler has returned or refused, and `_undo` discards them after a failure. To restart the object from the disk
+would be simpler, but would lose the earlier transactions that still wait for the commit.
+
+Subclasses say where the changes go: `JournaledActor`, and `Entity` in `zactor.entities`. Read `_transact`, then
+`_finish`.
 """
 
 from __future__ import annotations
@@ -38,7 +43,7 @@ from zactor.values.text import readable
 FAILURE_LENGTH_MAX = 10_000
 
 Outcome: TypeAlias = tuple[Any, Any, Failure | None]
-"""The result of a handler: its answer, the same as it is kept, or else a failure."""
+"""The result of a handler: the answer, the kept form of the answer, and the failure or None."""
 
 
 class NoRoom(Overloaded):
@@ -49,7 +54,7 @@ NoRoom.wire = Overloaded.wire  # processes without durable actors know only that
 
 
 class Outboxes(Protocol):
-    """The place of told messages until their receivers have them."""
+    """The place where told messages wait for an acknowledgement."""
 
     def is_full(self, target: str, count: int, size: int) -> bool:
         """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
@@ -59,7 +64,10 @@ class Outboxes(Protocol):
 
 
 class DurableContext:
-    """The steps of one object. `entries` are its state; `common` has the rng, and the layouts of what it sends."""
+    """The transactions of one object.
+
+    `entries` are the object's state. `common` are the shell's entries, with the rng and the layouts of sent messages.
+    """
 
     name: str
     entries: Entries
@@ -78,34 +86,36 @@ class DurableContext:
         self.cell = cell
         self._kernel: RuntimeKernel = cell.kernel
         self._about = class_of(cell.kind)
-        self.must_write = self._is_stepping = False
+        self.must_write = False
+        self._is_stepping = False
         self._interruption = ""
-        self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
-        self._amounts: dict[str, tuple[int, int]] = {}  # of this step: the count and size of messages by receiver
-        self._stream: random.Random | None = None  # of this step
+        # These three belong to the running transaction.
+        self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self._amounts: dict[str, tuple[int, int]] = {}  # the count and size of told messages, by receiver
+        self._stream: random.Random | None = None
 
     def hold(self, function: Callable[..., None], *values: Any) -> None:
         """Call a function when all that has happened until the end of this turn is committed."""
         raise NotImplementedError
 
     def post(self, message: Message[Any]) -> None:
-        """Give the object a message from itself that is not stored, between two of its steps."""
+        """Give the object a message from itself that is not stored, between two transactions."""
         raise NotImplementedError
 
     def step_runner(self) -> StepRunner:
-        """Return the runner of its calls of the outside world."""
+        """Return the runner of the object's steps."""
         raise NotImplementedError
 
     def open(self) -> Failure | None:
-        """Make the object ready for a message. Return the failure of its start, if it had to be made."""
+        """Make the object ready for a message. Return the failure if a start was needed and has failed."""
         return None
 
     def export(self) -> bytes:
-        """Return its state, as `zactor state save` writes it."""
+        """Return an export of the state, for `zactor state save`."""
         raise NotImplementedError
 
     def restore(self, copy: Entries) -> None:
-        """Replace its state by that of an export, or else change nothing. Raises `Refused`."""
+        """Replace the state by an export, or else change nothing. Raises `Refused`."""
         raise NotImplementedError
 
     def _add_parked(self, kept: Kept, because: str) -> None:
@@ -122,29 +132,31 @@ class DurableContext:
 
     def _take_over(self, attributes: Attributes, source: Entries) -> bool:
         """Give the object a stored state. Return whether that was upgraded."""
-        (name, version), own = source.values[CLASS], (self.cell.kind.__name__, self._about.version)
-        if version > own[1]:
-            raise UserError(f"the state has version {version}, and {own[0]} has {own[1]}: run the newer code")
-        if name != own[0] and version == own[1]:
-            raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
+        name, version = source.values[CLASS]
+        own_name = self.cell.kind.__name__
+        own_version = self._about.version
+        if version > own_version:
+            raise UserError(f"the state has version {version}, and {own_name} has {own_version}: run the newer code")
+        if name != own_name and version == own_version:
+            raise UserError(f"the state is that of a {name}; for {own_name} to take it, give it version={version + 1}")
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
         self._forget_step()
-        if version == own[1] or not hasattr(self._actor, "upgrade"):
+        if version == own_version or not hasattr(self._actor, "upgrade"):
             attributes.load(source)
         else:
             with attributes.upgrading(source):
                 self.timers.source = source
                 self._actor.upgrade(version)
-        if version == own[1]:
+        if version == own_version:
             return False
-        source.put(CLASS, own)
+        source.put(CLASS, (own_name, own_version))
         self._upgraded(version)
         return True
 
     def _upgraded(self, before: int) -> None:
         self._kernel.log("info", self.cell, "state_upgraded", {"before": before, "version": self._about.version})
 
-    # --- steps
+    # --- transactions
     def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
         if message.__class__ is DurableAsk:
@@ -160,7 +172,7 @@ class DurableContext:
         return self._step(handler.function, values, handler.message if is_asked else None)
 
     def handle_kept(self, kept: Kept, sender: str, source: Entries | None = None) -> None:
-        """Handle a message from `source`, or from the entries. Raises a `Failure` if that has had no effect."""
+        """Handle a stored message, whose layout is in `source` or `entries`. Raises a `Failure` if nothing happened."""
         opaque = (source or self.entries).opaque(kept)
         if opaque.name not in self.cell.wires:
             raise Unhandled(f"{self.cell.kind.__name__} has no handler for {name_of(kept)} any more")
@@ -170,13 +182,18 @@ class DurableContext:
             raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
         cause = self._kernel.current
         mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, sender)
-        error = self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)[2]
+        _, _, error = self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)
         if error is not None and not isinstance(error, Refused):
             raise error
 
     def _step(self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None) -> Outcome:
-        """Call the actor's code. All of it happens, or with `ActorFailed` and `NoRoom` nothing."""
-        value = kept = refusal = None
+        """Call the actor's code as one transaction. `asked` is the class of the message, if an answer is wanted.
+
+        `Refused` is an answer, so the changes before a refusal count. Any other error undoes all changes.
+        """
+        value = None
+        kept = None
+        refusal = None
         self._is_stepping = True
         try:
             try:
@@ -198,7 +215,7 @@ class DurableContext:
         except BaseException as error:
             self._interrupt(error)
             raise
-        self._store.crash_marker[-1] = 0
+        self._store.crash_marker[-1] = 0  # a death from now on is not the fault of this message
         self._finish()
         if refusal is not None and asked is None:
             fields = {"error": str(refusal), "to": sender_name(self._kernel.current)}
@@ -214,7 +231,7 @@ class DurableContext:
         return has_changed
 
     def _interrupt(self, error: BaseException) -> None:
-        """After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker."""
+        """Hold the cell after Ctrl-C: further turns must neither keep half a transaction, nor wipe the crash marker."""
         self._interruption = repr(error)
         self._store.crash_marker = bytearray(CRASH_MARKER.size)
         self.cell.held = True
@@ -257,22 +274,23 @@ class DurableContext:
 
     # --- the context of the actor
     def stepping(self) -> Self:
-        """Return this context for a call by the actor. Raises RuntimeError outside of a step."""
+        """Return this context for a call by the actor. Raises RuntimeError outside of a transaction."""
         if not self._is_stepping:
             raise RuntimeError(OUTSIDE_OF_A_STEP)
         return self
 
     def effect(self, function: Callable[..., None], *values: Any) -> None:
-        """Call a function when this step has ended, unless it is undone. The step then counts as a change."""
+        """Call a function when this transaction has ended without an undo. The transaction then counts as a change."""
         self._effects.append((function, values))
 
     def tell(self, target: Ref[Any], message: Message[Any]) -> None:
-        """Do an `Actor.tell`."""
+        """Queue a message, which leaves when this turn is committed, and is dropped if the handler fails."""
         kept = self.common.message(message)
         channel = channel_of(target.name)
         count, size = self._amounts.get(channel, (0, 0))
         if not self.delivery.is_full(channel, count, size):
-            self._amounts[channel] = count + 1, size + len(kept[1])
+            _, body = kept
+            self._amounts[channel] = count + 1, size + len(body)
             self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
         elif target.drop:
             self._effects.append((lose, (self.cell, "full", target.name, message)))
@@ -283,7 +301,7 @@ class DurableContext:
             raise NoRoom(f"the outbox of {self.name} for {target.name} is full")
 
     def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
-        """Do an `Actor.publish`."""
+        """Queue a message for a topic. Check the message now, while an error can still undo the handler."""
         if topic.__class__ is not Topic:
             raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
         check_topic(self.cell.kind, topic.name, message.__class__)
@@ -293,7 +311,7 @@ class DurableContext:
     def call_outside(
         self, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, *options: Any
     ) -> str:
-        """Do an `Actor.step`."""
+        """Store a step, whose function is called after the commit. Return the step's idempotency key."""
         return begin_step(self._actor, function, values, named, then, step_options(*options))
 
     def park(self, message: Message[Any], because: str) -> None:
@@ -301,7 +319,7 @@ class DurableContext:
         self._effects.append((self._add_parked, (self.common.message(message), because)))
 
     def rng(self) -> random.Random:
-        """Return the random stream of this step, which follows from the state."""
+        """Return the random stream of this transaction. The seed is in the state, so an undone draw comes again."""
         if self._stream is None:
             seed, count = self.common.values[RNG]
             self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
@@ -335,10 +353,13 @@ def kept_outcome(entries: Entries, kept: Any) -> tuple[Any, Failure | None]:
 
 
 def refusal_of_a_copy(error: BaseException) -> Refused:
-    """Return why a copy cannot be restored, with the last line of the actor's code that led to the error."""
+    """Return why an export cannot be restored, with the last line of the actor's code that led to the error."""
     if isinstance(error, UserError):
         return Refused(str(error))
     own = __file__.rsplit("/", 2)[0] + "/"
     frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
-    place = f"{frames[-1].filename.rpartition('/')[2]}:{frames[-1].lineno}: " if frames else ""
+    place = ""
+    if frames:
+        _, _, file = frames[-1].filename.rpartition("/")
+        place = f"{file}:{frames[-1].lineno}: "
     return Refused(f"{place}{type(error).__name__}: {error}")

@@ -1,8 +1,11 @@
-"""Durable actors notice that the state of one of them is lost or older, by the numbers of the messages between them.
+"""Notices that the state of a durable actor is lost or older, by the numbers of the messages between two actors.
 
-A receiver that gets any other number than the next one says in its acknowledgement which number it had last. The sender
-compares that with what it has sent, and with what was acknowledged. The actor that went back is `degraded` until an
-operator puts back its folder or adopts its state. It goes on meanwhile.
+An actor that starts from an older folder uses numbers again, and receivers would ignore the new messages as repeated.
+No check of the folder can find that: an older state is valid in itself. Only a peer knows better.
+
+So a receiver that gets an unexpected number puts the last number taken into the acknowledgement. The sender compares
+that number with the numbers sent and acknowledged. The actor that went back goes on, but is `degraded` until an
+operator puts back the folder or adopts the state.
 
 Invariant: while the numbers agree, no message and no record is added. Read `acknowledgement`, then `_compare`.
 """
@@ -78,7 +81,7 @@ class Continuity:
         return Opaque(name=UNEXPECTED, body=Raw(encode(last if known == epoch else OTHER_EPOCH)))
 
     def went_back(self, sender: str, entry: str, message: WentBack) -> None:
-        """Note that a sender has acknowledgements of messages which this state lacks. `entry` has its numbers."""
+        """Note that a sender has acknowledgements of messages which this state lacks. `entry` names the sender."""
         because = f"its state lacks messages {message.last + 1} to {message.acknowledged} of {sender}, which it took"
         self._note("state_outdated" if message.last else "state_lost", because, RECEIVED + entry, message.last)
 
@@ -111,8 +114,9 @@ class Continuity:
         return 0
 
     def _check_gap(self, outbox: Outbox, number: int, last: int) -> None:
-        """Notify a receiver that has lost messages. A gap is no loss if this actor has parked them, or if the receiver
-        was a plain actor.
+        """Notify a receiver that has lost messages.
+
+        A gap is no loss if this actor has parked the missing messages, or if the receiver was a plain actor.
         """
         log = outbox.log
         cell = self._cell
@@ -128,14 +132,14 @@ class Continuity:
         elif asked := ask_as(cell, Mail(notice, 0, 0, 0, 0, sender), Ref(log.target), (), kernel.now_ns + NOTICE_NS):
             asked.notify = _ignore
 
-    def _note(self, warning: str, because: str, key: str, number: int) -> None:
-        """Keep a warning, unless the state was adopted when its entry `key` had come to `number`."""
+    def _note(self, warning: str, because: str, entry: str, number: int) -> None:
+        """Keep a warning, unless an operator adopted the state when `entry` had reached `number`."""
         values = self._entries.values
-        if OUTDATED not in values and (ADOPTED not in values or number > values[ADOPTED].get(key, 0)):
+        if OUTDATED not in values and (ADOPTED not in values or number > values[ADOPTED].get(entry, 0)):
             self._entries.put(OUTDATED, (warning, because))
             self._shell.must_write = True
             self._cell.kernel.log("error", self._cell, warning, {"because": because})
 
 
 def _ignore(_answer: object) -> None:
-    """Do nothing with the answer to a notice: a receiver that has missed it is notified at the next gap."""
+    """Ignore the answer to a notice: a lost notice is sent again at the next gap."""

@@ -1,7 +1,11 @@
-"""`Delivery` sends each told message: to a durable receiver until that has stored it, to any other one once.
+"""`Delivery` sends told messages: to a durable receiver until the acknowledgement, and to a plain receiver once.
 
-The receiver's kernel says which of the two it is. Until then messages wait in the outbox. A message for a plain
-receiver leaves only when its removal from the outbox is committed, so no crash repeats it.
+To repeat every message until an acknowledgement comes would be simpler, but a plain receiver cannot recognise a
+repetition. So messages wait in the outbox until the receiver's kernel has answered `IsDurable`. A message for a plain
+receiver leaves only after the removal from the outbox is committed. A crash may lose such a message, but never repeats
+one.
+
+Read `add`, `flush`, then `_answered`.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ PAUSE_NS_MAX = 500_000_000
 PAUSES_NS = Backoff(PAUSE_NS_MIN, PAUSE_NS_MAX)
 
 PLAIN_NS = 1_000_000_000
-"""The time for which a receiver counts as plain. New code may make it durable."""
+"""The time for which a receiver counts as plain. New code may make the receiver durable."""
 
 Channel: TypeAlias = tuple[int, str]
 """The slot that sends, and the node or slot that receives."""
@@ -47,9 +51,9 @@ class _Trouble(NamedTuple):
 
 
 class KnownReceivers:
-    """The receivers that are known to be `durable`, and those that count as `plain` until a time, the earliest first.
+    """The answers to `IsDurable`, shared by all shards of a process.
 
-    All shards of a process share one.
+    `plain` has the time until which each receiver counts as plain, the earliest first.
     """
 
     __slots__ = ("durable", "plain")
@@ -78,7 +82,7 @@ class Delivery:
         self._waiting: dict[Channel, None] = {}  # for a pause, or to learn what the receiver is
 
     def resume(self, outbox: Outbox) -> None:
-        """Go on with an outbox that the store has found at its start."""
+        """Go on sending a stored outbox after a start."""
         self.outboxes[outbox.channel] = outbox
         self.due[outbox.channel] = None
 
@@ -88,7 +92,7 @@ class Delivery:
         return is_too_much(count, size) if outbox is None else outbox.is_full(count, size)
 
     def add(self, address: str, kept: Kept, message: Message[Any], sender: Cell | None = None, slot: int = 0) -> None:
-        """Take a message from a handler that has ended. `sender` and `slot` are those of an entity."""
+        """Take a message from a handler that has ended. Only an entity gives `sender` and `slot`."""
         shell = self._shell
         sender = sender or shell.cell
         target = channel_of(address)
@@ -102,10 +106,10 @@ class Delivery:
         shell.hold(self._committed, outbox, number)
 
     def tell_once(self, sender: Cell, address: str, message: Message[Any]) -> None:
-        """Tell a plain actor. If its mailbox is full, the message is a dead letter, since its handler has ended."""
-        if key := key_of_ask(message):  # a plain actor does not know the wrapper, so it gets an ordinary ask
+        """Tell a plain actor. A full mailbox makes a dead letter, since no handler is left to get an error."""
+        if ask_key := key_of_ask(message):  # a plain actor does not know the wrapper, so it gets an ordinary ask
             if self._shell.steps is not None:
-                self._shell.steps.ask_once(key)
+                self._shell.steps.ask_once(ask_key)
             return
         self._kernel.tell(sender, Ref(address, drop=True), readable_for(self._kernel, address, message))
 
@@ -123,7 +127,7 @@ class Delivery:
 
     # --- sending
     def flush(self) -> None:
-        """Send what may leave."""
+        """Send the committed messages of the `due` outboxes. Ask an unknown receiver `IsDurable` first."""
         due = self.due
         self.due = {}
         for channel in due:
@@ -152,7 +156,7 @@ class Delivery:
             outbox.tried = max(outbox.tried, each.number)
 
     def _attempt(self, outbox: Outbox, outgoing: Outgoing, receiver: Ref[Any]) -> Wait | None:
-        """Send a message as an ask, whose answer is its acknowledgement. Return None if the receiver is full."""
+        """Send a message as an ask, whose answer is the acknowledgement. Return None if the receiver is full."""
         kernel = self._kernel
         cell = self._shell.cell
         cause = outgoing.cause
@@ -232,7 +236,7 @@ class Delivery:
         self.due[outbox.channel] = None
 
     def _renumber(self, outbox: Outbox, first: int, last: int) -> None:
-        """Give new numbers to messages that their receiver takes for repeated ones."""
+        """Give new numbers to messages that the receiver takes for repeated ones."""
         again = [each for each in outbox.messages if first <= each.number <= last]
         outbox.remove(last)
         for each in again:
@@ -272,7 +276,7 @@ def note_plain(plain: dict[str, int], target: str, now_ns: int) -> None:
 
 
 def readable_for(kernel: RuntimeKernel, target: str, message: Message[Any]) -> Message[Any]:
-    """Decode a kept message for a receiver in this process, so that recordings show it as it was told."""
+    """Decode a kept message for a receiver in this process, so that recordings show the fields."""
     cell = kernel.cells.get(target)
     if cell is not None and isinstance(message, Opaque) and message.name in cell.wires:
         with contextlib.suppress(Exception):  # the kernel then refuses it by name

@@ -1,5 +1,8 @@
 """The inbox of a shell recognises the messages that come again (Raft thesis 6.3). Pure.
 
+A set of all message ids would grow without end, and ids repeat in the next topology run. So each sender numbers the
+messages, and names the lowest number that may still come again. The inbox forgets all lower numbers.
+
 | sender | numbers | table |
 | --- | --- | --- |
 | a durable actor | one after the other; only the next one is taken | the last number of each sender |
@@ -7,7 +10,7 @@
 | the router of a process | each names the one before it | `ordered_sessions.py` |
 | whoever has an idempotency key | none | `idempotent_answers.py` |
 
-Each table is made when its first message comes, since most actors need only one.
+Each table is made at the first use, since most actors need only one.
 """
 
 from __future__ import annotations
@@ -23,7 +26,11 @@ from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.formats.wire import FIRST
 
 Verdict = Literal["new", "done", "unknown", "early", "dropped"]
-""""unknown": nobody can say whether it was done. "early": one before it is missing. "dropped": its session is gone."""
+"""The inbox's judgement of one attempt.
+
+"unknown": nobody can say whether the message was handled. "early": an earlier message is missing. "dropped": the
+session is gone.
+"""
 
 
 class Inbox:
@@ -49,10 +56,12 @@ class Inbox:
 
     # --- messages of durable actors
     def told(self, sender: str, epoch: str, number: int, lowest: int) -> Verdict:
-        """Judge a message; "unknown": one before it is missing. The sender has none below `lowest` any more."""
-        known, last = self._entries.values.get(RECEIVED + sender, (epoch, 0))
-        expected = max(lowest, last + 1 if known == epoch else 0)
-        return "new" if number == expected else "done" if number < expected else "unknown"
+        """Judge a told message. "unknown": an earlier message is missing. No number below `lowest` will come."""
+        known_epoch, last = self._entries.values.get(RECEIVED + sender, (epoch, 0))
+        expected = max(lowest, last + 1 if known_epoch == epoch else 0)
+        if number == expected:
+            return "new"
+        return "done" if number < expected else "unknown"
 
     def received(self, sender: str, epoch: str, number: int) -> None:
         """Note that a message was taken."""
@@ -66,13 +75,13 @@ class Inbox:
         return self.ordered.judge(numbering.source, numbering.number, numbering.previous)
 
     def take(self, numbering: Numbering, answer: Any) -> None:
-        """Note a new message with its kept answer, or with None if it is no ask."""
+        """Note that a new message was handled. `answer` is the kept answer, or None for a tell."""
         if numbering.place is None:
             self.clients.answered(numbering.source, numbering.number, answer)
         else:
             self.ordered.take(numbering.source, numbering.number, numbering.lowest, answer)
 
     def kept_answer(self, numbering: Numbering) -> Any:
-        """Return the answer of an ask that is done, or None if its sender has given it up."""
+        """Return the answer of an ask that is done, or None if the sender waits for that answer no more."""
         sessions = self.clients if numbering.place is None else self.ordered
         return sessions.answer(numbering.source, numbering.number)

@@ -1,7 +1,7 @@
-"""`JournalState` is the store of an actor without `copies`: its entries, in the journal of its process.
+"""`JournalState` is the store of an actor without `copies`. The entries go to the journal of the process.
 
-The actor is always in memory, and all that its shell keeps is among its own entries. A record is committed when it is
-synced. The answers of `store.py` are inputs like any other, so a replay needs no disk.
+The actor is always in memory, and shares one set of entries with the shell. A synced record is committed. The answers
+of `store.py` are recorded like any other input, so a replay needs no disk.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class JournalState:
-    """The store of one actor, and the owner of its `shell`. `noted` are the events that were logged once."""
+    """The store of one actor, and the owner of the `shell`. `noted` are the events that were logged once."""
 
     __slots__ = ("_actor", "_cell", "_journal", "_strikes", "may_try", "node", "noted", "shell", "title")
 
@@ -73,7 +73,7 @@ class JournalState:
 
     # --- commits
     def keep(self) -> None:
-        """Close the turn, and give its record to the journal."""
+        """Close the turn, and give the record to the journal. Take no more mail while too many turns wait."""
         cell = self._cell
         commits = self.shell.commits
         self._journal.keep(cell, self.shell.entries.record()).notify = self.synced
@@ -81,7 +81,7 @@ class JournalState:
         cell.held = cell.is_closed or len(commits.turns) >= RECORDS_MAX
 
     def confirm(self) -> None:
-        """Close a turn without a record. No other process has this state, so it waits only for earlier turns."""
+        """Close a turn without a record. No other process has this state, so only earlier turns are waited for."""
         cell = self._cell
         commits = self.shell.commits
         cell.kernel.run_each(commits.join_last_turn())
@@ -89,7 +89,7 @@ class JournalState:
             cell.held = True
 
     def synced(self, _wait: Wait) -> None:
-        """Release the oldest turn: the journal reports records in their order."""
+        """Release the oldest turn: the journal reports records in order."""
         self._cell.held = self._cell.is_closed
         self.shell.commits.turns[0].is_committed = True
         self.shell.release()
@@ -107,13 +107,13 @@ class JournalState:
         return JournalOutboxLog(self.shell.entries, target)
 
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:  # noqa: ARG002
-        """Return no messages: all of them are entries."""
+        """Return an empty page: this store keeps all outgoing messages in the entries."""
         return [], None
 
     def sent_numbers(self) -> dict[str, int]:
-        """Return the last number of each outbox, by its `counter`."""
+        """Return the last number of each outbox, by `OutboxLog.counter`."""
         values = self.shell.entries.values
-        return {key: number for key, number in values.items() if key.startswith(NUMBER + OUTGOING)}
+        return {name: number for name, number in values.items() if name.startswith(NUMBER + OUTGOING)}
 
     # --- the inbox
     def sender_entry(self, _slot: int, sender: str, /) -> str:
@@ -130,7 +130,7 @@ class JournalState:
         return fact if tap is None else bool(tap.reading(self._cell, int(fact)))
 
     def _suspect_returns(self, suspect: Suspect) -> None:
-        """Remove the strikes of a message with the record of this turn. If it kills again, the marker has them."""
+        """Remove a message's strikes with the record of this turn. After another death the marker has the count."""
         counts = self._strikes.counts
         if counts[suspect] < STRIKES_MAX or self.shell.parked.has_capacity:
             del counts[suspect]
@@ -138,7 +138,7 @@ class JournalState:
             self.shell.must_write = True
 
     def note(self, event: str) -> None:
-        """Count an event, such as a message that came again, and log its first time."""
+        """Count an event, such as a repeated message, and log the first occurrence."""
         cell = self._cell
         cell.measured().count(event, 1)
         if event not in self.noted:
@@ -147,7 +147,7 @@ class JournalState:
 
 
 class JournalOutboxLog:
-    """The messages for one receiver as entries. All of them are in memory, and all outboxes share one epoch."""
+    """The messages for one receiver, as entries. All messages are in memory, and all outboxes share one epoch."""
 
     slot = 0
     needs_proof = False
@@ -159,7 +159,7 @@ class JournalOutboxLog:
 
     @property
     def epoch(self) -> str:
-        """The epoch that the actor drew at its first start."""
+        """The epoch that the actor drew at the first start."""
         epoch: str = self._entries.values[EPOCH]
         return epoch
 
@@ -170,7 +170,7 @@ class JournalOutboxLog:
         return last
 
     def append(self, message: Outgoing, _count: int, _size: int, /) -> bool:
-        """Number a message and store it. It leaves in its kept form, which is all that a replay has after a start."""
+        """Number and store a message. Only the kept form is sent, since a replay has no other form after a start."""
         message.number = self._entries.next_number(OUTGOING + self.target)
         message.message = None
         # All entities of a slot share an outbox, so a message for one of them has its address with it.
@@ -200,10 +200,10 @@ class JournalOutboxLog:
 
 
 def outboxes(entries: Entries, sender: Cell | None = None) -> dict[str, Outbox]:
-    """Return the outboxes among the entries of an actor, by their receivers."""
+    """Return the outboxes among the entries of an actor, by receiver."""
     found: dict[str, list[Outgoing]] = {}
-    for key, (kind, body, *address) in entries.of(OUTGOING):
-        number, _, target = key.partition(" ")
+    for name, (kind, body, *address) in entries.of(OUTGOING):
+        number, _, target = name.partition(" ")
         message = Outgoing((kind, body), address[0] if address else target, sender, NOTHING, number=int(number))
         found.setdefault(target, []).append(message)
     return {

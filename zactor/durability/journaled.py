@@ -1,7 +1,7 @@
-"""`JournaledActor` runs a durable actor without `copies` in its cell: the kernel's calls, its object, and its timers.
+"""`JournaledActor` is the runtime of a durable actor without `copies`: start, timers, turns and checkpoints.
 
-Messages go to the `DurableShell`, whose store is a `JournalState`. `zactor.entities.host` does the same job for a node
-with keys or copies. Read `start`, `receive`, then `end_turn`.
+Messages go to the `DurableShell`, whose store is a `JournalState`. `zactor.entities` does the same job for a node with
+keys or copies. Read `start`, `receive`, then `end_turn`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ CHECKPOINT_ENTRIES_MAX = 10_000
 
 
 class JournaledActor(DurableContext):
-    """The object in a cell as a durable actor. It is new with each start of the actor."""
+    """The runtime and the context of one durable actor. Each start of the actor makes a new one."""
 
     key = ""
     _store: DurableStore
@@ -93,11 +93,11 @@ class JournaledActor(DurableContext):
         self.timers.gate = lambda: self.step_runner().gate
 
     def export(self) -> bytes:
-        """Return attributes, timers and random state, as `zactor state save` writes them."""
+        """Return an export of attributes, timers and random state."""
         return write_copy(self.entries)
 
     def restore(self, copy: Entries) -> None:
-        """Replace attributes, timers and random state by those of an export, or change nothing. Raises `Refused`."""
+        """Replace attributes, timers and random state from an export, or change nothing. Raises `Refused`."""
         entries = self.entries
         attributes = Attributes(self._actor, self._given, copy)
         self._is_stepping = True
@@ -111,10 +111,10 @@ class JournaledActor(DurableContext):
             raise refusal_of_a_copy(error) from None
         finally:
             self.timers.source = entries
-        for key in [key for key in entries.values if key == DELETED or (key[0] in OWN and key[0] != LAYOUT)]:
-            entries.drop(key)
-        for key, value in copy.values.items():
-            entries.put(key, value)
+        for name in [name for name in entries.values if name == DELETED or (name[0] in OWN and name[0] != LAYOUT)]:
+            entries.drop(name)
+        for name, value in copy.values.items():
+            entries.put(name, value)
         attributes.entries = entries
         self._attributes = attributes
         self.must_write = True
@@ -122,7 +122,7 @@ class JournaledActor(DurableContext):
         self._finish()
 
     def relink(self, role: str, value: Any) -> None:
-        """Give the actor a link that follows, with its new targets."""
+        """Give the actor the new targets of a link that follows the topology."""
         self._given[role] = value
         self._attributes.give(role, value)
 
@@ -167,7 +167,7 @@ class JournaledActor(DurableContext):
             self.must_write = True
 
     def timer_message(self, message: Message[Any]) -> Opaque | None:
-        """Return the message of the timer for which a `Due` comes. None: it is no `Due`, or was cancelled."""
+        """Return the message of the timer for which a `Due` comes; None for other messages and cancelled timers."""
         return self.timers.message_of(message) if hasattr(self, "timers") else None
 
     def post(self, message: Message[Any]) -> None:
@@ -177,7 +177,7 @@ class JournaledActor(DurableContext):
         self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)
 
     def step_runner(self) -> StepRunner:
-        """Return the runner of its calls of the outside world."""
+        """Return the shell's runner of steps."""
         return self.shell.step_runner()
 
     def _add_parked(self, kept: Kept, because: str) -> None:
@@ -208,7 +208,7 @@ class JournaledActor(DurableContext):
         self.shell.hold(function, *values)
 
     def end_turn(self) -> None:
-        """Call `on_turn_end`, and let the shell end its turn."""
+        """Call `on_turn_end` as a last transaction, and let the shell end the turn."""
         if self._has_stepped and self.cell.kind.on_turn_end is not Actor.on_turn_end:
             self._step(self.cell.kind.on_turn_end, (), None)
         if self._interruption:
@@ -227,7 +227,7 @@ class JournaledActor(DurableContext):
 
     # --- for `ps` and for recordings
     def about(self) -> dict[str, Any]:
-        """Return the number of messages that are parked, and what holds the actor up."""
+        """Return the number of parked messages, and the reasons why records or told messages wait."""
         troubles = [self._store.trouble] if self._store.trouble else []
         if self.cell.state != "ready":
             return {"set_aside": 0, "troubles": troubles}
@@ -250,7 +250,7 @@ class JournaledActor(DurableContext):
         return self.shell.continuity.warnings() | limit_warnings(self.cell)
 
     def checkpoint(self) -> Any:
-        """Return all that the actor and its shell know while they wait for nothing."""
+        """Return the state of actor and shell, for a recording. No turn may be waiting for the disk."""
         shell = self.shell
         if len(self.entries.values) > CHECKPOINT_ENTRIES_MAX:
             raise ValueError("the state is too large for a checkpoint")
@@ -271,9 +271,9 @@ class JournaledActor(DurableContext):
 
     def from_checkpoint(self, content: bytes) -> None:
         """Go on from the second part of a `checkpoint`. One of zactor 0.1.0 lacks the last two values."""
-        values, changes, durable, plain, tokens, copies, noted, *newer = decode_any(content)
-        published = newer[0] if newer else {}
-        acknowledged = newer[1] if newer[1:] else {}
+        values, changes, durable, plain, tokens, exports, noted, *newer = decode_any(content)
+        published = newer.pop(0) if newer else {}
+        acknowledged = newer.pop(0) if newer else {}
         shell = self.shell
         self._use(values)
         self._attributes.reset({})
@@ -285,6 +285,6 @@ class JournaledActor(DurableContext):
         self.state.resume_outboxes()
         shell.delivery.receivers.durable = {name: Ref(name) for name in durable}
         shell.delivery.receivers.plain = plain
-        shell.operating.copies.pieces = copies
+        shell.operating.copies.pieces = exports
         shell.receiving.publications.before = published
         shell.continuity.acknowledged = {NUMBER + OUTGOING + name: number for name, number in acknowledged.items()}

@@ -1,11 +1,12 @@
 """The journals of a process's durable actors: `journal.1`, `journal.2`, and so on. Only the last one grows.
 
-A snapshot is the beginning of a new journal. All entries are copied there, a piece beside each batch, so that nobody
-waits for it. Then the older journals go, the oldest first. Invariant: the journals that are there, read in their order,
-give all entries.
+A journal must not grow for ever, but a snapshot written in one go would stall all actors. So a snapshot is the
+beginning of a new journal: all entries are copied there, a piece beside each batch. Only then are the older journals
+removed, the oldest first. Invariant: after a crash at any moment, the remaining journals, read in order, give all
+entries.
 
-The file `length` has the number and size of the last journal. Its facts are the number and size of the one before it,
-while that is needed.
+Checksums cannot show that whole records or files are missing at the end. So the file `length` has the number and size
+of the last journal. During a snapshot, `JournalLength.facts` has the same for the journal before.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ JOURNAL = "journal."
 
 PART_SIZE_MAX = 4 << 20
 PIECE_SIZE_MAX = 64 << 10
-"""Bytes of a snapshot beside one batch: to copy them takes a millisecond or two."""
+"""Bytes of a snapshot beside one batch. Such a piece delays the batch by a millisecond or two."""
 
 FULL_S = 0.2
 """Seconds between two attempts to write to a full disk."""
@@ -70,8 +71,9 @@ def _check_present(files: list[str], known: JournalLength, last_size: int, folde
     if known.size and last_number < known.number:
         raise LostEnd(f"{folder}{JOURNAL}{known.number} is missing")
     # A journal that has grown since may have the rest of the snapshot: earlier versions do not write `length`.
-    older = f"{JOURNAL}{known.facts[0]}"
-    if known.facts[0] and older not in files and (last_number, last_size) == (known.number, known.size):
+    older_number, _, _, _ = known.facts
+    older = f"{JOURNAL}{older_number}"
+    if older_number and older not in files and (last_number, last_size) == (known.number, known.size):
         raise LostEnd(f"{folder}{older} is missing")
 
 
@@ -80,7 +82,7 @@ def _number_of(file: str) -> int:
 
 
 class Journals:
-    """The files on the disk of the store, and the `states` that they have. `trouble` says why nothing is written."""
+    """The journal files of a store, and the `states` in these files. `trouble` says why nothing is written."""
 
     def __init__(self, store: Actor, snapshot_bytes: int) -> None:
         self._store = store
@@ -123,7 +125,8 @@ class Journals:
         if self._journal.torn_size:
             self._store.log.info("journal_cut", file=last, torn_bytes=self._journal.torn_size)
         self._snapshot_size = 0 if self._older else sum(len(encode(each)) for each in self.states.values())
-        self._uncopied, self._can_append = self._all_keys(), True
+        self._uncopied = self._all_entries()  # a snapshot that a crash has interrupted begins again
+        self._can_append = True
 
     def _open(self, file: str) -> None:
         self._journal = Journal(self._disk, file, ahead=min(PIECE_SIZE_MAX, self.snapshot_bytes >> 3))
@@ -132,11 +135,11 @@ class Journals:
     def _present_length(self) -> JournalLength:
         return JournalLength(self._number, self._journal.size, self._facts)
 
-    def _all_keys(self) -> Iterator[tuple[str, str]]:
-        return ((name, key) for name in list(self.states) for key in list(self.states.get(name, ())))
+    def _all_entries(self) -> Iterator[tuple[str, str]]:
+        return ((name, entry) for name in list(self.states) for entry in list(self.states.get(name, ())))
 
     async def write(self, batch: Batch) -> None:
-        """Make a batch durable. It waits while the disk is full."""
+        """Make a batch durable, with the next piece of a snapshot. Wait while the disk is full."""
         apply_batch(self.states, batch)
         piece = self._piece() if self._older else []
         parts = list(parts_of(batch + piece, min(PART_SIZE_MAX, self.snapshot_bytes >> 2)))
@@ -166,7 +169,7 @@ class Journals:
         return True
 
     async def append(self, journal: Journal, payload: bytes) -> None:
-        """Write one record and sync it. It waits while the disk is full."""
+        """Write and sync one record. Wait while the disk is full."""
         size = journal.size
         while True:
             written = journal.append(payload)
@@ -191,7 +194,7 @@ class Journals:
         await self._store.sleep(FULL_S)
 
     def on_free_space(self) -> None:
-        """Report that the disk is no longer full, if it was."""
+        """End the report of a full disk, if there is one."""
         if self.trouble:
             self.trouble = ""
             self._store.log.info("journal_writable")
@@ -209,20 +212,20 @@ class Journals:
         self._older.append(self._journal.file)
         self._facts = self._number, self._journal.size, 0, 0
         self._open(f"{JOURNAL}{self._number + 1}")
-        self._uncopied = self._all_keys()
+        self._uncopied = self._all_entries()
         self._snapshot_size = 0
         self._can_append = True
 
     def _piece(self) -> Batch:
-        """Return the next entries of the snapshot, as they are now."""
+        """Return the next entries of the snapshot. The values are the present ones, so a piece undoes no batch."""
         piece: dict[str, Changes] = {}
         enough = self._snapshot_size + min(PIECE_SIZE_MAX, self.snapshot_bytes >> 3)
-        for name, key in self._uncopied:
-            value = self.states.get(name, {}).get(key)
+        for name, entry in self._uncopied:
+            value = self.states.get(name, {}).get(entry)
             if value is not None:
                 content = encode(value)
-                piece.setdefault(name, {})[key] = Raw(content)
-                self._snapshot_size += len(key) + len(content)
+                piece.setdefault(name, {})[entry] = Raw(content)
+                self._snapshot_size += len(entry) + len(content)
                 if self._snapshot_size >= enough:
                     break
         return list(piece.items())

@@ -1,14 +1,17 @@
-"""The owner of a durable actor is the process whose journal has its state. The state follows an actor that moves.
+"""Moves the state of a durable actor to the journal of the process that now runs the actor: the new *owner*.
 
-Each process lists its actors in the file `nodes`, each with a generation, and the highest generation counts. A process
-that starts an actor of another owner copies its entries, syncs them, and only then lists it with the next generation.
-No process writes into the folder of another one. The launcher sees to it that an actor runs only once.
+A move concerns two folders, and no write changes both at once. To remove the old state first could lose the state in a
+crash, and to copy first leaves two states. So each process lists the owned actors in the file `nodes`, each with a
+generation, and the highest generation counts. A new owner copies the entries, syncs, and only then lists the actor with
+the next generation.
+
+No process writes into the folder of another process. The launcher ensures that an actor runs only once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -26,7 +29,12 @@ from zactor.world import List, Operation, Read, Sync
 NODES = "nodes"
 
 ATTEMPTS = 20
-"""Attempts to read the journals of a process that may be writing them."""
+"""Attempts to read the journals of another process, which may be writing meanwhile."""
+
+
+class _Claim(NamedTuple):
+    generation: int
+    owner: str
 
 
 class Ownership:
@@ -43,11 +51,11 @@ class Ownership:
         self._own = _generations(await self._list.recover())
 
     async def claim(self, names: Iterable[str]) -> None:
-        """Become the owner of these actors, and drop those that have moved away. Raises `Corrupt`."""
+        """Become the owner of these actors, and drop the states of actors that have moved away. Raises `Corrupt`."""
         states = self._journals.states
         elsewhere = await self._elsewhere()
         batch: Batch = [(name, None) for name in elsewhere if name in states]
-        for owner in sorted({elsewhere[name][1] for name, _ in batch}):
+        for owner in sorted({elsewhere[name].owner for name, _ in batch}):
             await self._do(Sync(DURABLE, (f"{owner}/{NODES}",)))  # else a power failure could undo the move
         claimed: dict[str, int] = {}
         theirs: dict[str, States] = {"": states}
@@ -68,15 +76,16 @@ class Ownership:
             await self._journals.append(self._list, encode(claimed))
             self._own |= claimed
 
-    async def _elsewhere(self) -> dict[str, tuple[int, str]]:
-        """Return the actors of other owners, with generation and owner."""
-        own = self._store._cell.folder.rpartition("/")[2]
-        found: dict[str, tuple[int, str]] = {}
+    async def _elsewhere(self) -> dict[str, _Claim]:
+        """Return the highest claim to each actor that another process owns."""
+        _, _, own = self._store._cell.folder.rpartition("/")
+        found: dict[str, _Claim] = {}
         for owner in await self._do(List(DURABLE, "")):
             if owner != own:
                 for name, generation in _generations(await self._records(owner, NODES, is_closed=False)).items():
-                    if generation > max(self._own.get(name, 0), found.get(name, (0,))[0]):
-                        found[name] = generation, owner
+                    highest = found[name].generation if name in found else self._own.get(name, 0)
+                    if generation > highest:
+                        found[name] = _Claim(generation, owner)
         return found
 
     async def _states_of(self, owner: str) -> States:

@@ -1,8 +1,12 @@
-"""The sessions of routers with one shard: each message is taken once, and only after the one before it. Pure.
+"""The sessions of routers with one shard: each message is taken once, and in the router's order. Pure.
 
-No message opens a session. The shard keeps the highest id that it has dropped, and refuses unknown sessions up to it.
-So no promise depends on the order in which attempts arrive. Changes are in memory until `write`, and a turn of reads
-needs no record: a read that a new leader does not know is done again, and only then written.
+After a change of leader, attempts may arrive twice or out of order. To take any number above the last one would let a
+message overtake a lost one, which would then count as done. So each message names the previous message, and is "early"
+until that one was taken.
+
+No message opens a session. The shard keeps the highest id of all dropped sessions, and refuses unknown sessions up to
+that id. Changes are in memory until `write`, and a turn of reads needs no record: a read that a new leader does not
+know is done again, and only then written.
 """
 
 from __future__ import annotations
@@ -44,12 +48,15 @@ class OrderedSessions:
         self._entries = entries
         found = sorted((use, name, last) for name, (last, use) in entries.of(SESSION))
         self._sessions = OrderedDict((name, _Session(last, last, use)) for use, name, last in found)
-        self._uses: int = found[-1][0] if found else 0
+        self._uses: int = max([use for use, _, _ in found], default=0)
         self._changed: dict[str, _Session] = {}
         self._size = 0
-        rows: Any = ((*key.split(" "), answers) for key, answers in entries.of(ANSWERS))
-        for name, last, answers in sorted(rows, key=lambda row: int(row[1])):
-            self._sessions[name].rows.append(int(last))
+        rows = {}
+        for entry_name, answers in entries.of(ANSWERS):
+            name, last = entry_name.split(" ")
+            rows[int(last), name] = answers
+        for (number, name), answers in sorted(rows.items()):
+            self._sessions[name].rows.append(number)
             self._sessions[name].answers.update(answers)
             self._size += sum(map(_size_of, answers.values()))
 
@@ -62,15 +69,19 @@ class OrderedSessions:
         """Judge an attempt. This changes nothing."""
         session = self._sessions.get(name)
         if session is None:
-            return "dropped" if name <= self.forgotten or not _ID.fullmatch(name) else "early" if previous else "new"
-        return "done" if number <= session.last else "early" if previous > session.last else "new"
+            if name <= self.forgotten or not _ID.fullmatch(name):
+                return "dropped"
+            return "early" if previous else "new"
+        if number <= session.last:
+            return "done"
+        return "early" if previous > session.last else "new"
 
     def answer(self, name: str, number: int) -> Any:
-        """Return the kept answer of a message that is done; None for a tell, and if its router has given it up."""
+        """Return the kept answer of a message that is done. None: it was a tell, or the router waits no more."""
         return self._sessions[name].answers.get(number)
 
     def take(self, name: str, number: int, lowest: int, answer: Any) -> None:
-        """Note a new message, with its answer or None. Its router waits for none below `lowest`."""
+        """Note a new message. `answer` is None for a tell. The router waits for no number below `lowest`."""
         session = self._changed.get(name)
         if session is None or session.use != self._uses:
             session = self._use(name)
@@ -87,7 +98,7 @@ class OrderedSessions:
             self._drop_oldest()
 
     def _use(self, name: str) -> _Session:
-        """Make a session the most recently used one, and have it written with the next record."""
+        """Mark a session as the most recently used, and as due for the next record."""
         session = self._sessions.get(name) or self._sessions.setdefault(name, _Session())
         self._sessions.move_to_end(name)
         self._changed[name] = session
@@ -122,7 +133,7 @@ class OrderedSessions:
         return {name: session.last for name, session in self._sessions.items()}
 
     def erase_answers(self, last_numbers: dict[str, int]) -> None:
-        """Remove the content of the answers up to these numbers, also of those that only the entries still have."""
+        """Blank the answers up to these numbers, also forgotten answers that still share an entry with newer ones."""
         for name, session in self._sessions.items():
             last = last_numbers.get(name, 0)
             for number, erased in _erased_up_to(last, session.answers).items():
@@ -146,7 +157,7 @@ class OrderedSessions:
 
 
 def _erased_up_to(last: int, answers: dict[int, Any]) -> dict[int, Any]:
-    """Return the answers that change when those up to a number are erased."""
+    """Return the erased forms of the answers up to the number `last`, where erasing changes anything."""
     changed = {}
     for number, answer in answers.items():
         erased = erased_answer(answer, OutcomeUnknown, "this ask was handled, and its answer was erased")

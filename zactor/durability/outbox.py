@@ -1,7 +1,10 @@
-"""An outbox has the told messages for one receiver, until that receiver has kept them (go-back-N). Pure.
+"""An outbox has the told messages for one receiver, until that receiver acknowledges (go-back-N). Pure.
 
-The store keeps the messages in an `OutboxLog`. The outbox has only the first ones in memory, if the log can read the
-others again. Invariant: only messages whose record is committed are sent, and they are sent in order.
+If a message left before the commit, a crash could give the same number to another message, which the receiver would
+ignore. So only committed messages are sent, and in order. To wait for each acknowledgement would allow one message for
+each sync of the receiver. So a window of messages is in flight, and a failure goes back to the oldest.
+
+The store keeps the messages in an `OutboxLog`. If the log can read messages again, only the first ones are in memory.
 """
 
 from __future__ import annotations
@@ -14,17 +17,19 @@ import msgspec
 
 from zactor.durability.entries import Kept
 
-MESSAGES_MAX, SIZE_MAX = 10_000, 64 << 20
+MESSAGES_MAX = 10_000
+SIZE_MAX = 64 << 20
 """Messages and bytes from which on an outbox is full."""
 
-WINDOW_FIRST, WINDOW_MAX = 64, 512
+WINDOW_FIRST = 64
+WINDOW_MAX = 512
 """Messages that are in flight: at first, and at most. Each acknowledgement allows one more."""
 
 
 class Outgoing(msgspec.Struct):
     """A told message. `sender` is a cell, and `cause` the mail during which the message was told.
 
-    `address` is the actor or entity that gets it. `message` saves decoding `kept`, where a store keeps it.
+    `address` is the receiving actor or entity. `message` is the decoded form of `kept`, or None.
     """
 
     kept: Kept
@@ -53,13 +58,13 @@ class OutboxLog(Protocol):
 
     @property
     def needs_proof(self) -> bool:
-        """Whether the first message has to go alone, until the receiver has agreed with its number."""
+        """Whether the first message has to go alone, until the receiver has agreed with the numbering."""
 
     def append(self, message: Outgoing, count: int, size: int) -> bool:
-        """Number a message and store it, behind so many others and bytes. Return whether it stays in memory."""
+        """Number and store a message, behind `count` messages of `size` bytes. True: keep the message in memory."""
 
     def read(self, first: int, last: int, mean_size: int) -> list[Outgoing]:
-        """Return the next stored messages that are not in memory. With none, the store has begun to read them."""
+        """Return the next stored messages that are not in memory. An empty list: the store has begun to read."""
 
     def remove(self, number: int) -> None:
         """Remove a message."""
@@ -84,7 +89,7 @@ def is_too_much(count: int, size: int) -> bool:
 
 
 class Outbox:
-    """The messages of one log. Those up to the number `synced` may leave; those up to `tried` may have left.
+    """The messages of one log. Numbers up to `synced` may leave; numbers up to `tried` may have left.
 
     `messages` are the first ones, and `unread` further ones are only in the log. `round` grows whenever sending begins
     again, so that the answers to earlier attempts can be ignored.
@@ -98,7 +103,10 @@ class Outbox:
         self.synced = self.messages[-1].number if stored else log.last
         self.tried = self.synced
         self.round = 0
-        self._size = sum(len(each.kept[1]) for each in stored) if stored else 0
+        self._size = 0
+        for message in self.messages:
+            _, body = message.kept
+            self._size += len(body)
         self._sent = 0  # the count of messages at the head that are in flight
         self._window = 1 if log.needs_proof else WINDOW_FIRST
 
@@ -116,7 +124,8 @@ class Outbox:
             self.messages.append(message)
         else:
             self.unread += 1
-        self._size += len(message.kept[1])
+        _, body = message.kept
+        self._size += len(body)
         return message.number
 
     def load(self) -> bool:
@@ -139,7 +148,8 @@ class Outbox:
         while self.messages and self.messages[0].number <= number:
             message = self.messages.popleft()
             self.log.remove(message.number)
-            self._size = max(0, self._size - len(message.kept[1]))  # those that were unread at the start never counted
+            _, body = message.kept
+            self._size = max(0, self._size - len(body))  # messages that were unread at the start never counted
             self._sent = max(0, self._sent - 1)
             self._window = min(WINDOW_MAX, self._window + 1)
 

@@ -1,8 +1,11 @@
-"""The messages that a shell has parked, since their handlers fail or kill their process."""
+"""The messages that a shell has parked, since the handler fails or kills the process.
+
+To repeat such a message for ever would block all later messages of the sender, and to drop the message would lose data.
+A parked message stays in the state until an operator decides, by `zactor lost`.
+"""
 
 from __future__ import annotations
 
-from typing import Any
 
 import msgspec
 
@@ -16,13 +19,13 @@ SUSPECTS_MAX = 1000
 """Messages of an actor whose strikes are remembered."""
 
 PARKED_MAX = 1000
-"""Messages that an actor parks. With more, their senders have to wait."""
+"""The most messages that an actor parks. The sender of a further message has to wait."""
 
 TEXT_LENGTH_MAX = 300
 
 
 class ParkedMessage(msgspec.Struct, frozen=True, array_like=True):
-    """A message that was parked, as people see it."""
+    """The description of a parked message, for `zactor lost`."""
 
     id: str
     at_ns: int
@@ -42,7 +45,7 @@ class ParkedMessages:
 
     @property
     def has_capacity(self) -> bool:
-        """Whether another one may be added."""
+        """Whether another message may be parked."""
         return len(self.numbers) < PARKED_MAX
 
     def has_ever_parked(self, _slot: int, /) -> bool:
@@ -68,20 +71,22 @@ class ParkedMessages:
         return about.id
 
     def about(self, number: int) -> ParkedMessage:
-        """Describe a message."""
+        """Describe a parked message, without the body."""
         kept, at_ns, *rest = self._entries.values[f"{PARKED}{number}"]
         return ParkedMessage(self.id_of(number), at_ns, name_of(kept), *rest)
 
     def id_of(self, number: int) -> str:
-        """Return the id of a message."""
+        """Return the id by which an operator names a parked message."""
         return f"{self._cell.name}:{number}"
 
-    def kept(self, number: int) -> Any:
-        """Return a message."""
-        return self._entries.values[f"{PARKED}{number}"][0]
+    def kept(self, number: int) -> Kept:
+        """Return a parked message in the kept form."""
+        kept: Kept
+        kept, *_ = self._entries.values[f"{PARKED}{number}"]
+        return kept
 
     def discard(self, target: str, name: str) -> None:
-        """Remove the messages of a class for a target, which has no more use for them."""
+        """Remove a target's parked messages of the class `name`, without a log event."""
         for number in list(self.numbers):
             kept, _, _, its_target, _ = self._entries.values[f"{PARKED}{number}"]
             if its_target == target and name_of(kept) == name:

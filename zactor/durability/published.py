@@ -1,13 +1,15 @@
-"""Recognises the kept messages of a topic that a durable subscriber has taken before its last start.
+"""Recognises the kept messages of a topic that a durable subscriber has taken before the last start.
 
-A publisher sends its kept messages to each subscriber that starts. So the subscriber stores, for each publisher, the
-last message that it took of each class under each set of patterns. Patterns that are added later match messages that it
-has never seen, and it takes those. Kept messages end with their process, so only marks of that process count.
+A publisher sends the kept messages to each subscriber that starts, so a durable subscriber would count them twice. One
+last id for each publisher is not enough: a pattern that is added later matches older messages, which the subscriber has
+never seen. So the subscriber stores a *mark* for each publisher, class and set of patterns. Kept messages end with the
+publisher's process, so only the marks of that process count.
 """
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from zactor.durability.entries import PUBLISHED, Changes, Entries
 from zactor.kernel.cell import Cell, Mail, Published, sender_name
@@ -19,7 +21,7 @@ class Mark(NamedTuple):
     """The id and the stamp of the last message of a class that was taken under these patterns."""
 
     wire: str
-    patterns: Any
+    patterns: Sequence[str]
     id: int
     hlc: int
 
@@ -45,8 +47,8 @@ class Publications:
 
     def is_new(self, mail: Mail) -> bool:
         """Return whether a published message was neither taken, nor followed by one of a later process that was."""
-        run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
-        if run == self._cell.kernel.peers.us.run and any(_is_later(Mark(*each), mail) for each in marks):
+        topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
+        if topology_run == self._cell.kernel.peers.us.run and any(_is_later(Mark(*each), mail) for each in marks):
             return False
         return not self.was_taken(mail)
 
@@ -66,9 +68,10 @@ class Publications:
         patterns = ["*"] if feed is None else sorted({each.key for each in feed.interests})
         wire = mail.message.wire
         others = [tuple(each) for each in self._marks(mail) if (each.wire, list(each.patterns)) != (wire, patterns)]
-        key = PUBLISHED + publisher
+        name = PUBLISHED + publisher
         entry = (kernel.peers.us.run, [*others, (wire, patterns, mail.id, mail.hlc)])
-        self._entries.values[key] = self.changes[key] = entry
+        self._entries.values[name] = entry
+        self.changes[name] = entry
 
     def record(self) -> Changes:
         """Return the changes of the marks, and begin again."""
@@ -77,14 +80,14 @@ class Publications:
         return changes
 
     def _marks(self, mail: Mail) -> list[Mark]:
-        run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
-        if run != self._cell.kernel.peers.us.run:
+        topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
+        if topology_run != self._cell.kernel.peers.us.run:
             return []
         return [mark for each in marks if (mark := Mark(*each)).id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS]
 
 
 def _is_later(mark: Mark, mail: Mail) -> bool:
-    """Return whether a mark is of a later process of the publisher. Such a mark has replaced those of this mail."""
+    """Return whether a mark is of a later process of the publisher, and so has replaced the marks for this mail."""
     if mark.id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS:
         return False
     is_same_process = mark.id >> SEQUENCE_BITS + INCARNATION_BITS == mail.id >> SEQUENCE_BITS + INCARNATION_BITS

@@ -1,8 +1,12 @@
-"""A shell takes a message: its inbox recognises one that comes again, and else a transaction runs the handler.
+"""The way of a message into a shell: the inbox recognises a repeated message, and a transaction handles a new one.
+
+A sender cannot tell a lost message from a lost answer, and sends again. The handler must not run twice. So the number
+of the message and the answer go into the same record as the handler's changes. With two records, a crash between the
+two would repeat the effect or lose the message. Every answer is held until the commit, also a repeated one: the first
+attempt may still wait for the disk.
 
 Invariant: the store activates the object before anything changes. So a store that has to read first can raise, and hand
-in the same request again. Every answer is held, so answers leave in their order, and none shows what is not committed.
-Read `handle`, then `run`.
+in the same request again. Read `handle`, then `run`.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ if TYPE_CHECKING:
     from zactor.durability.shell import DurableShell
 
 Reply: TypeAlias = tuple[Any, Failure | None]
-"""The answer to an ask, or else its failure."""
+"""The value and the failure of an ask. The value counts only if the failure is None."""
 
 
 class Receiving:
@@ -49,7 +53,7 @@ class Receiving:
         self.publications = Publications(shell.cell, shell.entries)
 
     def handle(self, request: DurableRequest) -> None:
-        """Handle a message unless that was done before, and hold its answer."""
+        """Handle a message unless that was done before, and hold the answer until the commit."""
         ask = request.mail.ask
         numbering = request.numbering
         error: Failure | None
@@ -69,7 +73,7 @@ class Receiving:
         self._shell.hold(self._shell.answer, ask, value, error)
 
     def run(self, request: DurableRequest, source: str, number: int, *, is_asked: bool) -> Outcome:
-        """Run the handler of a new message. `source` and `number` name it for its strikes."""
+        """Run the handler of a new message. `source` and `number` name the message on the crash marker."""
         store = self._store
         handler = request.handler
         if handler is None:
@@ -118,7 +122,11 @@ class Receiving:
         self._unnumbered(request, is_asked=False)
 
     def _unnumbered(self, request: DurableRequest, *, is_asked: bool) -> Outcome:
-        """Handle a message that nobody repeats. One that kills may come again: by a retry, or kept by its topic."""
+        """Handle a message outside of a session.
+
+        A message that kills may still come again, by a retry or from a topic. Without a number, the strikes go by the
+        digest of the content.
+        """
         if request.numbering is not None:
             return self.run(request, request.numbering.source, request.numbering.number, is_asked=is_asked)
         if request.handler is None:
@@ -144,7 +152,7 @@ class Receiving:
         return ACKNOWLEDGED, error if isinstance(error, Corrupt) else None
 
     def _note_repeated(self, mail: Mail, verdict: Verdict) -> None:
-        """Count the bundles that come again: several calls were done, or only the first ones. Their ids count on."""
+        """Count repeated bundles, wholly done or done in part. The calls of one bundle have consecutive ids."""
         if mail.size and mail.id == self._last_done + 1 and verdict in ("done", "new"):
             self._store.note("bundle_repeated" if verdict == "done" else "bundle_split")
         if verdict == "done":
@@ -173,9 +181,9 @@ class Receiving:
         answers = self.inbox.idempotent
         message = request.message
         given, fingerprint = parts_of(session)
-        key = store.idempotency_entry(request, given)
+        entry_name = store.idempotency_entry(request, given)
         now_ns = self._kernel.hlc & WALL_MASK
-        first = answers.find(key, now_ns)
+        first = answers.find(entry_name, now_ns)
         if first is not None and fingerprint and fingerprint == first.request:
             return self._answer_again(first)
         try:
@@ -191,9 +199,9 @@ class Receiving:
         if because := answers.objection(now_ns):
             store.note("idempotency_keys_full")
             return _failed(Overloaded(f"{store.title} {because}"))
-        value, kept, error = self.run(request, key, 0, is_asked=True)
+        value, kept, error = self.run(request, entry_name, 0, is_asked=True)
         if not isinstance(error, NoRoom | Corrupt):  # after these nothing has happened, and the caller is to try again
-            answers.add(key, now_ns, hashed, fingerprint, kept)
+            answers.add(entry_name, now_ns, hashed, fingerprint, kept)
             self._shell.must_write = True  # also if the handler has changed nothing: its answer has to stay the same
         return value, kept, error
 

@@ -1,7 +1,11 @@
-"""A session numbers the asks to durable actors, so that they can be repeated and still take effect at most once.
+"""A session numbers the asks to a durable actor, so that a repeated ask still takes effect at most once.
 
-`NumberedAsks` and `NumberedAsk` decide, and are pure. `Session` does it for an actor;
-`zactor.clients.connection.SessionAskFuture` does it for a client.
+After a lost connection the asker cannot know whether the handler has run. So all attempts carry one number, which the
+receiver's inbox recognises. To report the error of the last attempt would mislead: `Overloaded` says that nothing
+happened, but an earlier attempt may have arrived. Such an ask ends with `OutcomeUnknown`.
+
+`NumberedAsks` and `NumberedAsk` decide, and are pure. `Session` sends the attempts of an actor, and
+`zactor.clients.connection.SessionAskFuture` sends the attempts of a client.
 """
 
 from __future__ import annotations
@@ -37,8 +41,9 @@ class NumberedAsks:
     def __init__(self, target: str, wall_ns: int, lot: int) -> None:
         self.target = target
         self.name = f"${wall_ns >> 20:011x}{lot:016x}"
-        self.last, self.lowest = 0, 1  # the lowest is that of the oldest call in progress
-        self.ended: set[int] = set()  # those above it
+        self.last = 0
+        self.lowest = 1  # the number of the oldest call in progress
+        self.ended: set[int] = set()  # the ended calls above `lowest`
 
 
 def calls_with_key(
@@ -53,14 +58,14 @@ def calls_with_key(
     calls.name = session_name(key, wire, owner)
     calls.last = -1
     if not (is_durable or is_idempotent(message)):
-        name = wire.rpartition(".")[2]
+        _, _, name = wire.rpartition(".")
         hint = f"write durable=True at its class, or idempotent=True at {name} if it may be handled twice"
         raise UserError(f"{target} is not durable, so it keeps no idempotency keys: {hint}")
     return calls if is_durable else None
 
 
 class NumberedAsk:
-    """One ask, over all its attempts. The first one has to leave before another call is made."""
+    """All attempts of one ask. The first attempt has to leave before the session's next ask is made."""
 
     __slots__ = ("_calls", "_may_be_done", "_number", "_pause_ns", "deadline_ns")
 
@@ -163,7 +168,7 @@ class Session:
     async def _ask_routed(
         self, target: Ref[Any], message: Message[A], deadline_ns: int, key: str | IdempotencyKey | None
     ) -> A:
-        """Ask an entity, or an actor with copies, once: the router has a session of its own, and repeats the ask."""
+        """Ask an entity, or an actor with copies, only once: the router has a session, and repeats the ask."""
         actor = self._actor
         left_ns = deadline_ns - self._actor.now_ns()
         calls = None if key is None else calls_with_key(target.name, key, message, is_durable=True)

@@ -1,8 +1,12 @@
 """`DurableShell` is the one engine of durable actors: inbox, transaction, commit queue, outbox.
 
-A shell runs the objects that commit together: one actor, or the entities of one shard. Its `StateStore` is the journal
-of the process or a Raft group. The shell runs ahead of the commit, and a turn ends with one record of all its
-transactions. Invariant: nothing leaves before all records up to its own are committed.
+An answer that leaves before the commit may report a change that a crash then loses. So no answer and no message leaves
+before the records of that turn and of all earlier turns are committed. To wait after each handler would be safe, too,
+but would allow only one message for each sync. Instead the shell runs ahead of the commit, holds the effects, and ends
+each turn with one record of all transactions.
+
+A shell runs the objects that commit together: one actor, or the entities of one shard. The `StateStore` is the journal
+of the process or a Raft group.
 
 Read `receiving.py` for the way of a message, then `end_turn`.
 """
@@ -29,14 +33,14 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
 
 UNWRITTEN_MAX = 4096
-"""Changes that may wait for the next record, since to lose them does no harm: acknowledgements, answers of reads."""
+"""So many changes may wait for the next record if their loss does no harm: acknowledgements, answers of reads."""
 
 HELD: Later[Any] = Later(None, None)
 """Tells the kernel that the answer comes later."""
 
 
 class DurableShell:
-    """The engine of one actor or shard, for one start or term. `entries` are those that its objects have in common.
+    """The engine of one actor or shard, for one start or term. All objects of the shell share `entries`.
 
     `must_write` says that the running turn needs a record. `steps` has the calls of the outside that are in flight.
     """
@@ -88,7 +92,7 @@ class DurableShell:
         return self.steps
 
     def park(self, key: str, kept: Kept, sender: str, error: Failure | None) -> Failure:
-        """Park a message that has failed, or without `error` one that kills. Return the error for its asker."""
+        """Park a failed message, and return the error for the asker. No `error`: the message kills the process."""
         store = self.store
         name = f"{store.node}:{key}" if key else store.node
         because = store.strike_reason if error is None else str(error).removeprefix(f"{name}: ")
@@ -105,11 +109,11 @@ class DurableShell:
         self.commits.held.append((self._kernel.current, function, values))
 
     def answer(self, ask: Any, value: Any, error: Failure | None) -> None:
-        """Answer now."""
+        """Send an answer at once. Call this through `hold`, or the answer could overtake the commit."""
         self._kernel.answer(self.cell, ask, value, error)
 
     def end_turn(self) -> None:
-        """Hand the record of this turn to the store, and send what may leave."""
+        """Hand the record of this turn to the store, and send the committed messages of the outboxes."""
         publications = self.receiving.publications
         if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
             self.must_write = False

@@ -1,8 +1,8 @@
-"""`StateStore` is all that a durable shell needs from the place that keeps its state.
+"""`StateStore` is the interface between a durable shell and the place that keeps the state.
 
-There are two stores. `journal_state.py` keeps one actor in the journal of its process. `zactor.entities.shard` keeps
-the entities of one shard, or one actor with `copies`, in a Raft group. A store decides how things are written down, and
-when they count as committed. It never decides what a message does.
+There are two stores. `journal_state.py` keeps one actor in the journal of the process. `zactor.entities.shard` keeps
+the entities of one shard, or one actor with `copies`, in a Raft group. An actor must behave the same on both. So a
+store decides only the format of a record, and when a record is committed. The shell decides the effect of each message.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class DurableRequest(msgspec.Struct):
     """A message for a durable object. `handler` is None for the message of a tool.
 
-    `key` and `slot` are those of an entity; an actor without keys has "" and 0.
+    `key` and `slot` name an entity; an actor without keys has "" and 0.
     """
 
     mail: Mail
@@ -53,7 +53,7 @@ class StateStore(Protocol):
         """Return the object for a message. Raises `Corrupt`, or asks to read first: then nothing has changed."""
 
     def key_of(self, address: str) -> str | None:
-        """Return the key of an address if its object is in this store."""
+        """Return the key in an address, or None if the addressed object is not in this store."""
 
     def sender(self, name: str) -> Cell:
         """Return the cell in whose name the messages of an object leave."""
@@ -63,10 +63,10 @@ class StateStore(Protocol):
 
     # --- commits
     def keep(self) -> None:
-        """Close the turn in the commit queue, and write its record."""
+        """Close the turn in the commit queue, and write the turn's record."""
 
     def confirm(self) -> None:
-        """Close a turn without a record. Its effects leave when the store knows that nobody has a newer state."""
+        """Close a turn without a record. The effects leave when the store knows that nobody has a newer state."""
 
     def keep_soon(self, changes: Changes) -> None:
         """Write changes for which nobody waits."""
@@ -79,10 +79,13 @@ class StateStore(Protocol):
         """Return the place for the messages from a slot to a receiver."""
 
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:
-        """Return the next messages with some shapes that are no entries, and where further ones start, or None."""
+        """Return a page of the outgoing messages that are stored outside of the entries, and have one of `marks`.
+
+        The second result is the `start` of the next page, or None after the last page.
+        """
 
     def sent_numbers(self) -> dict[str, int]:
-        """Return the last number of each outbox, by its `counter`."""
+        """Return the last number of each outbox, by `OutboxLog.counter`."""
 
     # --- the inbox
     def sender_entry(self, slot: int, sender: str) -> str:
@@ -92,15 +95,15 @@ class StateStore(Protocol):
         """Return the name under which an idempotency key is stored."""
 
     def recorded(self, fact: bool) -> bool:
-        """Return a fact that a replay of the shell cannot find out by itself, and give it to the recording."""
+        """Record and return a fact that a replay cannot work out. In a replay, return the recorded fact."""
 
     # --- messages that kill
     def may_try(self, source: str, number: int) -> bool:
-        """Write a message on the crash marker, unless it has too many strikes: see `strikes.py`."""
+        """Name a message on the crash marker. Return False instead after too many strikes: see `strikes.py`."""
 
     @property
     def strike_reason(self) -> str:
         """The reason that is shown for a message with too many strikes."""
 
     def note(self, event: str) -> None:
-        """Count an event, such as a message that came again, and log its first time."""
+        """Count an event, such as a repeated message, and log the first occurrence."""

@@ -1,7 +1,11 @@
 """The store keeps the entries of all durable actors of one process, with one sync for all records that wait.
 
-It is an actor that nobody sees and that gets no messages: shells call it, and it settles their waits. It is not
-recorded, and never runs in a replay.
+A sync is slow, and with a journal for each actor, a thousand actors would need a thousand syncs. So the records that
+arrive during one sync form the next batch (group commit). A failed sync ends the process: a second sync could report
+success for data that the operating system has dropped.
+
+The store is a hidden actor that gets no messages: a shell calls a method, and gets a `Wait`. The store is not recorded,
+and never runs in a replay.
 """
 
 from __future__ import annotations
@@ -26,7 +30,8 @@ from zactor.storage.length import choices_when_alone
 from zactor.storage.statefolder import durable_folder
 from zactor.world import Map
 
-SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10
+SNAPSHOT_BYTES_MIN = 1 << 10
+SNAPSHOT_BYTES = 16 << 20
 """Bytes of records after which a snapshot begins, unless the last snapshot is larger."""
 
 
@@ -52,7 +57,7 @@ class DurableStore(Actor):
         return self._wait(cell, self._loading)
 
     def keep(self, cell: Cell, changes: Changes) -> Wait:
-        """Take a record, and return a wait for its sync."""
+        """Take a record, and return a wait for the sync."""
         kernel = cell.kernel
         is_alone = self._idle is not None and not (kernel.queue or cell.mailbox)  # no record could share its sync
         if is_alone and self.journals.write_now([(cell.name, changes)]):
@@ -64,8 +69,9 @@ class DurableStore(Actor):
 
     def note(self, cell: Cell, changes: Changes) -> None:
         """Take a record for which nobody waits."""
-        if self._batch and self._batch[-1][0] == cell.name:
-            self._batch[-1] = cell.name, {**(self._batch[-1][1] or {}), **changes}
+        last_name, last_changes = self._batch[-1] if self._batch else (None, None)
+        if last_name == cell.name:
+            self._batch[-1] = cell.name, {**(last_changes or {}), **changes}
         else:
             self._batch.append((cell.name, changes))
         self._wake()
@@ -81,7 +87,7 @@ class DurableStore(Actor):
             self._idle = None
 
     async def on_start(self) -> None:
-        """Work until the process ends. An error ends it: nobody knows then what the disk has."""
+        """Write batches for ever. An error ends the process, since the content of the disk is unknown then."""
         cell = self._cell
         try:
             await self._recover()
@@ -143,12 +149,14 @@ class DurableStore(Actor):
 
 
 def store_of(kernel: Kernel, snapshot_bytes: int) -> DurableStore:
-    """Return the store of a process. The first call starts it. The lowest `snapshot_bytes` counts."""
+    """Return the store of a process, started by the first call. The lowest `snapshot_bytes` of all calls counts."""
     name = durable_folder(kernel.process)
     is_new = name not in kernel.cells
     if is_new:
         cell = kernel.cells[name] = Cell(kernel, name, DurableStore, {})
-        cell.recorded, cell.state, cell.actor = False, "starting", assemble(DurableStore, cell, {})
+        cell.actor = assemble(DurableStore, cell, {})
+        cell.recorded = False
+        cell.state = "starting"
         kernel.direct(cell, "start", None)
     store = kernel.cells[name].actor
     assert isinstance(store, DurableStore)

@@ -1,8 +1,11 @@
-"""Counts how often a message has killed its process, so that the shell parks it and goes on with the next one. Pure.
+"""Counts how often a message has killed the process, so that the shell can park that message and go on. Pure.
 
-The *crash marker* is the end of a mapped file. It names the message whose handler runs, and outlives `kill -9`. The
-next start reads it, and counts a *strike* against that message. A death at any other moment counts against no message.
-Each store keeps the strikes in its own place. Steps run outside of handlers: `lost_steps.py` counts those.
+A message that kills comes again after each restart. To count deliveries would also blame the messages that only waited
+during the crash, and a record before each handler would cost a sync.
+
+So the *crash marker*, the end of a mapped file, names the message whose handler runs. The marker outlives `kill -9`,
+and the next start counts a *strike* against that message. A death at any other moment counts against no message. The
+store keeps the strikes. Steps run outside of handlers: see `lost_steps.py`.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ class StrikeCounter:
         self.counts: dict[Suspect, int] = {}
 
     def may_try(self, source: str, number: int) -> bool:
-        """Write a message on the crash marker, unless it has too many strikes."""
+        """Name a message on the crash marker. Return False instead if the message has too many strikes."""
         checksum = crc32c(source.encode())
         strikes = self.counts.get((checksum, number), 0) if self.counts else 0
         if strikes and self._on_return is not None:

@@ -1,7 +1,11 @@
 """The kernel's part in messages to durable actors: asks with a session and a number, and the answer to `IsDurable`.
 
-The numbers are the first two links of the ask's chain: (session, number) and (`FIRST`, `AGAIN` or `TOLD`, the lowest
-number in progress). So the message itself travels, is recorded and is traced as any other, and other asks pay nothing.
+A durable actor must recognise an ask that comes again, but each attempt has a new id. So an ask carries numbers that
+stay the same. A wrapper around the message would hide the message from recordings and traces, and a field in each
+envelope would slow down all other asks.
+
+Instead the numbers are the first two links of the ask's chain: (session, number) and (`FIRST`, `AGAIN` or `TOLD`, the
+lowest number in progress).
 """
 
 from __future__ import annotations
@@ -26,10 +30,10 @@ _ROUTED_SORTS = frozenset((*ROUTED, TOLD))
 
 
 class Numbering(msgspec.Struct, gc=False):
-    """The numbers of an ask, as its receiver reads them from the chain.
+    """The numbers of an ask, decoded from the chain for the receiver.
 
-    `source` is a session, or the epoch of a durable sender. Its sender waits for no number below `lowest`. The fields
-    from `place` on are those of a router: see `addresses.ROUTED`. `idempotency` is the session of an idempotency key.
+    `source` is a session, or the epoch of a durable sender. The sender waits for no number below `lowest`. Only a
+    router sets the fields from `place` on: see `addresses.ROUTED`. `idempotency` is the session of an idempotency key.
     """
 
     sort: str
@@ -43,7 +47,7 @@ class Numbering(msgspec.Struct, gc=False):
 
 
 def direct_numbering(ask: Wait | RemoteAsk) -> Numbering | None:
-    """Return the numbers of an ask that has come straight to its actor, or None for an ordinary ask."""
+    """Return the numbers of an ask that has come without a router, or None for an ordinary ask."""
     chain = ask.chain or chain_of(ask)
     if len(chain) != 3:
         return None
@@ -56,16 +60,20 @@ def routed_numbering(ask: Wait | RemoteAsk) -> Numbering | None:
     chain = ask.chain or chain_of(ask)
     if len(chain) < 4:
         return None
-    (source, number), (sort, lowest), (place, previous), *keys, (sender, _) = chain
+    (source, number), (sort, lowest), (place, previous), *optional_links, (sender, _) = chain
     if sort not in _ROUTED_SORTS:
         return None
-    return Numbering(sort, source, number, lowest, sender, place, previous, keys[0][0] if keys else "")
+    idempotency = ""
+    if optional_links:
+        idempotency, _ = optional_links[0]
+    return Numbering(sort, source, number, lowest, sender, place, previous, idempotency)
 
 
 def ask_numbered(cell: Cell, target: Ref[Any], message: Message[Any], numbers: Chain, timeout_ns: int) -> Wait:
-    """Make one attempt of an ask that its receiver recognises when it comes again."""
+    """Make one attempt of a numbered ask."""
     kernel: Kernel = cell.kernel
     mail = kernel.current
+    # A new ask inherits the chain of the ask being handled. So pretend to handle one whose chain is `numbers`.
     kernel.current = Mail(None, mail.id, mail.cause, mail.root, 0, None, RemoteAsk("", 0, NEVER_NS, numbers))
     try:
         return kernel.ask(cell, target, message, timeout_ns)
@@ -74,10 +82,12 @@ def ask_numbered(cell: Cell, target: Ref[Any], message: Message[Any], numbers: C
 
 
 def ask_as(cell: Cell, mail: Mail, target: Ref[Any], numbers: Chain, deadline_ns: int) -> Wait | None:
-    """Ask for the sender of `mail` with its message; the answer comes to `cell`. Return None if the target is full."""
+    """Ask `mail.message` in the name of `mail.sender`; the answer comes to `cell`. None: the target is full."""
     kernel: Kernel = cell.kernel
-    kernel.sequence = number = kernel.sequence + 1
-    wait = kernel.pending[number] = Wait(cell, number, deadline_ns, target, RemoteAsk("", 0, NEVER_NS, numbers), 2)
+    number = kernel.sequence + 1
+    kernel.sequence = number
+    wait = Wait(cell, number, deadline_ns, target, RemoteAsk("", 0, NEVER_NS, numbers), 2)
+    kernel.pending[number] = wait
     wait.message = mail.message
     wait.chain = (*numbers, (mail.sender.name, number))
     cell.outstanding += 1

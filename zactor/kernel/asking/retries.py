@@ -1,7 +1,9 @@
-"""Asks that are repeated while their target restarts or moves: `ask(..., retry=True)`.
+"""Asks that are repeated while the target restarts or moves: `ask(..., retry=True)`.
 
-Each attempt is an ordinary ask, and each pause an ordinary sleep. So a recording has all of them, and a replay does
-the same.
+A target that went away may have handled the message first. So only idempotent messages are repeated. To repeat after
+every error would crash a faulty handler again and again; `is_passing` picks the errors that a pause can cure.
+
+Each attempt is an ordinary ask, and each pause an ordinary sleep. So recordings and replays need no special case.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ def check_repeatable(message: Message[Any]) -> None:
 
 
 def is_passing(error: BaseException | None) -> bool:
-    """Return whether an ask failed because its target was away.
+    """Return whether an ask failed because the target was away.
 
     An `ActorFailed` with a traceback comes from the handler of this very message, which would fail again.
     """
@@ -50,11 +52,12 @@ def pauses_ns() -> Iterator[int]:
 def ask_again(
     kernel: Kernel, cell: Cell, later: Later[Any] | None, target: Ref[Any], message: Message[Any], timeout_ns: int
 ) -> Wait:
-    """`Actor.ask` with `retry`."""
+    """Make the first attempt, and return one `Wait` for the result of all attempts, which share one deadline."""
     check_repeatable(message)
     message = detached(message)
     before = kernel.current
-    mail = kernel.current = before if later is None else later.mail
+    mail = before if later is None else later.mail
+    kernel.current = mail
     deadline_ns = kernel.now_ns + timeout_ns
     if mail.ask is not None:
         deadline_ns = min(deadline_ns, mail.ask.deadline_ns)
@@ -67,7 +70,7 @@ def ask_again(
 
 
 class _Attempts:
-    """The attempts of one ask. `result` has the id of the latest one, by which it is cancelled or found in a ring."""
+    """The attempts of one ask. `result` has the latest attempt's id, for a cancel and for the search for cycles."""
 
     def __init__(self, kernel: Kernel, result: Wait, mail: Mail) -> None:
         self._kernel = kernel
