@@ -418,13 +418,13 @@ class Actor:
             if isinstance(interval, Cron):
                 check_due_field(message, interval)
                 if cell.durable is not None:
-                    return cell.durable.stepping().timers.every(interval, message)
+                    return cell.durable.transaction().timers.every(interval, message)
                 return cell.kernel.waits.by_cron(cell, interval, message)
             span_ns = to_ns(interval)
             if span_ns <= 0:
                 raise ValueError(f"every takes an interval above 0, not {interval!r}")
             if cell.durable is not None:
-                return cell.durable.stepping().timers.every(span_ns, message)
+                return cell.durable.transaction().timers.every(span_ns, message)
             return cell.kernel.waits.every(cell, span_ns, message)
 
         def step(self, function, /, *values, then, retries=0, pause_s=1.0, timeout_s=600.0, **named) -> str:
@@ -451,7 +451,7 @@ class Actor:
             """
             if self._cell.durable is None:
                 raise TypeError(f"{type(self).__name__} is not durable, so it has no self.step; use self.call")
-            context = self._cell.durable.stepping()
+            context = self._cell.durable.transaction()
             return context.call_outside(function, values, named, then, retries, pause_s, timeout_s)
 
         def forward(self, later, target, message, done, tag) -> Awaitable[Opaque]:

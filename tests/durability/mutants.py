@@ -55,8 +55,8 @@ MUTANTS = (
     Mutant(
         "on_start tells again",
         "zactor/durability/context.py",
-        "self._forget_step()\n        if version",
-        "self._forget_step()\n        self._actor.on_start()\n        if version",
+        "self._forget_transaction()\n        if version",
+        "self._forget_transaction()\n        self._actor.on_start()\n        if version",
     ),
     Mutant("older journals go with the first piece", JOURNALS, "if self._older and not piece:", "if self._older:"),
     Mutant(

@@ -87,7 +87,7 @@ class DurableContext:
         self._kernel: RuntimeKernel = cell.kernel
         self._about = class_of(cell.kind)
         self.must_write = False
-        self._is_stepping = False
+        self._in_transaction = False
         self._interruption = ""
         # These three belong to the running transaction.
         self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
@@ -114,7 +114,7 @@ class DurableContext:
         """Return an export of the state, for `zactor state save`."""
         raise NotImplementedError
 
-    def restore(self, copy: Entries) -> None:
+    def restore(self, export: Entries) -> None:
         """Replace the state by an export, or else change nothing. Raises `Refused`."""
         raise NotImplementedError
 
@@ -140,7 +140,7 @@ class DurableContext:
         if name != own_name and version == own_version:
             raise UserError(f"the state is that of a {name}; for {own_name} to take it, give it version={version + 1}")
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
-        self._forget_step()
+        self._forget_transaction()
         if version == own_version or not hasattr(self._actor, "upgrade"):
             attributes.load(source)
         else:
@@ -169,7 +169,7 @@ class DurableContext:
             mail = self._kernel.current
             left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked and mail.ask else None
             values += (Envelope(Ref(sender_name(mail) or ""), mail.id, mail.cause, mail.root, left_ns),)
-        return self._step(handler.function, values, handler.message if is_asked else None)
+        return self._transact(handler.function, values, handler.message if is_asked else None)
 
     def handle_kept(self, kept: Kept, sender: str, source: Entries | None = None) -> None:
         """Handle a stored message, whose layout is in `source` or `entries`. Raises a `Failure` if nothing happened."""
@@ -186,7 +186,9 @@ class DurableContext:
         if error is not None and not isinstance(error, Refused):
             raise error
 
-    def _step(self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None) -> Outcome:
+    def _transact(
+        self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None
+    ) -> Outcome:
         """Call the actor's code as one transaction. `asked` is the class of the message, if an answer is wanted.
 
         `Refused` is an answer, so the changes before a refusal count. Any other error undoes all changes.
@@ -194,7 +196,7 @@ class DurableContext:
         value = None
         kept = None
         refusal = None
-        self._is_stepping = True
+        self._in_transaction = True
         try:
             try:
                 value = function(self._actor, *values)
@@ -237,7 +239,7 @@ class DurableContext:
         self.cell.held = True
 
     def _finish(self) -> None:
-        self._is_stepping = False
+        self._in_transaction = False
         if self._stream is not None:
             seed, count = self.common.values[RNG]
             self.common.put(RNG, (seed, count + 1))
@@ -254,11 +256,11 @@ class DurableContext:
             self.must_write = True
 
     def _undo(self) -> None:
-        self._is_stepping = False
-        self._forget_step()
+        self._in_transaction = False
+        self._forget_transaction()
         self._attributes.undo()
 
-    def _forget_step(self) -> None:
+    def _forget_transaction(self) -> None:
         self._effects = []
         self._amounts = {}
         self.timers.changes = {}
@@ -273,10 +275,10 @@ class DurableContext:
         return kernel.life.report(self.cell, mail, error, where, self.name)
 
     # --- the context of the actor
-    def stepping(self) -> Self:
+    def transaction(self) -> Self:
         """Return this context for a call by the actor. Raises RuntimeError outside of a transaction."""
-        if not self._is_stepping:
-            raise RuntimeError(OUTSIDE_OF_A_STEP)
+        if not self._in_transaction:
+            raise RuntimeError(OUTSIDE_OF_A_TRANSACTION)
         return self
 
     def effect(self, function: Callable[..., None], *values: Any) -> None:
@@ -332,7 +334,7 @@ class DurableContext:
             self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
 
 
-OUTSIDE_OF_A_STEP = "a durable actor sends, sets timers and draws only in its handlers and in on_start"
+OUTSIDE_OF_A_TRANSACTION = "a durable actor sends, sets timers and draws only in its handlers and in on_start"
 
 
 def lose(cell: Cell, reason: str, target: str, message: Message[Any]) -> None:
@@ -352,7 +354,7 @@ def kept_outcome(entries: Entries, kept: Any) -> tuple[Any, Failure | None]:
     return (entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
 
 
-def refusal_of_a_copy(error: BaseException) -> Refused:
+def refusal_of_an_export(error: BaseException) -> Refused:
     """Return why an export cannot be restored, with the last line of the actor's code that led to the error."""
     if isinstance(error, UserError):
         return Refused(str(error))

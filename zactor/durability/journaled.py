@@ -13,7 +13,7 @@ from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
 from zactor.durability.attributes import Attributes
-from zactor.durability.context import DurableContext, NoRoom, Outcome, refusal_of_a_copy
+from zactor.durability.context import DurableContext, NoRoom, Outcome, refusal_of_an_export
 from zactor.durability.durable_asks import DurableAsk
 from zactor.durability.entries import CLASS, DELETED, EPOCH, LAYOUT, NUMBER, OUTGOING, OWN, RNG, SHAPES, Entries, Kept
 from zactor.durability.export import write_copy
@@ -52,14 +52,14 @@ class JournaledActor(DurableContext):
         self.shell = self.state.shell
         self.entries = self.common = self.shell.entries
         self.delivery = self.shell.delivery
-        self._has_stepped = False
+        self._has_handled = False
 
     # --- start and stop
     async def start(self) -> None:
         """Load the state, or make the first one."""
         self._use(decode_any(await self._store.load(self.cell)))
         entries = self.entries
-        self._is_stepping = True
+        self._in_transaction = True
         if CLASS in entries.values:
             self._check_kept_values()
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
@@ -96,24 +96,24 @@ class JournaledActor(DurableContext):
         """Return an export of attributes, timers and random state."""
         return write_copy(self.entries)
 
-    def restore(self, copy: Entries) -> None:
+    def restore(self, export: Entries) -> None:
         """Replace attributes, timers and random state from an export, or change nothing. Raises `Refused`."""
         entries = self.entries
-        attributes = Attributes(self._actor, self._given, copy)
-        self._is_stepping = True
+        attributes = Attributes(self._actor, self._given, export)
+        self._in_transaction = True
         try:
-            self.timers.count_beyond(copy)
-            if not self._take_over(attributes, copy):
+            self.timers.count_beyond(export)
+            if not self._take_over(attributes, export):
                 attributes.check_rows()
             attributes.commit()
         except FAILURES as error:
             self._undo()
-            raise refusal_of_a_copy(error) from None
+            raise refusal_of_an_export(error) from None
         finally:
             self.timers.source = entries
         for name in [name for name in entries.values if name == DELETED or (name[0] in OWN and name[0] != LAYOUT)]:
             entries.drop(name)
-        for name, value in copy.values.items():
+        for name, value in export.values.items():
             entries.put(name, value)
         attributes.entries = entries
         self._attributes = attributes
@@ -186,10 +186,10 @@ class JournaledActor(DurableContext):
     # --- transactions
     def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
-        self._has_stepped = True
+        self._has_handled = True
         if handler.mode & WITH_ENVELOPE or message.__class__ is DurableAsk:
             return super().handle(handler, message, is_asked=is_asked)
-        return self._step(handler.function, (message,), handler.message if is_asked else None)
+        return self._transact(handler.function, (message,), handler.message if is_asked else None)
 
     def _failed(self, error: BaseException, where: str) -> Failure:
         failure = super()._failed(error, where)
@@ -209,12 +209,12 @@ class JournaledActor(DurableContext):
 
     def end_turn(self) -> None:
         """Call `on_turn_end` as a last transaction, and let the shell end the turn."""
-        if self._has_stepped and self.cell.kind.on_turn_end is not Actor.on_turn_end:
-            self._step(self.cell.kind.on_turn_end, (), None)
+        if self._has_handled and self.cell.kind.on_turn_end is not Actor.on_turn_end:
+            self._transact(self.cell.kind.on_turn_end, (), None)
         if self._interruption:
             self._kernel.life.end(self.cell, f"a handler of {self.name} raised {self._interruption}")
             return
-        self._has_stepped = False
+        self._has_handled = False
         if self.must_write:
             self.shell.must_write = True
             self.must_write = False
@@ -262,7 +262,7 @@ class JournaledActor(DurableContext):
             list(shell.delivery.receivers.durable),
             shell.delivery.receivers.plain,
             self.timers.tokens,
-            shell.operating.copies.pieces,
+            shell.operating.exports.pieces,
             self.state.noted,
             shell.receiving.publications.before,
             {counter.removeprefix(NUMBER + OUTGOING): number for counter, number in acknowledged.items()},
@@ -285,6 +285,6 @@ class JournaledActor(DurableContext):
         self.state.resume_outboxes()
         shell.delivery.receivers.durable = {name: Ref(name) for name in durable}
         shell.delivery.receivers.plain = plain
-        shell.operating.copies.pieces = exports
+        shell.operating.exports.pieces = exports
         shell.receiving.publications.before = published
         shell.continuity.acknowledged = {NUMBER + OUTGOING + name: number for name, number in acknowledged.items()}

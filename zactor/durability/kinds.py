@@ -111,20 +111,20 @@ class _Context:
     _cell: _RunningCell
 
     def tell(self, target: Ref[Any], message: Message[Any]) -> None:
-        self._cell.durable.stepping().tell(target, message)
+        self._cell.durable.transaction().tell(target, message)
 
     def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
-        self._cell.durable.stepping().publish(topic, message)
+        self._cell.durable.transaction().publish(topic, message)
 
     def after(self, seconds: TimeSpan, message: Message[Any]) -> Any:
-        return self._cell.durable.stepping().timers.after(to_ns(seconds), message)
+        return self._cell.durable.transaction().timers.after(to_ns(seconds), message)
 
     def cancel(self, timer: int) -> Any:
-        return self._cell.durable.stepping().timers.cancel(timer)
+        return self._cell.durable.transaction().timers.cancel(timer)
 
     @property
     def rng(self) -> Any:
-        return self._cell.durable.stepping().rng()
+        return self._cell.durable.transaction().rng()
 
     @property
     def ref(self) -> Any:
@@ -147,14 +147,14 @@ class _KeyedContext:
     @property
     def key(self) -> Any:
         """The key of this entity: `ada` for `carts:ada`."""
-        return self._cell.durable.stepping().key
+        return self._cell.durable.transaction().key
 
     def erase(self) -> None:
         """Remove its attributes, tables and timers when the handler ends. What it has told is still sent.
 
         The steps that this handler makes get all their attempts, and their results go to nobody.
         """
-        self._cell.durable.stepping().erase()
+        self._cell.durable.transaction().erase()
 
 
 class _Refusal:

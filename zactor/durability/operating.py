@@ -26,7 +26,7 @@ COPIES_MAX = 4
 """Copies that are on their way in or out. A further one ends the oldest, whose command may have gone."""
 
 
-class CopiesInFlight:
+class ExportsInFlight:
     """The copies of states that commands get or bring in pieces. `pieces` has them by their commands."""
 
     def __init__(self, name: str) -> None:
@@ -70,11 +70,11 @@ def check_is_command(request: DurableRequest, node: str) -> None:
 class Operating:
     """Answers the commands for one shell."""
 
-    __slots__ = ("_shell", "copies")
+    __slots__ = ("_shell", "exports")
 
     def __init__(self, shell: DurableShell) -> None:
         self._shell = shell
-        self.copies = CopiesInFlight(shell.store.node)
+        self.exports = ExportsInFlight(shell.store.node)
 
     def serve(self, request: DurableRequest) -> Any:
         """Do what a command asks for. Raises a `Failure`. The answer waits for the commit, as all answers do."""
@@ -95,7 +95,7 @@ class Operating:
                 return self._give_back(message)
             case GetCopy():
                 export = shell.store.activate(request.key).export
-                return self.copies.get(sender, message.offset, lambda: [each.piece for each in pieces_of(export())])
+                return self.exports.get(sender, message.offset, lambda: [each.piece for each in pieces_of(export())])
             case PutCopy():
                 return self._put(request.key, sender, message)
         raise Unhandled(f"{type(message).__name__} is no message of a tool")
@@ -121,7 +121,7 @@ class Operating:
     def _put(self, key: str, sender: str, message: PutCopy) -> None:
         shell = self._shell
         context = shell.store.activate(key)
-        if (content := self.copies.put(sender, message)) is not None:
+        if (content := self.exports.put(sender, message)) is not None:
             context.restore(read_copy(content))
             shell.cell.kernel.log("info", shell.cell, "state_restored", {})
 

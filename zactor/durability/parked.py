@@ -6,7 +6,6 @@ A parked message stays in the state until an operator decides, by `zactor lost`.
 
 from __future__ import annotations
 
-
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK

@@ -69,7 +69,7 @@ class Receiving:
         elif numbering.number:
             value, error = self._in_session(request, numbering)
         else:  # an idempotency key is number 0 of a session of its own
-            value, _, error = self._with_key(request, numbering.source)
+            value, _, error = self._with_idempotency_key(request, numbering.source)
         self._shell.hold(self._shell.answer, ask, value, error)
 
     def run(self, request: DurableRequest, source: str, number: int, *, is_asked: bool) -> Outcome:
@@ -143,7 +143,7 @@ class Receiving:
         if verdict != "new":
             return self._not_new(numbering, verdict)
         if numbering.idempotency:
-            value, kept, error = self._with_key(request, numbering.idempotency)
+            value, kept, error = self._with_idempotency_key(request, numbering.idempotency)
         else:
             value, kept, error = self.run(request, numbering.source, numbering.number, is_asked=is_asked)
         self.inbox.take(numbering, kept if is_asked else None)
@@ -175,7 +175,7 @@ class Receiving:
             return None, OutcomeUnknown(f"{name} has forgotten this ask")
         return kept_outcome(self._shell.entries, kept)
 
-    def _with_key(self, request: DurableRequest, session: str) -> Outcome:
+    def _with_idempotency_key(self, request: DurableRequest, session: str) -> Outcome:
         """Handle an ask with an idempotency key. Such a key belongs to one object."""
         store = self._store
         answers = self.inbox.idempotent

@@ -87,7 +87,7 @@ def begin_step(
     actor: Actor, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
 ) -> str:
     """Store a step, and have its first attempt made after the commit. Return the idempotency key."""
-    context = runtime_of(actor._cell).stepping()
+    context = runtime_of(actor._cell).transaction()
     name = step_name(function)
     kind, fields = _message_of(actor, then)
     limit = take_limit(values, named)
@@ -275,7 +275,7 @@ def _park(context: DurableContext, step: str, key: str, row: StepRow, because: s
 
 def own_context(actor: Actor) -> DurableContext:
     """Return the context for a message that only an actor itself may send."""
-    context = runtime_of(actor._cell).stepping()
+    context = runtime_of(actor._cell).transaction()
     if sender_name(context.cell.kernel.current) != context.name:
         raise Forbidden(f"only {context.name} itself sends that message")
     return context

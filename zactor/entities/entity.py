@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.actor import Handler
 from zactor.durability.attributes import Attributes
-from zactor.durability.context import DurableContext, Outcome, refusal_of_a_copy
+from zactor.durability.context import DurableContext, Outcome, refusal_of_an_export
 from zactor.durability.entries import ATTRIBUTES, CLASS, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.durability.export import write_copy
 from zactor.durability.large_attributes import WATCHED_SIZE
@@ -259,7 +259,7 @@ class Entity(DurableContext):
         entries = self.entries
         if self.shard.host.is_current(self._shared, entries):
             self._create(self._attributes, entries)
-            self._forget_step()
+            self._forget_transaction()
             if not self._attributes.load_current() or entries.timer_classes or self._is_erasing:
                 self._commit()
         else:
@@ -271,16 +271,16 @@ class Entity(DurableContext):
     def _begin(self, entries: Entries) -> None:
         kind = self.cell.kind
         self._actor = kind.__new__(kind)
-        self._is_stepping = True
+        self._in_transaction = True
         self._attributes = Attributes(self._actor, self.shard.host.given, entries)
         self.timers = EntityTimers(self.cell, entries)
 
     def close(self) -> None:
         """Drop its object, and the changes that were not saved."""
         if self._actor is not None:
-            self._forget_step()
+            self._forget_transaction()
             self._attributes.close()
-        self._is_stepping = self._is_erasing = self.must_write = False
+        self._in_transaction = self._is_erasing = self.must_write = False
         self._close_memory()
         self._actor = None
         self._first = None
@@ -313,14 +313,14 @@ class Entity(DurableContext):
         """Return the error for a command that needs a stored entity."""
         return NoSuchEntity(f"nothing is stored for {self.name}")
 
-    def restore(self, copy: Entries) -> None:
-        """Replace its attributes and timers by those of a copy, or else change nothing. Raises `Refused`."""
+    def restore(self, export: Entries) -> None:
+        """Replace attributes and timers from an export, or else change nothing. Raises `Refused`."""
         self.close()
-        copy.values.pop(RNG, None)
-        last = max(copy.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
+        export.values.pop(RNG, None)
+        last = max(export.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
         for name in list(self.entries.values):
             self.entries.drop(name)
-        for name, value in (copy.values | {NUMBER + TIMER: last}).items():
+        for name, value in (export.values | {NUMBER + TIMER: last}).items():
             self.entries.put(name, value)
         self._begin(self.entries)
         try:
@@ -329,7 +329,7 @@ class Entity(DurableContext):
             self._commit()
         except FAILURES as error:
             self.close()
-            raise refusal_of_a_copy(error) from None
+            raise refusal_of_an_export(error) from None
         self._finish()
 
     # --- transactions
@@ -355,7 +355,7 @@ class Entity(DurableContext):
         if self._actor is not None:
             if self._tap is not None:
                 self._tap.handling(self, None, False)
-            outcome = self._step(self.cell.kind.on_turn_end, (), None)
+            outcome = self._transact(self.cell.kind.on_turn_end, (), None)
             if self._tap is not None:
                 self._tap.answered(outcome)
                 self._tap.done(self)

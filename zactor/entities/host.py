@@ -13,7 +13,7 @@ from typing import Any
 
 from zactor.actor import SYNC, Actor, Handler, LinkChanged
 from zactor.context import Later
-from zactor.durability.context import OUTSIDE_OF_A_STEP
+from zactor.durability.context import OUTSIDE_OF_A_TRANSACTION
 from zactor.durability.draining import GetStepsState, steps_of
 from zactor.durability.entries import CLASS, Entries
 from zactor.durability.large_attributes import LargeAttributes
@@ -350,11 +350,11 @@ class EntityHost:
             self._kernel.log("info", self.cell, event, fields or {"sender": sender_name(self._kernel.current)})
 
     # --- the context of the entity that handles a message
-    def stepping(self) -> Entity:
+    def transaction(self) -> Entity:
         """Return the entity for a call by its code. Raises RuntimeError outside of a step."""
         if self.current is None:
-            raise RuntimeError(OUTSIDE_OF_A_STEP)
-        return self.current.stepping()
+            raise RuntimeError(OUTSIDE_OF_A_TRANSACTION)
+        return self.current.transaction()
 
     def entity(self, key: str) -> Actor | None:
         """Return the object of an entity that is active."""

@@ -41,7 +41,7 @@ class EntityOutboxes:
 
     def is_full(self, target: str, count: int, size: int) -> bool:
         """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
-        entity = self._host.stepping()
+        entity = self._host.transaction()
         if not entity.may_refuse:
             return is_too_much(count, size)
         is_full = entity.shard.shell.delivery.is_full(target, count, size, entity.slot)

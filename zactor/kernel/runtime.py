@@ -66,7 +66,7 @@ class DurableRuntime(Protocol):
         """Whether answers or messages wait for a commit."""
 
     # --- for the code of the user
-    def stepping(self) -> DurableContext:
+    def transaction(self) -> DurableContext:
         """Return the context of the object whose code runs. Raises RuntimeError outside of a transaction."""
 
     def ref(self) -> Ref[Any]:

@@ -44,7 +44,7 @@ def take_message(entity: Any, message: Message[Any]) -> Any:
     ask = entity._cell.kernel.current.ask
     if ask is None or (WAITING, 0) not in chain_of(ask):  # else it has started a run, which may be erased by now
         driver.start(message)
-    is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.stepping().is_asked
+    is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.transaction().is_asked
     return result_of(driver.run, kind) if is_awaited else None
 
 

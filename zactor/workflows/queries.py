@@ -52,7 +52,7 @@ def query_handler(handler: Handler) -> Handler:
 
     @functools.wraps(query)
     def answer(entity: Any, *values: Any) -> Any:
-        context = entity._cell.durable.stepping()
+        context = entity._cell.durable.transaction()
         execution = context.memory or _load(entity, context)
         maker = ViewMaker(execution)
         process_loop = _get_running_loop()

@@ -15,7 +15,7 @@ from zactor.workflows.run_values import RunValues
 
 def rewrite_run(entity: Any, message: RewriteRun) -> bool:
     """Handle a `RewriteRun`. Return whether anything was written. Raises `Refused` if the code does not fit the run."""
-    context = entity._cell.durable.stepping()
+    context = entity._cell.durable.transaction()
     state = vars(entity)
     if HEADER not in state:
         return False

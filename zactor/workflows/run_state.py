@@ -55,7 +55,7 @@ class RunState:
 
     def __init__(self, entity: Any, context: Any = None) -> None:
         self.entity = entity
-        self.context = context or entity._cell.durable.stepping()
+        self.context = context or entity._cell.durable.transaction()
         self.attributes: dict[str, Any] = entity.__dict__
         self.header = read_header(self.attributes[HEADER]) if HEADER in self.attributes else RunHeader()
         self.values = RunValues(self.context, self.attributes, self.header.status)
