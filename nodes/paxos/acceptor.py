@@ -1,7 +1,7 @@
 """An acceptor, the memory of Paxos. Read it beside "Paxos Made Simple", 2.2, phases 1 (b) and 2 (b).
 
 A proposer has to know which values were accepted in lower ballots, and which values will still be. An acceptor can
-report the past, but not predict the future. So it *promises* that there is none: it accepts no lower ballot any more.
+report the past, but not predict the future. So the acceptor *promises* to accept no lower ballot any more.
 
 The promise and the accepted proposal are saved before they are sent (2.5). If a crash could undo either, two values
 could be chosen. Each method returns its effects in order, so the `Save` stands before the `Send`.

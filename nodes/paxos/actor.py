@@ -26,7 +26,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
     `election_timeout`: how long the leader must be silent until another peer runs for leader. The leader sends a
     heartbeat every `heartbeat`. `lease`: how long a client may be silent before its session ends. `snapshot_bytes`: by
-    how much the journal grows before a snapshot replaces it; `keep_bytes`: bytes of older values that are kept for slow
+    how much the journal grows between two snapshots; `keep_bytes`: bytes of older values that are kept for slow
     peers. `phase1`, `phase2`: how many acceptors make a quorum in each phase; 0 and 0 stand for a majority.
     """
 
@@ -50,7 +50,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         return Survived(self.applied_index, self.log_service.time_ns)
 
     async def _stand_alone(self) -> None:
-        """Write a snapshot that names only this acceptor. Peers begin with it, and never see the former acceptors."""
+        """Write a snapshot that names only this acceptor. Peers begin there, and never see the former acceptors."""
         self.core.choose_all()
         self.core_driver.go_on()
         while self.snapshotter.is_active:

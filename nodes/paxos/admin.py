@@ -12,7 +12,7 @@ from .messages import PaxosStatus, Reconfigure, Resign, Status
 
 
 class PaxosAdmin(GroupAdmin[PaxosStatus]):
-    """An operator's client for one Paxos group. While nobody leads, its changes fail as those of any client do."""
+    """An operator's client for one Paxos group. While nobody leads, changes fail as for any other client."""
 
     status_query = Status()
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 KINDS = ("paxos.peer", "paxos.acceptor", "paxos.proposer", "paxos.replica", "paxos.learner")
 
 _DOING = {"leader": " (leader)", "scout": " (candidate)"}
-"""What the table adds to the roles of a proposer that leads, or runs for leader."""
+"""The suffix that the table adds to the roles of a proposer that leads, or runs for leader."""
 
 app = Commands(
     no_args_is_help=True,
@@ -122,7 +122,8 @@ def _row(whole_peers: Collection[str], peer: PaxosStatus) -> tuple[object, ...]:
 def roles_of(role: str, *, has_all_roles: bool) -> str:
     """Return the roles of a member in the words of "Paxos Made Simple". `role` is the one word of its status.
 
-    `has_all_roles`: the member is a `paxos.peer`. Its word is `replica` while it does not count as an acceptor.
+    `has_all_roles`: the member is a `paxos.peer`. Such a member has the role `replica` while not counted as an
+    acceptor.
     """
     if has_all_roles:
         roles = "proposer, learner" if role == "replica" else "proposer, acceptor, learner"

@@ -2,10 +2,10 @@
 
 If two proposers counted different acceptors for one slot, their quorums need not intersect. So the acceptors are a
 value in the log, chosen like any other. If that value applied from the very next slot, a leader could propose nothing
-before all earlier slots were chosen. So it applies `ALPHA` slots later.
+before all earlier slots were chosen. So the change applies `ALPHA` slots later.
 
-A leader has promises from one set of acceptors only. It never proposes beyond their last slot, and does phase 1 again
-with the next set.
+A leader has promises from one set of acceptors only. The leader never proposes beyond the last slot of that set, and
+does phase 1 again with the next set.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def encode_quorums(quorums: Quorums) -> bytes:
 
 
 def decode_quorums(value: bytes) -> Quorums | None:
-    """Read the quorums from a value. Return None if it is a command or a no-op. Raises `Corrupt`."""
+    """Read the quorums from a value. Return None for a command or a no-op. Raises `Corrupt`."""
     if not value.startswith(MARK):
         return None
     quorums: Quorums = decoded(_decode, value.removeprefix(MARK), "a slot does not name acceptors as it should")
@@ -68,13 +68,13 @@ class Configs:
         return tuple(self._known)
 
     def learn(self, slot: int, value: bytes) -> None:
-        """Note the value that was chosen for a slot, in case it names acceptors. Raises `Corrupt`."""
+        """Note the value that was chosen for a slot, in case the value names acceptors. Raises `Corrupt`."""
         quorums = decode_quorums(value)
         if quorums is not None and slot + ALPHA > self._known[-1].first_slot:
             self._known.append(Config(slot + ALPHA, quorums))
 
     def as_of(self, slot: int) -> tuple[Config, ...]:
-        """Return the configurations for a snapshot up to `slot`: those chosen by then that apply to later slots."""
+        """For a snapshot: return the configurations that were chosen up to `slot`, and apply to later slots."""
         known = [each for each in self._known if each.first_slot <= max(1, slot + ALPHA)]
         while len(known) > 1 and known[1].first_slot <= slot + 1:
             del known[0]

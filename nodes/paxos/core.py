@@ -8,8 +8,8 @@ command needs only phase 2. Safety does not depend on there being one leader; th
 A peer can have all roles. `Slots` is its acceptor and learner. A `Scout` is one attempt at phase 1, and after its
 success a `PaxosLeadership` does phase 2. This file routes the messages, and answers for the acceptor.
 
-No promise and no acceptance leaves before it is durable. A proposer durably promises its ballot to itself before it
-leads, so it never uses that ballot again for other values after a crash.
+No promise and no acceptance leaves before it is durable. Before leading, a proposer durably promises the ballot to
+itself, and so never uses that ballot again for other values after a crash.
 
 The core has no clock, disk or network. Its actor reports events: `receive` (a message), `tick` (the time), `propose` (a
 value), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions.
@@ -107,8 +107,8 @@ class MultiPaxos:
     """The consensus state of the node `me`. `peers` are all nodes of the group, whatever their roles.
 
     Ballots and quorums name the peer by its `identity`, which changes when the node loses its disk. An acceptor
-    (`is_acceptor`) promises and accepts, but counts only while `quorums` names it. A proposer (`is_proposer`) may lead.
-    A replica (`is_replica`) applies the chosen values to a state machine.
+    (`is_acceptor`) promises and accepts, but counts only while `quorums` has that identity. A proposer (`is_proposer`)
+    may lead. A replica (`is_replica`) applies the chosen values to a state machine.
     """
 
     def __init__(
@@ -295,7 +295,7 @@ class MultiPaxos:
         return "this peer does not lead" if self.leadership is None else self.leadership.reconfigure(quorums)
 
     def change_peers(self, peers: tuple[str, ...]) -> None:
-        """Take the nodes of a changed topology. They all learn; only `reconfigure` changes who counts in quorums."""
+        """Take the nodes of a changed topology. All nodes learn; only `reconfigure` changes the quorums."""
         self.peers = peers
         if self.leadership is not None:
             self.leadership.follow_peers()
@@ -324,7 +324,7 @@ class MultiPaxos:
         self._stand(because="other acceptors have promised it nothing yet")
 
     def receive(self, source: str, message: Message[None], now_ns: int) -> None:
-        """Give a message from the node `source` to the role that it is for."""
+        """Give a message from the node `source` to the role that handles such messages."""
         self.now_ns = now_ns
         if isinstance(message, PrepareSlots):
             self._on_prepare(source, message)
@@ -446,7 +446,8 @@ class MultiPaxos:
     def _has_lease(self, source: str) -> bool:
         """Return whether to ignore a scout because the present leader is alive ("Paxos Made Live", 5.2).
 
-        This master lease only prevents needless changes of the leader. No read relies on it, so clocks may be wrong.
+        This master lease only prevents needless changes of the leader. No read relies on the lease, so clocks may be
+        wrong.
         """
         if self.leadership is not None:
             return not self.leadership.helps  # a leader steps down by itself when no quorum hears it
@@ -514,7 +515,7 @@ class MultiPaxos:
         return True
 
     def _on_accept(self, source: str, message: AcceptSlots) -> None:
-        """Phase 2 (b): accept the values, and say so when they are durable. A mere learner stores them silently."""
+        """Phase 2 (b): accept the values, and answer after the sync. A mere learner stores the values silently."""
         slots = self.slots
         slots.accept(message.ballot, message.first_slot, message.values)
         slots.learn(message.ballot, message.chosen)

@@ -1,12 +1,12 @@
 """Single-decree Paxos, by which a group chooses one value: its idea and messages ("Paxos Made Simple", 2.2).
 
-A single acceptor could take the first value that it gets, but it may fail. With several acceptors, a value is *chosen*
-when a majority has accepted it. If each acceptor took only its first value, three proposers could split the acceptors
-for ever. So an acceptor must be able to accept again, and yet a chosen value must never change.
+A single acceptor could take the first value that comes, but that acceptor may fail. With several acceptors, a value is
+*chosen* when a majority has accepted the value. If each acceptor took only its first value, three proposers could split
+the acceptors for ever. So an acceptor must be able to accept again, and yet a chosen value must never change.
 
 Paxos puts that burden on the proposer. Each attempt has a number, its *ballot*. In phase 1 the proposer asks a majority
-which value may be chosen already, and gets their promise to shut out all lower ballots. In phase 2 it proposes that
-value, and its own value only if there is none.
+which value may be chosen already, and gets their promise to shut out all lower ballots. In phase 2 the proposer sends
+that value, and its own value only if there is none.
 
 | message | from, to | phase |
 | --- | --- | --- |
@@ -58,7 +58,7 @@ class Accepted(Message[None]):
 
 
 class Preempted(Message[None]):
-    """Refuses a ballot, because `promised` is higher. It only saves the proposer a timeout (2.2, at its end)."""
+    """Refuses a ballot, because `promised` is higher. The refusal only saves the proposer a timeout (end of 2.2)."""
 
     promised: Ballot
 

@@ -17,7 +17,7 @@ class EmptyMachine:
         return [b""] * len(entries)
 
     def end_session(self, session: int) -> None:
-        """Do nothing: it has no sessions."""
+        """Do nothing: this machine has no sessions."""
 
     def query(self, body: bytes) -> bytes:  # noqa: ARG002
         """Refuse the query: raises `Refused`."""

@@ -1,8 +1,8 @@
 """How a Paxos member with an empty folder comes into its group ("Paxos Made Live", 5.1).
 
-The member may be an acceptor that has lost its disk. If it took part as before, two quorums could share only that
-acceptor, which remembers nothing, and two values could be chosen. So the member takes a new identity, which no quorum
-names. It only learns, until `regrouping.py` makes the new identity an acceptor.
+The member may be an acceptor that has lost its disk. If the member took part as before, two quorums could share only
+that acceptor, which remembers nothing, and two values could be chosen. So the member takes a new identity, which no
+quorum names. The member only learns, until `regrouping.py` makes the new identity an acceptor.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
 """The leader of Multi-Paxos: phase 2 for one slot after another, without waiting for each (Made Simple, 3).
 
-A new leader cannot tell which values of earlier ballots are chosen. So it first proposes all adopted values again, in
-its own ballot. Between them may be slots for which no promise has a value. Left open, such a gap would block all later
-commands, which are applied in order, so the leader fills it with a no-op (`begin`).
+A new leader cannot tell which values of earlier ballots are chosen. So the leader first proposes all adopted values
+again, in its own ballot. Between the adopted values may be slots for which no promise has a value. Left open, such a
+gap would block all later commands, which are applied in order, so the leader fills each gap with a no-op (`begin`).
 
 A leader may have been preempted without knowing. So a read waits until a quorum of phase 2 has answered a heartbeat
 that was sent after the read came. The quorum of a rival's phase 1 would share an acceptor with that quorum, and that
 acceptor would have refused the heartbeat (`read_barrier`).
 
 Values are sent before they are durable at the leader, so that all disks sync at the same time. That is safe, because
-the leader counts its own acceptor only as far as it is durable (`count`).
+the leader counts its own acceptor only up to the last durable slot (`count`).
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class _LossCheck(msgspec.Struct, frozen=True):
 
 
 class _ReadBarrier(msgspec.Struct, frozen=True):
-    """Reads that wait until a quorum has answered the heartbeat `round`. They must see the slots up to `chosen`."""
+    """Reads that wait until a quorum has answered the heartbeat `round`, and that must see the slots up to `chosen`."""
 
     round: int
     chosen: int
@@ -365,7 +365,7 @@ class PaxosLeadership:
             self._look_for_the_end()
 
     def _look_for_the_end(self) -> None:
-        """Carry a change of acceptors on: fill the slots up to `end`, and switch when they are all chosen.
+        """Carry a change of acceptors on: fill the slots up to `end`, and switch when all these slots are chosen.
 
         The no-ops are proposed only after the change itself is chosen. Until then clients can use those slots.
         """
@@ -385,7 +385,7 @@ class PaxosLeadership:
         return taken
 
     def snapshot_ended(self, name: str, *, is_sent: bool) -> None:
-        """Note that a peer has loaded the snapshot, or could not be sent it. Its next answer says what it lacks."""
+        """Note that a peer has loaded the snapshot, or that sending failed. The peer's next answer shows any gap."""
         progress = self.progress.get(name)
         if progress is None:
             return  # the peer has left the topology

@@ -1,8 +1,8 @@
 """A learner, which finds out which value is chosen ("Paxos Made Simple", 2.3).
 
 A value is chosen when a quorum has accepted it *in one ballot*, even if nobody knows that yet. It is not enough that a
-quorum has the same value from different ballots: a ballot between those may have another value, and the next proposer
-may find that ballot to be the highest. So the learner counts proposals, and not values.
+quorum has the same value from different ballots: a ballot between these ballots may have another value, and the next
+proposer may find that ballot to be the highest. So the learner counts proposals, and not values.
 """
 
 from __future__ import annotations

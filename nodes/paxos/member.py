@@ -59,7 +59,7 @@ from .snapshots import PaxosSnapshots
 from .storage import PaxosDiskState, PaxosStorage
 
 NO_LEASE_NS = 3600 * 10**9
-"""Any long lease will do for an acceptor that is no replica: it has no clients."""
+"""Any long lease will do for an acceptor that is no replica, and so has no clients."""
 
 _decode_values = decoder(tuple[bytes, ...])
 
@@ -261,7 +261,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         self.rpc(values, envelope)
 
     def send_to(self, target: str, message: Message[None]) -> None:
-        """Send a message to a peer, or drop it if its mailbox is full."""
+        """Send a message to a peer, or drop the message if the peer's mailbox is full."""
         if isinstance(message, AcceptSlots) and sum(map(len, message.values)) >= BULK_SIZE:
             message = BulkSlots(
                 ballot=message.ballot,
@@ -310,7 +310,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         return bool(ready.chosen)
 
     def _look_whether_to_serve(self) -> None:
-        """Begin to answer clients when this leader has applied all values that may have been chosen before it led."""
+        """Begin to answer clients when this leader has applied all values that earlier ballots may have chosen."""
         self.has_stopped_serving()
         leadership = self.core.leadership
         if leadership is None or self.is_serving or leadership.is_passing:

@@ -1,4 +1,4 @@
-"""The messages of Multi-Paxos: those of `decree.py` for many slots at once, with heartbeats and snapshots.
+"""The messages of Multi-Paxos: the messages of `decree.py` for many slots at once, with heartbeats and snapshots.
 
 In this package, *Made Simple* is Lamport, "Paxos Made Simple" (2001), and *Made Complex* is van Renesse and Altinbuken,
 "Paxos Made Moderately Complex" (2015). Slots count from 1. `acceptor` is the identity of a message's sender. `lineage`
@@ -80,7 +80,7 @@ class BulkSlots(Message[None]):
 
 
 class SlotsAccepted(Message[None]):
-    """Phase 2 (b): `acceptor` has accepted each slot up to `slot` in that ballot, durably, or knows it to be chosen."""
+    """Phase 2 (b): at `acceptor`, each slot up to `slot` is durably accepted in that ballot, or known to be chosen."""
 
     ballot: Ballot
     acceptor: str

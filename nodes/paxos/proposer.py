@@ -1,9 +1,9 @@
 """A proposer, which gets a value chosen. Read it beside "Paxos Made Simple", 2.2, phases 1 (a) and 2 (a).
 
-A proposer that always proposed its own value could overturn a choice of which nobody has learnt yet. So it proposes the
-value of the highest ballot that the promises report (P2c; `_free_or_bound`). Suppose that a value was chosen in ballot
-5. The quorum that promises shares an acceptor with the quorum that chose, so ballot 5 or a higher ballot is reported.
-And each ballot above 5 has followed the same rule, so it has the same value.
+A proposer that always proposed its own value could overturn a choice of which nobody has learnt yet. So a proposer
+takes the value of the highest ballot that the promises report (P2c; `_free_or_bound`). Suppose that a value was chosen
+in ballot 5. The quorum that promises shares an acceptor with the quorum that chose, so ballot 5 or a higher ballot is
+reported. And each ballot above 5 has followed the same rule, and so has the same value.
 
 Two proposers can preempt each other for ever (2.4). That is safe, but nothing is chosen. So a preempted proposer waits
 for a random time, which grows with each failure, until one proposer is alone for long enough.

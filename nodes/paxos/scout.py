@@ -1,10 +1,10 @@
 """A scout: one attempt to become leader, by phase 1 for all open slots at once (Made Simple, 3).
 
 The name is from "Paxos Made Moderately Complex". Unlike in Raft, a peer may win without having all chosen values: the
-promises bring it the values that it lacks (`_adopt`).
+promises bring the missing values (`_adopt`).
 
 The obvious order is to promise one's own ballot first. But a peer that is cut off would then promise ever higher
-ballots, and preempt a healthy leader when it is back. So the scout asks its own acceptor last, when that promise
+ballots, and preempt a healthy leader after reconnecting. So the scout asks its own acceptor last, when that promise
 completes a quorum.
 """
 

@@ -1,7 +1,7 @@
 """The acceptor and learner of all slots: one promise, and an accepted value for each slot (Made Simple, 3).
 
-A leader does not send a value again when it is chosen. It only says "all slots up to 7 are chosen". A learner must not
-simply apply what it has in slot 7: that may be a value of an earlier ballot, which lost. So the learner believes the
+A leader does not send a chosen value again, but only says "all slots up to 7 are chosen". A learner must not
+simply apply its own value of slot 7: that may be a value of an earlier ballot, which lost. So the learner believes the
 leader only for values that were accepted in that leader's ballot (`learn`).
 
 Four marks divide the slots, with `collected <= chosen <= arrived <= last`:
@@ -77,7 +77,7 @@ class Slots:
         self._advance()
 
     def _advance(self) -> None:
-        """Move `arrived` over all values of the promised ballot that follow it."""
+        """Move `arrived` over the directly following slots that have a value of the promised ballot."""
         accepted = self._accepted
         slot = self.arrived + 1
         while slot in accepted and accepted[slot].ballot == self.promised:

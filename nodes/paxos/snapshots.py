@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class PaxosSnapshots:
-    """The `Cutting` of Paxos: it connects one peer's snapshots with its slots."""
+    """The `Cutting` of Paxos, which connects one peer's snapshots with the slots."""
 
     rule = "Paxos Made Live 5.5"
 

@@ -90,7 +90,7 @@ _decode_record = decoder(PaxosRecord)
 class PaxosStorage(LogFiles[PaxosHead]):
     """The files of one member.
 
-    `phases`: the sizes of quorums. They must not change: with other sizes a chosen value might be overlooked.
+    `phases`: the sizes of quorums, which must not change: with other sizes a chosen value might be overlooked.
     """
 
     format = FORMAT
@@ -198,7 +198,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
         await self._begin(_records(PaxosSave(0, ZERO, 0, ())))
 
     def save(self, save: PaxosSave) -> None:
-        """Write a save to the page cache. `Saving` then syncs it."""
+        """Write a save to the page cache. `Saving` then syncs the journal."""
         self._journal.append(*map(encode, _records(save)))
         self._facts = (save.promised.number, *_UNUSED_FACTS)
 
@@ -208,7 +208,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
         return PaxosHead(FORMAT, self._machine, index, applied, time_ns, configs)
 
     async def switch(self, head: PaxosHead, tail: PaxosSave) -> None:
-        """Go on in the prepared journal, and carry `tail` into it: the acceptor's state after the snapshot `head`.
+        """Go on in the prepared journal, which begins with `tail`: the acceptor's state after the snapshot `head`.
 
         After `adopt`, the new journal is durable when this returns. Raises `DiskFull`; then nothing has changed.
         """
@@ -216,7 +216,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
 
 
 def _records(save: PaxosSave) -> Iterator[PaxosRecord]:
-    """Yield the records of a save, mostly one. Only the last has `chosen`: a crash may lose it and keep the others."""
+    """Yield the records of a save, mostly one. Only the last has `chosen`, since a crash may cut the save short."""
     part: list[PValue] = []
     size = 0
     for each in save.accepted:
@@ -230,7 +230,7 @@ def _records(save: PaxosSave) -> Iterator[PaxosRecord]:
 
 
 def _in_a_row(journals: list[int], first: int) -> list[int]:
-    """Return the journals from `first` on, and those directly before it. Raises `Corrupt` if one is missing."""
+    """Return the journals from `first` on, and the unbroken row before `first`. Raises `Corrupt` if one is missing."""
     newest = max(journals, default=0)
     missing = [number for number in range(first, newest + 1) if number not in journals]
     if missing or (first > 1 and newest < first):

@@ -51,7 +51,7 @@ class PaxosOperator(Actor):
 
     @on(interleave=True)
     async def depose(self, message: Depose) -> None:  # noqa: ARG002
-        """Make a new leader resign. The next one must finish its work, and may not know all of it."""
+        """Make a new leader resign. The next leader must finish the open slots, and may not know all values."""
         await self.sleep(self.rng.getrandbits(8) / 4000)
         try:
             await PaxosAdmin(self, self.peers).resign()

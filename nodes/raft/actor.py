@@ -3,9 +3,9 @@
 Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` calls the hooks
 `order`, `note`, `send_to`, `save` and `apply`, which carry out the core's actions.
 
-A peer that has just won an election has all committed entries, but does not know yet which they are. An answer from its
-state machine could be stale. So the peer serves clients only after it has applied the empty entry of its own term
-(thesis 6.4; `apply`).
+A peer that has just won an election has all committed entries, but does not know yet which entries are committed. An
+answer from the state machine could be stale. So the peer serves clients only after it has applied the empty entry of
+its own term (thesis 6.4; `apply`).
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class RaftPeer(ServingMember[Raft]):
 
     `election_timeout`: how long the leader must be silent until another one is elected. The leader sends a heartbeat
     every `heartbeat`. `lease`: how long a client may be silent before its session ends. `snapshot_bytes`: by how much
-    the journal grows before a snapshot replaces it; `keep_bytes`: bytes of older entries that are kept for slow peers.
+    the journal grows between two snapshots; `keep_bytes`: bytes of older entries that are kept for slow peers.
     `explain`: log what each message means, with the section of the paper: for learning, not for load.
     """
 
@@ -223,7 +223,7 @@ class RaftPeer(ServingMember[Raft]):
         return self._identities.get(node, node)
 
     def send_to(self, target: str, message: Message[None]) -> None:
-        """Send a message to a peer, or drop it if its mailbox is full."""
+        """Send a message to a peer, or drop the message if the peer's mailbox is full."""
         ref = self.roster.refs.get(target) or self.roster.refs.get(self.roster.node_of(target))
         if ref is None:
             return  # no node of this topology: as if it were down

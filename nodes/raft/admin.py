@@ -20,7 +20,7 @@ SNAPSHOT_S = 600.0
 
 
 class RaftAdmin(GroupAdmin[RaftStatus]):
-    """An operator's client for one Raft group. While nobody leads, its changes fail as those of any client do."""
+    """An operator's client for one Raft group. While nobody leads, changes fail as for any other client."""
 
     status_query = Status()
     recovery = StandAlone()
@@ -75,5 +75,5 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
         return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), attempt_s=CHANGE_S))
 
     async def snapshot(self, peer: Ref[Any]) -> int:
-        """Make a peer write a snapshot. Return the last index that it replaces."""
+        """Make a peer write a snapshot. Return the last index that the snapshot replaces."""
         return await self._caller.ask(peer, TakeSnapshotNow(), SNAPSHOT_S)

@@ -6,13 +6,13 @@ Raft makes that harmless with three rules:
 
 1. Time is divided into *terms*, and a peer votes once in a term. So a term has at most one leader, and a message from
    an earlier term is refused (paper 5.1, 5.2; `receive`, `_on_request_vote`).
-2. A follower takes entries only if it has the entry before them. So two logs that have an entry with the same index and
+2. A follower takes entries only if it has the preceding entry. So two logs that have an entry with the same index and
    term are equal up to there: *log matching* (5.3; `_on_append_entries`).
 3. A peer votes only for a log that is at least as up to date as its own. The majority that elects a leader overlaps
    each majority that has committed an entry, so the leader has that entry: *leader completeness* (5.4.1). This needs a
    careful meaning of "committed", which `leader.py` explains.
 
-The rules survive a crash because no vote and no acknowledgement leaves a peer before it is durable.
+The rules survive a crash because a peer sends a vote or an acknowledgement only after the sync.
 
 The core has no clock, disk or network. Its actor reports events: `receive` (a message), `tick` (the time), `propose` (a
 command), `read_barrier` (a read) and `persisted` (a finished sync). Then `ready` returns the actions. A candidate also
@@ -288,8 +288,8 @@ class Raft:
     def _may_stand(self) -> bool:
         """Whether this peer may run for leader: it is a voter, or its removal is not committed (thesis 4.2.2).
 
-        A leader that has removed itself may be the only peer with that entry. It then refuses its vote to all shorter
-        logs, so if it did not stand, perhaps nobody could win.
+        A leader that has removed itself may be the only peer with that entry. That peer votes for no shorter log, so
+        without that peer as a candidate, perhaps nobody could win.
         """
         log = self.log
         if self.members.is_voter(self.me):

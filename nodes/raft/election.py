@@ -1,8 +1,8 @@
 """An election: one attempt of a peer to become leader (paper 5.2; thesis 9.6, 3.10).
 
 In the paper, a candidate increments its term, votes for itself, and asks the others. But a peer that is cut off does so
-again and again, and when it is back, its high term deposes a healthy leader. So a *pre-vote* comes first: the peer asks
-who would vote, and no term changes. Only after a majority has said yes does the real election begin.
+again and again, and comes back with a high term that deposes a healthy leader. So a *pre-vote* comes first: the peer
+asks who would vote, and no term changes. Only after a majority has said yes does the real election begin.
 
 The candidate's own vote counts only when it is durable. Else the candidate could win, crash, and vote for another peer
 in the same term. The voters' side is `Raft._on_request_vote`.

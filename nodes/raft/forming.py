@@ -1,7 +1,7 @@
 """The configurations for a new group, and for a node that comes or goes.
 
-A peer that has lost its disk has forgotten its votes. It must not vote under its old identity, so it joins under a new
-identity, which replaces the old (thesis 3.8; `zactor.replication.identity`).
+A peer that has lost its disk has forgotten its votes. The peer must not vote under the old identity, and so joins under
+a new identity, which replaces the old (thesis 3.8; `zactor.replication.identity`).
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ class _Committed(msgspec.Struct, frozen=True):
 
 
 class _SeenEntry(msgspec.Struct, frozen=True):
-    """An entry as the peer `by` has first shown it, with the term of the entry before it."""
+    """An entry as first seen, at the peer `by`, with the term of the preceding entry."""
 
     entry: LogEntry
     previous_term: int | None

@@ -5,7 +5,7 @@ When is an entry committed? "When a majority has it" is wrong, as Figure 8 of th
 1. S1 leads term 2, gives entry A to S2, and crashes.
 2. S5 wins term 3 with the votes of S3 and S4, appends B at the same index, and crashes.
 3. S1 wins term 4, and gives A to S3. Now a majority has A.
-4. S1 crashes. S5 can still win, since its last term, 3, beats the last term of S2 and S3. It overwrites A with B.
+4. S1 crashes. S5 can still win, since its last term, 3, beats the last term of S2 and S3. S5 overwrites A with B.
 
 So a leader counts replicas only for an entry of its own term (paper 5.4.2; `_advance_commit`). Once a majority has an
 entry of term 4, S5 gets no majority of votes, and all earlier entries are committed with that entry. To get there
@@ -15,7 +15,7 @@ A read has a similar trap: the leader may have been deposed without knowing. So 
 answered a heartbeat that was sent after the read came (thesis 6.4; `read_barrier`).
 
 Entries are sent before they are durable at the leader, so that all disks sync at the same time. That is safe, because
-the leader counts its own log only as far as it is durable (thesis 10.2.1; `_match_index`).
+the leader counts its own log only up to the last durable entry (thesis 10.2.1; `_match_index`).
 """
 
 from __future__ import annotations
@@ -242,8 +242,8 @@ class RaftLeadership:
     def _remind(self, name: str, progress: Progress) -> None:
         """Recover from lost messages, each time that a follower answers a heartbeat. No other timer repeats entries.
 
-        A probe may be sent again. Entries in flight are followed by an empty AppendEntries: the follower acknowledges
-        it if they have come, and else rejects it, so that they are sent again.
+        A probe may be sent again. Entries in flight are followed by an empty AppendEntries: if the entries were lost,
+        the follower rejects that message, and the leader sends the entries again.
         """
         progress.is_waiting = False
         # A full window may have kept the follower so far behind that its next entry is compacted.
@@ -273,6 +273,7 @@ class RaftLeadership:
         """Commit up to the last entry that a majority has, but only if that entry is of this term (paper 5.4.2)."""
         raft = self._raft
         reached = raft.members.agreed(self._match_index)
+        # An entry of an earlier term can still be overwritten, although a majority has the entry (Figure 8).
         if reached <= raft.commit_index or raft.log.term(reached) != raft.term:
             return
         before = raft.commit_index
@@ -280,7 +281,8 @@ class RaftLeadership:
         own_entries = raft.log.slice(max(before + 1, self._first_index), reached)
         self._uncommitted_size -= sum(len(each.body) for each in own_entries)
         self._confirm()
-        # The first commit of a term also takes up a change of members that an earlier leader has left half done.
+        # A change of members goes on when its entry is newly committed. The first commit of a term counts as news, too:
+        # an earlier leader may have left a change half done.
         is_news = before < raft.log.members_index or before < self._first_index
         if is_news and raft.log.members_index <= reached:
             self._members_committed()
@@ -366,7 +368,7 @@ class RaftLeadership:
         return ""
 
     def _hand_over(self) -> None:
-        """Tell the next leader to begin an election, once it has the whole log. Each heartbeat repeats the message."""
+        """Once the next leader has the whole log, tell that peer to begin an election. Each heartbeat repeats this."""
         raft = self._raft
         progress = self.progress.get(self._transfer)
         if progress is not None and progress.match_index == raft.log.last_index:

@@ -101,7 +101,7 @@ class Progress(msgspec.Struct, eq=False):
         return agreed < self.match_index < index
 
     def lost(self) -> None:
-        """Forget the follower's acknowledgements, since it reports a loss, and probe again."""
+        """Forget the acknowledgements of a follower that reports a loss, and probe again."""
         self.match_index = 0
         if self.state is ProgressState.REPLICATE:
             self._become(ProgressState.PROBE, self.next_index)

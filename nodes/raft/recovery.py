@@ -1,23 +1,24 @@
 """Rebuilds a peer's log from the records of its journal, also when some records are damaged. Pure, without a disk.
 
 The simple cure for damage is to cut the journal there and go on. But the peer has acknowledged the lost entries, and a
-leader may have committed them on its word. With a shorter log, the peer could elect a leader that lacks them.
+leader may have counted that acknowledgement for a commit. With a shorter log, the peer could elect a leader that lacks
+committed entries.
 
-So the peer *owes* the lost entries: its hard state keeps the term and index at which its log once ended. While it owes,
-the peer does not stand for election, takes no commit index from a heartbeat, and votes only for a log that is at least
-as up to date as its own log was (paper 5.4.1). Not to vote at all would be safe, too, but the only peer with the
-entries may need that vote.
+So the peer *owes* the lost entries: its hard state keeps the term and index at which its log once ended. Until the debt
+is paid, the peer does not stand for election, takes no commit index from a heartbeat, and votes only for a log that is
+at least as up to date as its own log was (paper 5.4.1). Not to vote at all would be safe, too, but the only peer with
+the entries may need that vote.
 
 The debt is paid when the log matches a leader's up to that term and index, or beyond. In the same term, the entries
-come from the same leader as the lost entries (log matching). In a later term, they come from a leader that had all
-committed entries (leader completeness).
+come from the same leader as the lost entries (log matching). In a later term, the entries come from a leader that had
+all committed entries (leader completeness).
 
-To know what it owes, the peer reads on after a hole. Each record is like an AppendEntries to oneself: it has the whole
-hard state, and names the entry before its own entries. So the last record says how the log ended, and any record can be
-used if it passes the consistency check.
+To find the extent of the debt, the peer reads on after a hole. Each record is like an AppendEntries to oneself: the
+record has the whole hard state, and names the entry before its own entries. So the last record says how the log ended,
+and any record can be used if it passes the consistency check.
 
 A journal that follows a snapshot begins with *carried* records, which repeat the entries after that snapshot. So the
-older journals can be removed; and while they exist, a torn beginning of the new journal loses nothing.
+older journals can be removed; and until that removal, a torn beginning of the new journal loses nothing.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def facts_of(hard_state: HardState, last: tuple[int, int]) -> Facts:
 class RaftRecord(msgspec.Struct, frozen=True, array_like=True):
     """One record of a journal: `entries` follow the entry that has `previous_index` and `previous_term`.
 
-    `has_more`: the write was too large for one record, and the next record continues it.
+    `has_more`: the write was too large for one record, and the next record continues the write.
     """
 
     hard_state: HardState

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class RaftSnapshots:
-    """The `Cutting` of Raft: it connects one peer's snapshots with its log."""
+    """The `Cutting` of Raft, which connects one peer's snapshots with the log."""
 
     rule = "Raft 7"
 

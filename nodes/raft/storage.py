@@ -215,7 +215,7 @@ class RaftStorage(LogFiles[RaftHead]):
         await self._begin(_carried(hard_state, self.head(members=members), ()))
 
     def save(self, hard_state: HardState, save: RaftSave) -> None:
-        """Write a save to the page cache, with the whole hard state. `Saving` then syncs it.
+        """Write a save to the page cache, with the whole hard state. `Saving` then syncs the journal.
 
         A very large save takes several records, of which a crash may keep only the first. None was acknowledged.
         """
@@ -233,7 +233,7 @@ class RaftStorage(LogFiles[RaftHead]):
         return RaftHead(FORMAT, self._machine, index, term, members, applied, time_ns)
 
     async def switch(self, head: RaftHead, hard_state: HardState, tail: Sequence[LogEntry]) -> None:
-        """Go on in the prepared journal, and carry `tail` into it: all entries after the snapshot `head`.
+        """Go on in the prepared journal, which begins with `tail`: all entries after the snapshot `head`.
 
         After `adopt`, the new journal is durable when this returns. Raises `DiskFull`; then nothing has changed.
         """

@@ -378,7 +378,7 @@ class Cell:
         self.sharding: Sharding | None = None  # only for a node with keys or copies
 
         # For `ps` and the tap.
-        self.handled = 0
+        self.handled = 0  # the number of inputs: messages, and also timers and the results of waits
         self.busy_ns = 0  # the time of all turns
         self.last_error: str | None = None
         self.came = 0  # the number of messages that ever came from other processes

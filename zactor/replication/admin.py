@@ -31,7 +31,7 @@ class GroupAdmin(Generic[S]):
         self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
 
     async def status(self) -> list[tuple[str, S | Failure]]:
-        """Return the status of each peer by the name of its node, or the failure of asking it."""
+        """Return for each peer the node's name, and the status or the failure of the ask."""
         asked = [(peer.name, self._caller.ask(peer, self.status_query, STATUS_S)) for peer in self._peers]
         found: list[tuple[str, S | Failure]] = []
         for name, answer in asked:

@@ -1,11 +1,11 @@
-"""The start of a member: it goes on in its group, joins the group, or forms the group with its peers.
+"""The start of a member, which returns to its group, joins a group, or forms a group with the other peers.
 
 A member cannot trust its folder alone. An empty folder may be a first start or a lost disk, and a log may be out of
 date. So every member asks its peers with `Hello`, and goes one of three ways:
 
-- Without a log, it `seek`s until it can form or join a group (`identity.py`, `founders.py`).
-- With a log, it follows a leader at once, but keeps out of elections while it `inquire`s (`doubts.py`).
-- If its group was replaced (`lineage.py`), it moves its log into the folder `given-up.N`, and seeks as a newcomer.
+- A member without a log `seek`s a group to form or join (`identity.py`, `founders.py`).
+- A member with a log follows a leader at once, but keeps out of elections during `inquire` (`doubts.py`).
+- A member of a replaced group (`lineage.py`) moves the log into the folder `given-up.N`, and seeks as a newcomer.
 
 A newcomer creates its journal, then writes its identity, and only then takes part. After a crash in between it has
 promised nothing, and begins again.
@@ -89,7 +89,7 @@ class Founding(Generic[A, R]):
         self.doubt: ElectionDoubt | None = None
         self._wanted: tuple[int, ...] = ()  # the progress of the leader when this member joined
         self.is_lost = False
-        """The member is known to have lost its folder, and no leader has brought it the log since."""
+        """The member is known to have lost its folder, and no leader has sent the log since."""
 
     @property
     def lack(self) -> str:
@@ -136,7 +136,7 @@ class Founding(Generic[A, R]):
         return new_identity(self._actor.ref.name, self._known.token)
 
     async def start(self, found: R | None) -> None:
-        """Go on in the group, or begin to look for it. Raises `Corrupt`, `DiskFull`."""
+        """Go on in the group, or begin to look for the group. Raises `Corrupt`, `DiskFull`."""
         actor = self._actor
         self._known = await recall(actor.disk, actor.rng, has_log=found is not None)
         self._found = found
@@ -249,7 +249,7 @@ class Founding(Generic[A, R]):
                 return None
 
     async def _catch_up(self, doubt: ElectionDoubt) -> bool:
-        """Wait a while for the log to come as far as a doubt demands. Return whether it has."""
+        """Wait a while for the log to come as far as a doubt demands. Return False if the log is still behind."""
         actor = self._actor
         until_ns = actor.now_ns() + DOUBT_TIMEOUTS * actor.election_timeout
         while doubt.progress is None or actor.progress < doubt.progress:

@@ -52,7 +52,7 @@ PAUSE_S_MAX = 0.5
 """The pause between two attempts doubles from `PAUSE_S` up to this many seconds."""
 
 TURN_S = 0.002
-"""Seconds between two looks of a change that waits for the session. It polls, since a `Caller` has no locks."""
+"""Seconds between two polls of a change that waits for the session. A `Caller` has no locks to wait on."""
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""
@@ -154,9 +154,9 @@ class SessionClient:
     """A session with a replicated state machine. The session opens with the first change, and again after a loss.
 
     `targets` is one replica, or all replicas; the client finds the leader among them. A refusal by the leader is raised
-    at once. A request without an answer is repeated for `give_up_s`. Then it fails with `OutcomeUnknown` if it is a
-    change that may have arrived, and else with `Unavailable`. With one target, the failure of the last attempt, such as
-    `ConnectionLost`, takes the place of `Unavailable`.
+    at once. A request without an answer is repeated for `give_up_s`. Then a change that may have arrived fails with
+    `OutcomeUnknown`, and any other request with `Unavailable`. With one target, the failure of the last attempt, such
+    as `ConnectionLost`, takes the place of `Unavailable`.
     """
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
@@ -175,7 +175,7 @@ class SessionClient:
 
     @property
     def silent_s(self) -> float:
-        """Seconds since the leader last answered in this session. Call `renew` well before they reach the lease."""
+        """Seconds since the leader last answered in this session. Call `renew` well before the lease ends."""
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
@@ -248,7 +248,7 @@ class SessionClient:
         await self._opened()
 
     async def renew(self) -> bool:
-        """Renew the session, if there is one. Return False when it was lost, with all that it held."""
+        """Renew the session, if there is one. Return False if the session was lost, with all that it held."""
         session = self._session
         if session is None:
             return False

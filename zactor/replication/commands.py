@@ -50,7 +50,7 @@ def report_troubles(found: Statuses[GroupStatus], say: Callable[[str], None], no
 
 
 async def recover_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
-    """Let a peer go on alone, and report what is kept. Return False if the operator does not confirm it."""
+    """Let a peer go on alone, and report how much is kept. Return False if the operator does not confirm."""
     survivor = admin.member(peer)
     if not yes and not typer.confirm(f"Go on with what {peer} has, and give up all that only others have?", err=True):
         return False

@@ -1,9 +1,9 @@
 """The pace of one member's disk: whether its saves are slow, and whether the other members are much faster. Pure.
 
 A leader with a slow disk slows the whole group, and still sends its heartbeats. But a fixed limit for a sync would make
-leaders hand over in circles when all disks are slow. So the leader compares. It sends entries before they are durable
-in its own log, and a quorum without it may commit an entry that its disk is still writing: the leader is *outrun*. That
-proves that other disks are faster, and needs no message.
+leaders hand over in circles when all disks are slow. So the leader compares disks. Entries are sent before the leader's
+own sync ends, so a quorum of followers may commit an entry that the leader is still writing: the leader is *outrun*.
+That proves that other disks are faster, and needs no message.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class DiskPace:
         self._quorum_ns = None
 
     def on_quorum(self, now_ns: int) -> None:
-        """Note that other members have committed what is still being saved here."""
+        """Note that other members have committed entries that this member is still saving."""
         if self._quorum_ns is None and self._began_ns is not None:
             self._quorum_ns = now_ns - self._began_ns
 
@@ -92,7 +92,7 @@ class DiskPace:
     def should_hand_over(self, now_ns: int, awake_ns: int) -> bool:
         """Look at the save in progress. Return True once for each `STALLED_NS` that the member has been outrun.
 
-        `awake_ns` is the time since the last look, without long turns of this process: those are no fault of the disk.
+        `awake_ns` is the time since the last look, minus long turns of this process, which are no fault of the disk.
         """
         if self._began_ns is None or not self._is_outrun(now_ns - self._began_ns):
             return False

@@ -1,8 +1,8 @@
 """Full disks in a group: which members have one, and whether the rest can still commit.
 
-A member with a full disk answers heartbeats, so it looks healthy, but it saves nothing. Clients would wait for their
+A member with a full disk answers heartbeats and so looks healthy, but saves nothing. Clients would wait for their
 timeouts and never learn why. So the member tells its peers. A full leader hands over, and when no quorum has free
-space, changes are refused with `NoSpace`. A report expires unless it is repeated, so no message has to take it back.
+space, changes are refused with `NoSpace`. A report expires unless repeated, so no message has to withdraw a report.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Somebody may have put an older folder back, which lacks entries that the member has acknowledged. Nothing in the folder
 shows that. If the member voted as usual, it could elect a leader that lacks a committed entry. So the member first asks
-all peers. While it is behind, it helps only the most advanced peers to lead. The answers also show whether the group
+all peers. A member that is behind helps only the most advanced peers to lead. The answers also show whether the group
 was recovered or restored without this member.
 
 A member that *knows* its folder to be older, or its journal to have lost the end, waits for a leader or for all voters.
@@ -37,7 +37,7 @@ _RECOVER = "; put whole folders back, restore a save, or recover the peer that h
 
 
 class ElectionDoubt(msgspec.Struct, frozen=True):
-    """A limit on a member's part in elections: it helps only the `favoured`, until its log has reached `progress`.
+    """A limit in elections: the member helps only the `favoured` peers, until the member's log has reached `progress`.
 
     A doubt with a `because` lasts until the member catches up or the peers' answers change. Others end with time.
     """

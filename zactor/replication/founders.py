@@ -1,8 +1,8 @@
 """The peers that begin a group: all peers, or the *founders* that the launcher has named. Pure.
 
 A majority of empty peers must not simply begin a group: they may have lost their disks, and the absent peer may have
-the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.founders`). It then names
-a majority as founders, and the other peers join later.
+the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.founders`). The launcher
+then names a majority as founders, and the other peers join later.
 
 A token belongs to one set of founders from the moment at which it is drawn, and a group is formed only from tokens of
 the same set. Any two sets share a peer, so the same folders never form two groups.

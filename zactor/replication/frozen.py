@@ -31,7 +31,7 @@ class Frozen(Generic[V]):
         self._kept: SortedDict[bytes, V | None] = SortedDict()
 
     def keep(self, key: bytes, was: V | None) -> None:
-        """Keep the old value of a key before it changes; None: the key does not exist. Call this before each change."""
+        """Keep the old value of a key; None: the key does not exist. Call this before each change."""
         if key > self._cursor and key not in self._kept:
             self._kept[key] = was
 

@@ -17,7 +17,7 @@ HEARTBEAT_NS_MIN = 10**6
 
 
 def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
-    """Yield the times and sizes with which no group can work, each with what is expected."""
+    """Yield each setting with which no group can work, with a description of the expected value."""
     heartbeat = setting("heartbeat")
     timeout = setting("election_timeout")
     if heartbeat < HEARTBEAT_NS_MIN:

@@ -1,9 +1,9 @@
 """The identity of a peer, by which a group recognises a node that has lost its disk ("Paxos Made Live", 5.1).
 
-To a peer, a lost disk looks like a first start. If the peer took part under its node's name, it would break the votes
-and promises that it has forgotten. So each empty folder gets a random *token*. A group is formed once: each founder
-writes its token down, collects the other tokens, and writes down the same list, the *genesis*. A peer whose token is
-not in that list is a newcomer, whatever its node is called, and its identity is `node~token`.
+To a peer, a lost disk looks like a first start. A peer that took part under the node's name would break forgotten votes
+and promises. So each empty folder gets a random *token*. A group is formed once: each founder writes its token down,
+collects the other tokens, and writes down the same list, the *genesis*. A peer whose token is not in that list is a
+newcomer, whatever the node is called, and gets the identity `node~token`.
 """
 
 from __future__ import annotations

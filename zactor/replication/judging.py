@@ -16,14 +16,14 @@ T = TypeVar("T")
 
 
 def group_of(member: Member[Any]) -> str:
-    """Return a name that all members of a group have in common: the first of the nodes that they link."""
+    """Return a name that all members of a group have in common: the first of the linked nodes."""
     return min(
         [without_number(name) for name in member.roster.nodes if member.may_accept(name)], default=member.own_name
     )
 
 
 def members(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[tuple[str, M]]:
-    """Yield the members of that kind with their names, except the copies of shards: `entities.is_safe` judges those."""
+    """Yield the members of that kind with their names, except the copies of shards, which `entities.is_safe` judges."""
     return ((name, actor) for name, actor in actors.items() if isinstance(actor, kind) and not actor._is_shard)
 
 

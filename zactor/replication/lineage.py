@@ -1,7 +1,7 @@
 """The *lineage* of a group: the moments at which the group went back in time, by `recover` or by `restore`.
 
-A group that goes back uses terms and indices again, for other entries. Log matching no longer holds between its peers
-and the peers of before, so they must never work together (`lineage_guard.py`). The later lineage goes on.
+A group that goes back uses terms and indices again, for other entries. Log matching no longer holds between the new
+peers and the former peers, so the two sets must never work together (`lineage_guard.py`). The later lineage goes on.
 
 Clients, too, may hold revisions and fencing tokens of the lost log, and nobody knows the highest. So the count of
 commands jumps to a *floor*: the time of day in microseconds. No group makes a million changes a second, so the floor is
@@ -35,7 +35,7 @@ class Superseded(Message[None]):
 def floor_above(given: int, wall_ns: int) -> int:
     """Return the floor for a group that is known to have given out the numbers up to `given`.
 
-    If the clock is behind even those numbers, it is of no use, and the floor skips more than any log has lost.
+    A clock that is behind `given` is of no use. The floor then skips more numbers than any log has lost.
     """
     floor = min(wall_ns // 1000, FLOOR_MAX)
     return floor if floor > given else given + SKIPPED

@@ -1,8 +1,8 @@
 """The fence between a group and the group that has replaced it.
 
 After a recovery or a restore, a peer of the old group may still be running, with a higher term and a longer log. By
-the rules of Raft or Paxos it would win an election, and overwrite the new group's entries. So each message between
-peers carries a lineage (`lineage.py`), and a core never sees a message of another lineage.
+the rules of Raft or Paxos that peer would win an election, and overwrite the new group's entries. So each message
+between peers carries a lineage (`lineage.py`), and a core never sees a message of another lineage.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ If each leader stamped entries with its time of day, a new leader whose clock is
 once, while their holders still rely on them. So a leader goes on from the time of the last entry, at the pace of its
 monotonic clock. The time without a leader is lost, which only makes leases longer.
 
-To keep the log's time near the real time, it is drawn slowly towards the leader's time of day. Only a new log begins at
+To stay near the real time, the log's time is drawn slowly towards the leader's time of day. Only a new log begins at
 the time of day.
 """
 

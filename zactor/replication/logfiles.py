@@ -67,12 +67,12 @@ UnusableLog.wire = Corrupt.wire  # other processes get only the text
 
 
 def finding_of(error: Corrupt) -> str:
-    """Return what is damaged, without the advice for a peer."""
+    """Return the description of the damage, without the advice for a peer."""
     return error.finding if isinstance(error, UnusableLog) else str(error)
 
 
 def describe_missing(number: int, journals: list[int]) -> str:
-    """Say that a journal is missing. If only later journals are left, a snapshot had probably replaced it."""
+    """Say that a journal is missing. If only later journals are left, the missing file is probably a snapshot."""
     if journals and min(journals) > number:
         return f"there is no whole {SNAPSHOT}{min(journals)}, and {JOURNAL}{number} is missing"
     return f"{JOURNAL}{number} is missing"
@@ -185,11 +185,11 @@ class LogFiles(Generic[H]):
 
     @property
     def doubt(self) -> EndDoubt:
-        """Whether the journal may lack records that were acknowledged. It outlives restarts, until `end_doubt`."""
+        """Whether the journal may lack acknowledged records. The doubt outlives restarts, until `end_doubt`."""
         return self._length.doubt
 
     def end_doubt(self) -> None:
-        """Note that the journal durably has all that it may have lost."""
+        """Note that all records that may have been lost are durably back in the journal."""
         if self._length.doubt:
             self._length.doubt = EndDoubt.NONE
             self._length.note(self._length.known)
@@ -253,7 +253,7 @@ class LogFiles(Generic[H]):
         return self._length.known
 
     def on_durable(self, length: JournalLength) -> None:
-        """Note that the saves up to an earlier `length` are durable. Call it before they are acknowledged."""
+        """Note that the saves up to an earlier `length` are durable. Call this before acknowledging the saves."""
         self._length.note(length)
 
     @property
@@ -363,7 +363,7 @@ class LogFiles(Generic[H]):
         return head, snapshot.hand_over()
 
     async def adopt(self) -> None:
-        """Durably make the checked snapshot the newest, so that each later start begins with it.
+        """Durably make the checked snapshot the newest snapshot, from which each later start begins.
 
         Install the snapshot in the core next, and then call `switch`. Raises `DiskFull`; then nothing has changed.
         """

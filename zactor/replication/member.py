@@ -1,11 +1,11 @@
-"""The actor around a consensus core: what the peers of Raft and Paxos have in common.
+"""The actor around a consensus core: the common part of a Raft peer and a Paxos peer.
 
 A core is pure: it gets messages and the time, and says what to send, save and apply. If the actor obeyed after each
 message, each command would cost a sync of its own. So the handlers only feed the core, and `CoreDriver` carries out the
-core's actions once, at the end of the turn. Under load a turn has many messages, and they share one sync.
+core's actions once, at the end of the turn. Under load a turn has many messages, which share one sync.
 
 `Member` has the handlers, and the hooks by which Raft, Paxos and their subclasses differ. The work is done by the parts
-that a member holds; its docstring lists them. Read `driver.py` next.
+that a member holds; the docstring of the class lists the parts. Read `driver.py` next.
 """
 
 from __future__ import annotations
@@ -252,7 +252,7 @@ class Member(Actor, Generic[C]):
     async def work_beside(
         self, message: Seek | Inquire | FollowNodes | FetchIndex | TakeSnapshot | SendSnapshot
     ) -> None:
-        """Do work that waits for peers or for the disk, beside all other handlers. A part asks for it by a timer."""
+        """Do work that waits for peers or for the disk, beside all other handlers. A part's timer starts the work."""
         match message:
             case Seek():
                 await self.founding.seek()
@@ -270,7 +270,7 @@ class Member(Actor, Generic[C]):
 
     # --- hooks of an algorithm; `CoreDriver` calls the first six in this order
     def order(self, body: bytes) -> tuple[int, object] | None:
-        """Put a batch into the log. Return its index and its term or ballot, or None if the core takes no batch now."""
+        """Put a batch into the log. Return the index and the term or ballot, or None if the core takes no batch now."""
         raise NotImplementedError
 
     def note(self) -> None:

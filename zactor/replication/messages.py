@@ -1,7 +1,7 @@
 """The messages of clients to a replicated state machine, and their failures. `client.py` sends them.
 
-A client numbers the submits of its session from 1 on. It may repeat a submit as often as it likes, and gets the same
-answers each time (`sessions.py`).
+A client numbers the submits of its session from 1 on. The client may repeat a submit any number of times, and gets the
+same answers each time (`sessions.py`).
 """
 
 from __future__ import annotations
@@ -30,8 +30,10 @@ Body = Annotated[bytes, msgspec.Meta(max_length=BODY_SIZE_MAX)]
 Level = Literal["linearizable", "bounded", "session", "eventual"]
 """How fresh the answer to a query must be.
 
-`linearizable`: it has every change that was answered before the query. `bounded`: it is at most `bound_ns` old.
-`session`: it has all that this client has seen. `eventual`: it is whatever the replica has.
+- `linearizable`: the state has every change that was answered before the query.
+- `bounded`: the state is at most `bound_ns` old.
+- `session`: the state has every change that this client has seen.
+- `eventual`: the state may be of any age.
 """
 
 WAIT_NS_MAX = 60 * 10**9
@@ -41,7 +43,7 @@ RECOVER_S = 600.0
 
 
 class SessionExpired(Refused):
-    """The session is over: its client was silent for too long, or ended it. This request was not done."""
+    """The session is over: the client was silent for too long, or ended the session. This request was not done."""
 
 
 class OutOfWindow(Refused):
@@ -67,8 +69,8 @@ class EndSession(Message[None]):
 class Submit(Message[tuple[bytes, ...]]):
     """Makes changes, once and in order, as submit number `sequence` of a session.
 
-    The answer has the machine's answer to each change, and comes when they are committed and applied. The client has
-    the answers to all submits below `acknowledged_below`. Raises `SessionExpired`, `OutOfWindow`, `NoSpace`.
+    The answer has the machine's answer to each change, and comes when the changes are committed and applied. The client
+    has the answers to all submits below `acknowledged_below`. Raises `SessionExpired`, `OutOfWindow`, `NoSpace`.
     """
 
     session: Session
@@ -115,8 +117,9 @@ class Deposed(NotLeader):
 class Query(Message[bytes]):
     """A query to the state machine. A linearizable answer has the state of some moment between query and answer.
 
-    At the level `session`, the state has reached the index `at_least`. At the level `bounded`, it is at most `bound_ns`
-    old. Raises the machine's refusals, `NotLeader`, and `Unavailable` if the replica cannot catch up in time.
+    At the level `session`, the state has reached the index `at_least`. At the level `bounded`, the state is at most
+    `bound_ns` old. Raises the machine's refusals, `NotLeader`, and `Unavailable` if the replica cannot catch up in
+    time.
     """
 
     body: Body
@@ -128,7 +131,7 @@ class Query(Message[bytes]):
 class Watch(Message[bytes]):
     """Asks for changes. The answer comes as soon as there are some, or is b"" after `wait_ns`.
 
-    Any replica answers it, once it has come to `at_least`.
+    Any replica that has reached the index `at_least` can answer.
     """
 
     body: Body

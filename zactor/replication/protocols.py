@@ -12,7 +12,7 @@ from .saving import Sent
 
 
 class CoreReady(Protocol):
-    """The actions of a core after a turn. Its save and its committed entries differ by algorithm, and go to hooks."""
+    """The actions of a core after a turn. The save and the committed entries differ by algorithm, and go to hooks."""
 
     @property
     def send_now(self) -> Iterable[Sent]:
@@ -43,7 +43,7 @@ class Core(Protocol):
 
     @property
     def leadership(self) -> object | None:
-        """An object that differs for each time that this member leads; None while it does not."""
+        """An object that differs for each time that this member leads; None while the member does not lead."""
 
     @property
     def deadline_ns(self) -> int:
@@ -61,7 +61,7 @@ class Core(Protocol):
         """Stop leading or running for leader."""
 
     def tick(self, now_ns: int) -> None:
-        """Note the time, and act on what is due."""
+        """Note the time, and act on the timeouts that have passed."""
 
     def leader_lost(self, now_ns: int) -> None:
         """Note that the leader is gone."""
@@ -87,7 +87,7 @@ class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Pro
         """Whether the journal may lack records that were acknowledged."""
 
     def end_doubt(self) -> None:
-        """Note that the journal durably has all that it may have lost."""
+        """Note that all records that may have been lost are durably back in the journal."""
 
     def forget(self) -> None:
         """Begin with an empty folder."""

@@ -181,7 +181,7 @@ class Reads:
             self._fail(asked)
 
     def begin_barrier(self, token: int) -> bool:
-        """Let the core confirm that this member still leads. Return False if the member knows that it does not."""
+        """Let the core confirm that this member still leads. Return False if the member is known not to lead."""
         return self._actor.has_group and bool(self._actor.core.read_barrier(token))
 
     def answer(self, reads: Iterable[tuple[int, int]]) -> None:

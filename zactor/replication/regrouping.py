@@ -1,8 +1,9 @@
 """The members of a group follow the replicas of its topology, and no change costs the group its quorum.
 
-The leader could simply make the members equal to its links. But then it would add again each node that an operator has
-removed. So each member remembers the nodes of the last topology that the group has *followed*, and the leader acts only
-on the difference: it adds new links, and removes links that have gone. Any later leader can finish the change.
+The leader could simply make the members equal to its links. But then the leader would add again each node that an
+operator has removed. So each member remembers the nodes of the last topology that the group has *followed*, and the
+leader acts only on the difference: it adds new links, and removes links that have gone. Any later leader can finish the
+change.
 
 A configuration whose quorum is down can commit nothing, not even its own reversal. So each removal passes `check`, and
 `zactor up` asks before it stops a node (`resizing.py`). A subclass says how Raft or Paxos changes its members.
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from .member import Member
 
 SILENT_TIMEOUTS = 10
-"""Election timeouts after which a silent member counts as down. Before that it may only be busy."""
+"""Election timeouts after which a silent member counts as down. Before that, the member may only be busy."""
 
 LEAVING_NS = 10 * 10**9
 """The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
@@ -39,7 +40,7 @@ class FollowNodes(Message[None]):
 
 
 class Contact(msgspec.Struct, frozen=True):
-    """The leader's last contact with a node. Until the node has answered, `heard_ns` is when it was first asked."""
+    """The leader's last contact with a node. Until the node answers, `heard_ns` is the time of the first request."""
 
     node: str
     heard_ns: int
@@ -75,7 +76,7 @@ class Regrouping(Generic[A]):
         return ResizeVerdict("wait", rest) if rest else verdict
 
     def welcome(self, coming: Sequence[str]) -> ResizeVerdict:
-        """Add these nodes. The verdict is yes when they count in quorums."""
+        """Add these nodes. The verdict is yes when the nodes count in quorums."""
         self.leaving.difference_update(coming)
         if not self._actor.has_group:
             return self._undecided() or ResizeVerdict("pass")
@@ -99,14 +100,14 @@ class Regrouping(Generic[A]):
         )
 
     def _is_alike(self, node: str) -> bool:
-        """Return whether `node` is another replica of an eligible node. The topology need not link it yet."""
+        """Return whether `node` is another replica of an eligible node. The topology need not link `node` yet."""
         return without_number(node) in map(without_number, self.eligible)
 
     def _progress(self, node: str) -> str:
         return f"{node} {self._lack(node) or 'is being added'}"
 
     def check(self, going: Collection[str], coming: Collection[str] = ()) -> ResizeVerdict:
-        """At the leader: say whether a quorum of the voters that stay is alive. Those `coming` count as alive."""
+        """At the leader: say whether a quorum of the voters that stay is alive. Nodes in `coming` count as alive."""
         if self.voters.isdisjoint(going):
             return ResizeVerdict("yes")
         new = {node for node in coming if self._is_alike(node)}
@@ -126,7 +127,7 @@ class Regrouping(Generic[A]):
 
     # --- liveness
     def on_down(self, node: str) -> None:
-        """Note that a node has ended. It is alive again when it answers the leader."""
+        """Note that a node has ended. The node counts as alive again after answering the leader."""
         self._down_ns[node] = self._actor.now_ns()
 
     def alive(self, timeouts: int = 1) -> set[str]:
@@ -160,7 +161,7 @@ class Regrouping(Generic[A]):
         self._actor.after(0.0, FollowNodes(nodes=tuple(sorted(nodes))))
 
     def on_linked(self, nodes: set[str]) -> None:
-        """Note new nodes of the topology. They are awaited even if they left so briefly that `followed` has them."""
+        """Note new nodes of the topology. A node is awaited even if still in `followed` after a brief absence."""
         self._welcomed |= (nodes & self.eligible & self.followed) - self.members
 
     @property
@@ -216,7 +217,7 @@ class Regrouping(Generic[A]):
         raise NotImplementedError
 
     def _is_quorum(self, voters: set[str], alive: set[str]) -> bool:
-        """Return whether a group of these voters can go on with those that are alive."""
+        """Return whether a group of these voters can go on with only the voters in `alive`."""
         return 2 * len(voters & alive) > len(voters)
 
     def _lack(self, node: str) -> str:

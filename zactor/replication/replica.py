@@ -27,7 +27,7 @@ BATCH_SIZE = 1 << 20
 """The bytes of changes in a full batch. A batch is applied in one piece, and queries wait meanwhile."""
 
 WAITING_SIZE_MAX = 64 << 20
-"""Most bytes of changes that wait for the log. Beyond it, clients are told to retry."""
+"""Most bytes of changes that wait for the log. Beyond this limit, clients are told to retry."""
 
 SESSIONS_MAX = 10_000
 
@@ -182,7 +182,7 @@ class RequestHandler:
         return taken
 
     def put_back(self, changes: list[PendingChange]) -> None:
-        """Put changes back that could not be proposed. They are the first to be taken again."""
+        """Put changes that could not be proposed back at the head of the queue."""
         self._waiting = changes + self._waiting
         self._waiting_size += sum(len(change.record) for change in changes)
 

@@ -1,15 +1,15 @@
-"""The messages by which `up` asks a kind before actors go, and tells it of actors that have come.
+"""The messages by which `up` asks a kind before actors go, and tells the kind of actors that have come.
 
-A kind takes part if it handles `MayGo`; it then handles `LetGo` and `Welcome`, too. Its actors are asked when their own
-node loses or gains replicas, and when one of their links does. The order is:
+A kind takes part by handling `MayGo`, and must then handle `LetGo` and `Welcome`, too. The kind's actors are asked when
+their own node loses or gains replicas, and when one of their links does. The order is:
 
 1. `MayGo`, which changes nothing. `up --dry-run` ends here.
-2. New actors start, and links that follow get them. `Welcome` names them.
-3. `LetGo`, while the actors that go still run. If it fails, `Welcome` names them, and they stay.
-4. They are stopped, and links that follow lose them.
+2. New actors start, and are added to the links that follow the topology. `Welcome` names the new actors.
+3. `LetGo`, while the leaving actors still run. If `LetGo` fails, `Welcome` names these actors, which then stay.
+4. The leaving actors are stopped, and are removed from the links that follow the topology.
 
 Each message goes to all replicas, again and again until `decide` says yes or no. So a handler answers at once, and
-handling a message twice does no harm. A message names all that is wanted: a leader may change between two of them.
+handling a message twice does no harm. A message names all that is wanted: a leader may change between two messages.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ ROUND_S = 0.1
 class ResizeVerdict(msgspec.Struct, frozen=True):
     """One actor's answer. `text` is a sentence for the operator.
 
-    `yes`: it may be done, or is done; the text is a warning. `no`: it is refused; the text has cause and fix. `wait`:
-    the work goes on; the text shows the progress, and `up` waits as long as it changes. `pass`: another replica
-    decides, such as the leader; the text is shown if none does.
+    `yes`: the change may be made, or is made; the text is a warning. `no`: the change is refused; the text has cause
+    and fix. `wait`: the work goes on; the text shows the progress, and `up` waits as long as the text changes. `pass`:
+    another replica decides, such as the leader; the text is shown if none does.
     """
 
     word: Literal["yes", "no", "wait", "pass"]
@@ -40,22 +40,22 @@ class ResizeVerdict(msgspec.Struct, frozen=True):
 
 
 class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
-    """Ask whether the actors `going` can go once those `coming` have joined. It changes nothing."""
+    """Ask whether the actors `going` can go once the actors `coming` have joined. Asking changes nothing."""
 
     going: tuple[str, ...]
     coming: tuple[str, ...] = ()
 
 
 class LetGo(Message[ResizeVerdict], wire="zactor.LetGo", idempotent=True):
-    """Remove or drain these actors. `yes`: they can be stopped, and nothing is lost with them."""
+    """Remove or drain these actors. `yes`: the actors can be stopped without any loss."""
 
     going: tuple[str, ...]
 
 
 class Welcome(Message[ResizeVerdict], wire="zactor.Welcome", idempotent=True):
-    """Take in these actors: they are new, or stay after all. `yes`: they take part in full.
+    """Take in these actors, which are new or stay after all. `yes`: the actors take part in full.
 
-    An actor may come with the state that it had when it went.
+    An actor may return with its former state.
     """
 
     coming: tuple[str, ...]

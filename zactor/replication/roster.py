@@ -1,7 +1,7 @@
 """The peers of a member in the topology, and how to address them.
 
-A core knows *identities*, and the topology knows *nodes*. They differ, because a node that has lost its disk comes back
-under a new identity (`identity.py`), and because a node can be renamed while its log keeps the old name.
+A core knows *identities*, and the topology knows *nodes*. The two differ, because a node that has lost its disk comes
+back under a new identity (`identity.py`), and because a node can be renamed while its log keeps the old name.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ M = TypeVar("M", bound=Message[Any])
 
 
 class Roster:
-    """The linked peers of one member. `refs` has them by node; they need not all be members of the group."""
+    """The linked peers of one member, by node in `refs`. A linked peer need not be a member of the group."""
 
     def __init__(self, member: Member[Any]) -> None:
         self._member = member

@@ -1,8 +1,8 @@
 """A client's search for the leader: a replica that does not lead names the leader (Raft thesis 6.2). Pure.
 
-To follow each hint blindly is slow when the leader hangs. The followers go on naming it until the next election, and
-each attempt there costs a whole timeout. So a replica that has not answered is *suspected*. While others name the
-suspect, the client mostly asks those others again: they will be the first to know the next leader.
+To follow each hint blindly is slow when the leader hangs. The followers go on naming that leader until the next
+election, and each attempt there costs a whole timeout. So a replica that has not answered is *suspected*. While others
+name the suspect, the client mostly asks the other replicas again, which will be the first to know the next leader.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ SUSPECTED_TIMES = 8
 """The number of times that others must name a suspected replica before it is asked again."""
 
 AVOIDED_NS = 30 * 10**9
-"""The time for which a replica gets no watch after it has failed one. A hung replica holds each watch for long."""
+"""The time for which a replica gets no watch after a failed watch. A hung replica holds each watch for long."""
 
 
 class Route:
@@ -49,7 +49,7 @@ class Route:
         """The timeout of a first attempt. It is kept here, since each change and each query needs it."""
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
-        """Use these replicas from now on. The current one stays if it is among them."""
+        """Use these replicas from now on. The current replica stays current if `targets` has that replica."""
         assert targets, "there must be a replica to ask"
         self._targets = tuple(targets)
         self.first_attempt_s = self.attempt_s(0)

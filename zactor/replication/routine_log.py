@@ -1,7 +1,7 @@
 """The log of a shard's copy, in which the routine of Raft is at the level debug.
 
 A copy is a Raft peer, and logs as one: elections, members, snapshots. For `raft.peer` these are the subject. But a
-keyed node has many shards, and their hundreds of lines would hide all that its user has logged.
+keyed node has many shards, whose hundreds of lines would hide the user's own log events.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class RoutineLog(Log):
     __slots__ = ()
 
     def info(self, event: str, **fields: Any) -> None:
-        """Log a routine event. Unlike with `debug`, the world always gets it: simulations count these events."""
+        """Log a routine event. Unlike with `debug`, the world always gets the event: simulations count these events."""
         if event in NOTABLE:
             super().info(event, **fields)
             return

@@ -3,8 +3,8 @@
 A member that awaited each sync would handle no messages meanwhile. So a save only begins its sync, and `on_synced`
 later releases the messages. Saves that begin during a sync share the next sync.
 
-A save that finds the disk full cannot be dropped: the core has already changed its state, and later saves build on it.
-So that save and all later saves are kept in order, with their messages, and repeated until there is free space.
+A save that finds the disk full cannot be dropped: the core has already changed its state, and later saves build on that
+state. So that save and all later saves are kept in order, with their messages, and repeated until there is free space.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Retry(Message[None]):
 
 
 class Full(Message[None]):
-    """Tells the others that a peer's disk is full. It is repeated after each check."""
+    """Tells the others that a peer's disk is full. The peer repeats the message after each check."""
 
 
 class JournalFiles(Protocol):
@@ -76,7 +76,7 @@ class _HeldMessage(msgspec.Struct, frozen=True):
 
 
 class _Write(msgspec.Struct, frozen=True):
-    """A save on its way to the disk, with the journal's size before it and its length after it."""
+    """A save on its way to the disk, with the journal's size before the save and the length after the save."""
 
     write_id: int
     save: _Save

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from .member import Member
 
 OVERLAP = 2
-"""The next entry waits until it has this many times the changes that are in flight.
+"""The ratio of waiting changes to changes in flight at which the next entry is proposed.
 
 With 1, puts are 7 to 9 % slower.
 """

@@ -1,12 +1,12 @@
 """Sessions, by which a change happens exactly once, however often its client sends it (Raft thesis 6.3). Pure.
 
 A leader may commit a change and crash before it answers. The client then sends the change to the next leader, and the
-log may have it twice. A table of answers in the leader's memory would have died with that leader. So the answers are
-part of the replicated state: `Sessions` wraps the state machine, skips each repeated submit, and gives the stored
-answers instead. An answer is dropped when the client has acknowledged it.
+log may have the change twice. A table of answers in the leader's memory would have died with that leader. So the
+answers are part of the replicated state: `Sessions` wraps the state machine, skips each repeated submit, and gives the
+stored answers instead. An answer is dropped when the client has acknowledged it.
 
-For the same reason, sessions open and end by records in the log. Only `under_way` is local to the leader: by it,
-`check` keeps most repetitions out of the log.
+For the same reason, sessions open and end by records in the log. Only `under_way` is local to the leader: `check` uses
+that set to keep most repetitions out of the log.
 
 An *index* in this file counts commands. One entry of Raft or Paxos has many commands.
 """
@@ -215,7 +215,7 @@ class Sessions:
         return Standing.NEW
 
     def withdraw(self, session: int, sequence: int) -> None:
-        """Withdraw a submit that did not get into the log, so that it is new when it is sent again."""
+        """Withdraw a submit that did not get into the log, so that a repetition counts as new."""
         known = self._sessions.get(session)
         if known is not None:
             known.under_way.discard(sequence)

@@ -1,10 +1,12 @@
 """The snapshots of one member: taken to shorten its log, sent to peers that lag, and received from a leader.
 
 A large state takes seconds to write, and a member that stopped for so long would cause an election. So the member holds
-still only while it freezes the state and switches to the next journal. Then it writes beside all other work.
+still only while it freezes the state and switches to the next journal. Then the snapshot is written beside all other
+work.
 
-A receiver, too, goes on as before until the last chunk has come. Only while it checks the file and replaces its state
-does it ignore its peers. The parts that differ between Raft and Paxos are behind the protocol `Cutting`.
+A receiver, too, goes on as before until the last chunk has come. The receiver ignores the other peers only while
+checking the file and replacing the state. The parts that differ between Raft and Paxos are behind the protocol
+`Cutting`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The file of a snapshot, `snapshot.N`, which is either whole or absent.
 
 A snapshot is a row of journal records: a head, the parts of the state, and a trailer. Each record has a checksum, but a
-file that is cut between two records would pass those; so the trailer counts the parts. The file is written under
-another name, synced, and then renamed. So a flaw in a file with the final name is damage, and never the trace of a
-crash.
+file that is cut between two records would pass all checksums; so the trailer counts the parts. The file is written
+under another name, synced, and then renamed. So a flaw in a file with the final name is damage, and never the trace of
+a crash.
 """
 
 from __future__ import annotations

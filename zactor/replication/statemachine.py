@@ -51,7 +51,7 @@ class StateMachine(Protocol):
         ...
 
     def events(self) -> list[Any]:
-        """Return the events that followed from the entries since the last call. They are no part of the state."""
+        """Return the events that followed from the entries since the last call. Events are no part of the state."""
         ...
 
     def snapshot(self) -> Iterator[bytes]:
@@ -72,7 +72,7 @@ class StateMachine(Protocol):
 
 @runtime_checkable
 class Timed(Protocol):
-    """A state machine in which things expire, such as leases. They expire with the first entry after their time."""
+    """A state machine in which things expire, such as leases. A lease expires with the first entry after its end."""
 
     @property
     def due_ns(self) -> int:

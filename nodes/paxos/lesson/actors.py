@@ -26,7 +26,7 @@ from .explain import explain
 from .messages import Propose, WhatChosen
 
 ASKED_MAX = 1_000
-"""Most users that wait for a proposer, those who gave up included."""
+"""Most users that wait for a proposer. Users that gave up still count."""
 
 
 class LessonAcceptor(Actor):
@@ -84,7 +84,7 @@ class LessonAcceptor(Actor):
 class LessonProposer(Actor):
     """A proposer of one value.
 
-    It proposes `value` when it starts, if that is set, and later the value of each `Propose`. `phase1`, `phase2`: how
+    The actor proposes `value`, if set, at the start, and later the value of each `Propose`. `phase1`, `phase2`: how
     many acceptors have to promise, and to accept; 0 is a majority. `patience`: how long the first ballot may take.
     """
 
@@ -196,7 +196,7 @@ class LessonLearner(Actor):
 
     @on
     def what_chosen(self, message: WhatChosen) -> str | None:  # noqa: ARG002 - the query has no fields
-        """Answer with the chosen value, as far as it is known."""
+        """Answer with the chosen value, or with None if this learner knows of none."""
         return None if self._learner.chosen is None else self._learner.chosen.value
 
     @property

@@ -14,7 +14,7 @@ from .actors import LessonAcceptor, LessonLearner
 
 
 class OneValue:
-    """An invariant: at most one value is chosen. It counts quorums from the acceptors' states alone."""
+    """An invariant: at most one value is chosen. Quorums are counted from the acceptors' states alone."""
 
     def __init__(self) -> None:
         self._accepted: dict[Proposal, set[str]] = {}

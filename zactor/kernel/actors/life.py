@@ -334,7 +334,7 @@ class Lifecycle:
         cell.dispatcher = None
         cell.deferred = None
         cell.must_defer = False
-        for mail in left:
+        for mail in left:  # `dead_letter` also fails the mail's ask
             self._kernel.dead_letter("stopped", mail, cell.name, error)
         waiters = cell.waiters
         cell.waiters = None
@@ -420,7 +420,7 @@ class Lifecycle:
         if cell.laters:
             for ask in list(cell.laters.values()):
                 self._kernel.answer(cell, ask, None, error)
-        if cell.outstanding:
+        if cell.outstanding:  # the other direction: the actor's own asks, sleeps and operations
             for wait in [wait for wait in self._kernel.pending.values() if wait.cell is cell]:
                 del self._kernel.pending[wait.id]
                 if wait.operation is not None:

@@ -222,7 +222,7 @@ class Waits:
                 earliest = min(earliest or wait.deadline_ns, wait.deadline_ns)
             elif wait.target is None:  # a `send`
                 self._kernel.mailroom.give_up(wait)
-            elif wait.target.cell is self._kernel.routing.cell:
+            elif wait.target.cell is self._kernel.routing.cell:  # an ask for an entity: the router picks the error
                 self._kernel.routing.expire(wait)
             else:
                 self._kernel.settle(wait, None, _timeout_of(wait, wait.target))

@@ -401,7 +401,8 @@ class Peers:
     ) -> None:
         """Tell all who depended on a session that has ended: senders, askers, working handlers, and watchers.
 
-        Each ask fails with "sent" or "not sent". Only "not sent" proves that no handler has run.
+        Each ask fails with `ConnectionLost`, whose detail is "sent" or "not sent". Only "not sent" proves that no
+        handler has run. `again` and `final` are as in `lose`. `is_parting`: one of the two processes was leaving.
         """
         kernel = self._kernel
         process = link.process
@@ -413,7 +414,7 @@ class Peers:
             assert wait.target is not None
             sent = "sent" if wait.id <= lost.lanes[lane_of(wait.message)].asked else "not sent"
             kernel.settle(wait, None, ConnectionLost(f"{wait.target.name}: {because}", sent))
-        if lost.stays:
+        if lost.stays:  # the process never greeted, so the outbox is kept, without the asks that have just failed
             self.renew(link, "peer lost")
         else:
             process_gone(kernel, process)

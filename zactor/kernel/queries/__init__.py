@@ -1,3 +1,7 @@
-"""Questions that a kernel answers without an actor, for `ps`, balancers and clients."""
+"""Questions that a kernel answers without an actor, for `ps`, balancers and clients.
+
+`inspection.py` reports the state and the counters of each actor. `describing.py` and `descriptions.py` are about the
+messages that a node accepts.
+"""
 
 __wire__ = "kernel"

@@ -87,6 +87,7 @@ def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
 
 
 def _about(cell: Cell) -> dict[str, Any]:
+    """Return the kernel's report on one actor."""
     busy = cell.busy()
     waits_for = None
     if busy is not None:
