@@ -28,7 +28,7 @@ class RecordCommitter:
     def __init__(self, copy: ShardCopy) -> None:
         self._copy = copy
         self._kernel = copy._cell.kernel
-        self._pacer = pacer_of(copy.host)
+        self._pacer = pacer_of(copy.runtime)
         self._is_woken = False
 
     def keep(self, store: LeaderStore, changes: RowChanges, done: Callable[[], None]) -> None:

@@ -31,7 +31,7 @@ from nodes.raft.messages import (
 from nodes.raft.regrouping import RaftRegrouping
 from nodes.raft.storage import RaftDiskState
 from zactor.actor import on
-from zactor.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, ShardHost
+from zactor.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, ShardRuntime
 from zactor.errors import Corrupt, DiskFull, Refused
 from zactor.message import Envelope, Message
 from zactor.replication.identity import finish_setting_aside
@@ -138,7 +138,7 @@ class ShardCopy(RaftPeer):
         """Read the folder, and take part if it has a copy. Raises `UserError` for the files of another sharding."""
         assert self._cell.parent is not None, "a placement spawns each copy"
         self.placement: ShardPlacement = cast("ShardPlacement", self._cell.parent.actor)
-        self.host: ShardHost = self.placement.host
+        self.runtime: ShardRuntime = self.placement.runtime
         census = self.placement.census
         self._folder = CopyFolder(self, census.me)
         self.replica: ShardReplica = ShardReplica(self)
@@ -157,7 +157,7 @@ class ShardCopy(RaftPeer):
 
     async def _read_folder(self) -> None:
         setback = self.placement.setback
-        if self.host.sharding.copies == 1 and setback and setback.cause == "restored":
+        if self.runtime.sharding.copies == 1 and setback and setback.cause == "restored":
             # The only copy of a shard may have moved on since a save of one folder. A new lineage would replace it.
             setback = None
         await self._folder.prepare(setback)
@@ -171,9 +171,9 @@ class ShardCopy(RaftPeer):
 
     async def open_files(self, new_joining: Callable[[], InvitedJoining]) -> None:
         """Create the parts that work on the files, and read the log. Raises `Corrupt`, `UserError`."""
-        sharding = self.host.sharding
+        sharding = self.runtime.sharding
         self.log = RoutineLog(self._cell)
-        self.snapshot_bytes = self.host.snapshot_bytes
+        self.snapshot_bytes = self.runtime.snapshot_bytes
         self.keep_bytes = min(self.keep_bytes, self.snapshot_bytes // 4)
         self.machine = machine_name(self.shard, sharding.shards, is_keyed=_is_below_keyed_actor(self))
         self.committer: RecordCommitter = RecordCommitter(self)

@@ -106,7 +106,8 @@ class CopyFolder:
         """Read the file, finish a removal, and write down what follows from a setback. Raises `DiskFull`."""
         self.has_replaced = any(name.startswith(REPLACED) for name in await self._disk.list())
         try:
-            self.memory = memory = await read_note(self._disk, COPY, CopyMemory)
+            memory = await read_note(self._disk, COPY, CopyMemory)
+            self.memory = memory
         except Corrupt as error:
             self.damage = str(error)
             return

@@ -64,7 +64,7 @@ class LeaderDelays:
             self._leader = raft.leader
             self._leader_term = raft.term
         leader = self._leader
-        is_hung = now_ns - raft.leader_heard_ns >= self._copy.host.sharding.hung_after_ns
+        is_hung = now_ns - raft.leader_heard_ns >= self._copy.runtime.sharding.hung_after_ns
         if not leader or self._leader_term != raft.term or is_hung:
             return ""
         return "" if number_of(leader) in self._census.down else self._cause_of(leader)

@@ -31,7 +31,7 @@ class ErasedBytesAreGone:
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Describe the first bytes that are left."""
         for name, copy in actors.items():
-            if isinstance(copy, ShardCopy) and copy.host.is_keyed:
+            if isinstance(copy, ShardCopy) and copy.runtime.is_keyed:
                 for file, content in self._read(copy).items():
                     if not file.startswith(GIVEN_UP) and (row := _row_of_an_entity(content)):
                         return f"{name} still has {row!r} in its file {file}"

@@ -113,11 +113,11 @@ class CopiesAreSafe(_ReadsRows):
 
     def _founding(self, copy: ShardCopy) -> str:
         genesis = copy.placement.memory.genesis
-        return "" if self._foundings.setdefault(copy.host.node, genesis) == genesis else "is of a second founding"
+        return "" if self._foundings.setdefault(copy.runtime.node, genesis) == genesis else "is of a second founding"
 
     def _check(self, copy: ShardCopy, checked_index: int, *, is_new_file: bool) -> str:
         raft = copy.core
-        key = (copy.host.node, copy.shard, copy.lineage)
+        key = (copy.runtime.node, copy.shard, copy.lineage)
         if key not in self._logs or self._logs[key].index < raft.log.first_index - 1:
             self._logs[key] = _CommittedLog(copy.records.whole_index, self.rows_of(copy))
         known = self._logs[key]
@@ -165,7 +165,7 @@ class EntitiesAreErased(_ReadsRows):
     def __call__(self, actors: Actors) -> str | None:
         """Describe what is left."""
         for name, copies in _shards(actors):
-            if copies[0].host.is_keyed and (problem := _leftover(next(self.readable_rows(copies), {}))):
+            if copies[0].runtime.is_keyed and (problem := _leftover(next(self.readable_rows(copies), {}))):
                 return f"{name} {problem}"
         return None
 
@@ -175,7 +175,7 @@ def _shards(actors: Actors) -> Iterator[tuple[str, list[ShardCopy]]]:
     found: dict[str, list[ShardCopy]] = {}
     for copy in actors.values():
         if isinstance(copy, ShardCopy):
-            found.setdefault(f"shard {copy.shard} of {copy.host.node}", []).append(copy)
+            found.setdefault(f"shard {copy.shard} of {copy.runtime.node}", []).append(copy)
     yield from found.items()
 
 
@@ -189,7 +189,7 @@ def _misplacement(copies: list[ShardCopy]) -> str:
         return "has no leader, or lacks a process"
     wanted = census.wanted[shard]
     members = leader.core.members
-    if len(wanted) != leader.host.sharding.copies or number_of(leader.core.me) != wanted[0]:
+    if len(wanted) != leader.runtime.sharding.copies or number_of(leader.core.me) != wanted[0]:
         return f"is led by {leader.core.me}, and its layout is {wanted}"
     names = sorted(copy.core.me for copy in held)
     if names != sorted(members.voters) or members.learners or sorted(map(number_of, names)) != sorted(wanted):

@@ -91,7 +91,7 @@ class ShardSnapshots(Snapshots[RaftHead]):
             return False
         if not storage.snapshot_number:
             # Shards grow alike. Without this spread, all journals of a process would peak in memory together.
-            enough = enough * (actor.shard + 1) // actor.host.sharding.shards
+            enough = enough * (actor.shard + 1) // actor.runtime.sharding.shards
         return storage.grown > enough or actor.applied_index - storage.snapshot_index > ENTRIES_MAX
 
     async def take(self) -> None:

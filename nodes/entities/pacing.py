@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
-from zactor.entities.store import ShardHost
+from zactor.entities.store import ShardRuntime
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -56,9 +56,9 @@ class CommitPacer:
             self._plan(kernel)
 
 
-_PACERS: WeakKeyDictionary[ShardHost, CommitPacer] = WeakKeyDictionary()
+_PACERS: WeakKeyDictionary[ShardRuntime, CommitPacer] = WeakKeyDictionary()
 
 
-def pacer_of(host: ShardHost) -> CommitPacer:
-    """Return the pacer that the copies of a host share."""
-    return _PACERS.setdefault(host, CommitPacer())
+def pacer_of(runtime: ShardRuntime) -> CommitPacer:
+    """Return the pacer that the copies of a runtime share."""
+    return _PACERS.setdefault(runtime, CommitPacer())

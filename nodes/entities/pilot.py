@@ -74,7 +74,8 @@ class GroupPilot:
 
     def give_up(self, because: str) -> None:
         """End the term, by a handover if another voter is able to lead."""
-        self._has_given_up = self.is_steering = True
+        self._has_given_up = True
+        self.is_steering = True
         others = self._current(self._copy.now_ns()).intersection(self._able()) - {self._raft.me}
         if not others:
             self._copy.step_down(because)
@@ -128,7 +129,7 @@ class GroupPilot:
         if not (has_to or may):
             return False
         # Steps that run are not waited for on a disk that could not save their results.
-        if not (copy.saving.pace.is_behind or copy.host.may_hand_over(copy.shard)) or self._raft.transfer(to):
+        if not (copy.saving.pace.is_behind or copy.runtime.may_hand_over(copy.shard)) or self._raft.transfer(to):
             return False
         copy.handover_ns = now_ns + HANDOVER_NS
         self._transfer_ns = now_ns + copy.election_timeout + copy.heartbeat
@@ -142,7 +143,7 @@ class GroupPilot:
         """Return whether a majority runs this code, or no copy with older code is there to lead."""
         versions = self._versions()
         agreed = agreed_version(versions.values())
-        if self._copy.host.version <= agreed:
+        if self._copy.runtime.version <= agreed:
             return True
         return not any(versions[name] <= agreed for name in self._able(may_be_aside=True))
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from zactor.actor import Actor, Down, Up, on
 from zactor.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
 from zactor.entities.purge_messages import CheckPurge, OpenReserve, PurgeProgress, PurgeRecordings
-from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
+from zactor.entities.store import PLACEMENT_NAME, ShardRuntime, runtime_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
@@ -71,10 +71,10 @@ class ShardPlacement(Actor):
 
     async def on_start(self) -> None:
         """Read the file, and start the copies. Raises `UserError` if the node was stored with other shards."""
-        self.host = self.find_host()
-        host = self.host
-        sharding = host.sharding
-        self.census = Census(host.node, number_in(host.name), sharding.shards, sharding.repair_after_ns)
+        self.runtime = self.find_runtime()
+        runtime = self.runtime
+        sharding = runtime.sharding
+        self.census = Census(runtime.node, number_in(runtime.name), sharding.shards, sharding.repair_after_ns)
         self.memory = await self._recall()
         self.setback = await read_setback(self, of_parent=True)
         self.census.zones = self.memory.zones | {self.census.me: sharding.zone}
@@ -96,7 +96,7 @@ class ShardPlacement(Actor):
         self._timer_ns = 0
         self._rested_ns = 0
         self.intake: SnapshotIntake = SnapshotIntake()
-        self.troubles: ShardTroubles = ShardTroubles(self.census, host.troubles)
+        self.troubles: ShardTroubles = ShardTroubles(self.census, runtime.troubles)
         self._patience = RefusalPatience()
         self._is_changed = False
         self._is_woken = False
@@ -109,29 +109,30 @@ class ShardPlacement(Actor):
         if len(self.census.names) > 1:
             self._due_ns["starting"] = self.now_ns() + PATIENCE_NS["starting"]
             self._set_timer(self._due_ns["starting"], self.now_ns())
-        host.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
+        runtime.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
         for shard in range(sharding.shards):
             self._spawn(shard)
 
-    def find_host(self) -> ShardHost:
+    def find_runtime(self) -> ShardRuntime:
         """Return the runtime of the entities in this process."""
-        return host_of(self)
+        return runtime_of(self)
 
     async def _recall(self) -> PlacementMemory:
-        host = self.host
+        runtime = self.runtime
         try:
             memory = await read_note(self.disk, MEMORY, PlacementMemory)
         except Corrupt as error:
             self.log.error("placement_damaged", because=str(error), rule="the copies and the other processes know it")
             memory = None
-            if host.instances() == [host.name]:  # nobody could tell it, and a shard that is missing must stay so
-                memory = PlacementMemory(host.sharding.shards, new_token(self), is_open=True)
-        if memory is not None and memory.genesis and memory.shards != host.sharding.shards:
+            if runtime.instances() == [runtime.name]:  # nobody could tell it, and a shard that is missing must stay so
+                memory = PlacementMemory(runtime.sharding.shards, new_token(self), is_open=True)
+        if memory is not None and memory.genesis and memory.shards != runtime.sharding.shards:
             raise UserError(
-                f"{host.node} was stored with shards: {memory.shards}, and the topology says {host.sharding.shards}; "
+                f"{runtime.node} was stored with shards: {memory.shards}, "
+                f"and the topology says {runtime.sharding.shards}; "
                 "set it back, or spread the keys over the new shards with `zactor save` and `zactor restore`"
             )
-        return replace(memory or PlacementMemory(0), shards=host.sharding.shards)
+        return replace(memory or PlacementMemory(0), shards=runtime.sharding.shards)
 
     def _spawn(self, shard: int) -> None:
         self.watch(self.spawn(ShardCopy, str(shard), shard=shard))
@@ -157,7 +158,8 @@ class ShardPlacement(Actor):
         """Return the actor for a shard in a process. A message to a full mailbox is dropped."""
         ref = self._refs.get((number, shard))
         if ref is None:
-            ref = self._refs[number, shard] = Ref(f"{self.census.name(number)}/{PLACEMENT_NAME}/{shard}", drop=True)
+            ref = Ref(f"{self.census.name(number)}/{PLACEMENT_NAME}/{shard}", drop=True)
+            self._refs[number, shard] = ref
         return ref
 
     @property
@@ -169,8 +171,8 @@ class ShardPlacement(Actor):
 
     # --- the other processes
     def _follow_instances(self) -> None:
-        self.census.set_instances([*self.host.instances(), self.host.name], self.now_ns())
-        others = set(self.census.names.values()) - {self.host.name}
+        self.census.set_instances([*self.runtime.instances(), self.runtime.name], self.now_ns())
+        others = set(self.census.names.values()) - {self.runtime.name}
         for name in sorted(self._watched - others):
             self.unwatch(Ref(name))
         for name in sorted(others - self._watched):
@@ -219,7 +221,7 @@ class ShardPlacement(Actor):
         if report.shards != memory.shards:
             census.on_stranger(report.number, f"{name} has {report.shards} shards, not {memory.shards}", self.now_ns())
         elif report.is_open and memory.is_open and report.genesis != memory.genesis:
-            because = f"the folders of {name} and {self.host.name} are of different nodes; remove the wrong one"
+            because = f"the folders of {name} and {self.runtime.name} are of different nodes; remove the wrong one"
             census.on_stranger(report.number, because, self.now_ns())
         else:
             census.hear(report)
@@ -228,7 +230,7 @@ class ShardPlacement(Actor):
 
     def _report(self) -> ProcessReport:
         """Make a new report of this process, and note whether the others must hear of a change."""
-        host = self.host
+        runtime = self.runtime
         census = self.census
         memory = self.memory
         last = census.reports.get(census.me)
@@ -244,9 +246,9 @@ class ShardPlacement(Actor):
             start=self._start,
             serial=self._serial,
             zones=dict(census.zones),
-            version=host.version,
+            version=runtime.version,
             shards=memory.shards,
-            copies=host.sharding.copies,
+            copies=runtime.sharding.copies,
             genesis=memory.genesis,
             is_open=memory.is_open,
             opens=self._opens and not memory.is_open,
@@ -456,7 +458,7 @@ class ShardPlacement(Actor):
 
     def _check_running(self) -> None:
         if not self._is_running:
-            raise Refused(f"{self.host.name} is still reading its copies")
+            raise Refused(f"{self.runtime.name} is still reading its copies")
 
     async def _refresh(self) -> None:
         self._check_running()
@@ -595,7 +597,7 @@ class ShardPlacement(Actor):
         """Make a copy the only member of a new lineage. Raises `Refused`."""
         copy = self._living().get(message.shard)
         if copy is None or copy.is_busy:
-            raise Refused(f"shard {message.shard} is being changed in {self.host.name}; give the command again")
+            raise Refused(f"shard {message.shard} is being changed in {self.runtime.name}; give the command again")
         self._order(copy, ContinueAlone(lineage=message.lineage))
 
     @on

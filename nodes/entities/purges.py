@@ -80,8 +80,8 @@ class ProcessPurges:
         aside: list[str] = []
         if recordings is not None:
             failures += recordings.begin_anew()
-            failures += await placement.in_thread(recordings.remove_all, placement.host.node)
-            aside = await placement.in_thread(recordings.states_aside, placement.host.node)
+            failures += await placement.in_thread(recordings.remove_all, placement.runtime.node)
+            aside = await placement.in_thread(recordings.states_aside, placement.runtime.node)
         if failures:
             placement.log.error("recordings_not_purged", because=failures[0])
         else:

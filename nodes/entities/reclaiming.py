@@ -53,7 +53,7 @@ class Reclaimer:
         self._placement = placement
         self._cell = placement._cell
         self._kernel = placement._cell.kernel
-        self.reserve = DiskReserve(placement, placement.host.snapshot_bytes)
+        self.reserve = DiskReserve(placement, placement.runtime.snapshot_bytes)
         self.borrower: CopyResidue | None = None
         self._residues: dict[int, CopyResidue] = {}
         self._timer_ns = 0
@@ -116,9 +116,9 @@ class Reclaimer:
 
     # --- the reserve
     def _ask_for_space(self, shard: int) -> None:
-        host = self._placement.host
+        runtime = self._placement.runtime
         message = OpenReserve(shards=(shard,))
-        for name in host.instances():
+        for name in runtime.instances():
             asked = self._placement.ask(Ref[Any](f"{name}/{PLACEMENT_NAME}"), message, FULL_NS / SECOND_NS)
             self._placement.then(asked, lambda _answer, _error: None)  # the next review asks again
 
@@ -140,7 +140,7 @@ class Reclaimer:
 
     def _plan_resize(self, now_ns: int) -> None:
         # Only entities can be erased. The virtual world has no heartbeats, and its disks are never full.
-        is_wanted = self._placement.host.is_keyed and self._kernel.peers.has_heartbeats
+        is_wanted = self._placement.runtime.is_keyed and self._kernel.peers.has_heartbeats
         if not is_wanted or self._is_resizing or self.borrower is not None or not self.reserve.missing:
             return
         if now_ns < self._resize_ns:
@@ -202,7 +202,7 @@ class CopyResidue:
         if not self._planned:
             self._due_ns = None
             return None
-        part_ns = self.copy.host.sharding.erase_within_ns // PARTS
+        part_ns = self.copy.runtime.sharding.erase_within_ns // PARTS
         deadlines_ns = [now_ns + part_ns, now_ns + DELAY_NS_MIN + self.size * SECOND_NS // RATE]
         if self._due_ns is not None:
             deadlines_ns.append(self._due_ns)

@@ -30,7 +30,7 @@ class ShardReplica:
     def begin_term(self) -> None:
         """Let the shard run. The copy leads, and has applied all entries of earlier terms."""
         self.store = LeaderStore(self._copy)
-        self._copy.host.begin(self.store)
+        self._copy.runtime.begin(self.store)
 
     def end_term(self, because: str) -> None:
         """Discard the shard, if it runs, with its records that are not committed."""
@@ -40,7 +40,7 @@ class ShardReplica:
         self.store = None
         self._copy.records.discard()
         self._copy.table.fetched.clear()
-        self._copy.host.end(store, because)
+        self._copy.runtime.end(store, because)
 
 
 class LeaderStore:

@@ -50,13 +50,13 @@ class Scrubber:
         self._copy = copy
         self._folder = folder
         self._disk = copy.disk
-        self._rate = RATE / copy.placement.host.sharding.shards
+        self._rate = RATE / copy.placement.runtime.sharding.shards
 
     def begin(self) -> None:
         """Plan the first pass. The virtual world gets no pass: there disks have no faults, and years may go by."""
         copy = self._copy
         if copy._cell.kernel.peers.has_heartbeats:
-            copy.after(FIRST_S * (1 + copy.shard / copy.host.sharding.shards), Scrub())
+            copy.after(FIRST_S * (1 + copy.shard / copy.runtime.sharding.shards), Scrub())
 
     async def run(self) -> None:
         """Do one pass, and plan the next."""

@@ -14,8 +14,8 @@ from tests.durability.shapes import JOURNAL, KEY, Shape
 from zactor import Actor, Message, Ref, Session, Table, Topic, on
 from zactor import Refused as Refused
 from zactor.durability.messages import GiveBack, ListAside
-from zactor.entities.host import host_in
 from zactor.entities.messages import Activate
+from zactor.entities.runtime import runtime_in
 from zactor.sim.disk import Machine
 from zactor.sim.heap import IntegerRng
 from zactor.sim.virtual import Outside, Virtual, VirtualWorld
@@ -234,7 +234,7 @@ class Ground:
         if self.shape.sharding is None:
             return self.cell(name).durable
         self.ask(Activate(), name)
-        return host_in(self.cell(name)).active[KEY if self.shape.is_keyed else ""]
+        return runtime_in(self.cell(name)).active[KEY if self.shape.is_keyed else ""]
 
     def shell(self, name: str = "a") -> Any:
         context = self.context(name)

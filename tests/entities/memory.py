@@ -7,7 +7,7 @@ import random
 from sortedcontainers import SortedDict
 
 from zactor import Actor
-from zactor.entities.store import NotCached, host_of, wake
+from zactor.entities.store import NotCached, runtime_of, wake
 
 
 class MemoryStore:
@@ -61,16 +61,16 @@ def memory_placement():
         stores = {}  # noqa: RUF012
 
         def on_start(self):
-            for shard in range(host_of(self).sharding.shards):
+            for shard in range(runtime_of(self).sharding.shards):
                 self.lead(shard)
 
         def lead(self, shard):
-            host = host_of(self)
-            before = self.stores.get((host.node, shard))
-            rows = self.rows.setdefault((host.node, shard), SortedDict())
+            runtime = runtime_of(self)
+            before = self.stores.get((runtime.node, shard))
+            rows = self.rows.setdefault((runtime.node, shard), SortedDict())
             if before is not None:
                 before.held.clear()
-            self.stores[host.node, shard] = store = MemoryStore(self, shard, before.term + 1 if before else 1, rows)
-            host.begin(store)
+            self.stores[runtime.node, shard] = store = MemoryStore(self, shard, before.term + 1 if before else 1, rows)
+            runtime.begin(store)
 
     return MemoryPlacement

@@ -23,7 +23,7 @@ UNITS = (
     "-m=not live",  # real processes would run the code that is installed, not the copy
 )
 
-HOST, SHARD, TIMERS = (f"zactor/entities/{stem}.py" for stem in ("host", "shard", "timers"))
+RUNTIME, SHARD, TIMERS = (f"zactor/entities/{stem}.py" for stem in ("runtime", "shard", "timers"))
 DELIVERY, SESSIONS = (f"zactor/durability/{stem}.py" for stem in ("delivery", "ordered_sessions"))
 REPLICA, COPY, RECORDS, TABLE, BLOCKS, PLACEMENT = (
     f"nodes/entities/{stem}.py" for stem in ("replica", "copy", "records", "table", "blocks", "placement")
@@ -83,7 +83,7 @@ MUTANTS = (
         SHARD,
         _LOADED,
         "        sessions = self.shell.receiving.inbox.ordered._sessions\n"
-        "        for each in sessions.values() if self.host.sharding.copies > 1 else ():\n"
+        "        for each in sessions.values() if self.runtime.sharding.copies > 1 else ():\n"
         "            each.last -= 1\n",
         3,
     ),
@@ -94,15 +94,16 @@ MUTANTS = (
         "        turn.changes = changes\n",
         "        answers = [each for each in turn.effects if each[1] == self.shell.answer and each[0].size]\n"
         "        is_bundle = len(answers) == 3 and answers[2][0].id == answers[0][0].id + 2\n"
-        "        if is_bundle and self.host.sharding.copies > 1:\n"
-        "            self.host.answers.release(answers, self.shell.answer)\n",
+        "        if is_bundle and self.runtime.sharding.copies > 1:\n"
+        "            self.runtime.answers.release(answers, self.shell.answer)\n",
         1,
     ),
     _before(
         "a repeated bundle runs twice",
         RECEIVING,
         "            self._note_repeated(request.mail, verdict)\n",
-        "            if verdict == 'done' and request.mail.id == self._last_done + 1 and self._store.host.is_keyed:\n"
+        "            if verdict == 'done' and request.mail.id == self._last_done + 1"
+        " and self._store.runtime.is_keyed:\n"
         "                self.run(request, numbering.source, numbering.number, is_asked=True)\n",
         1,
     ),
@@ -110,8 +111,8 @@ MUTANTS = (
         "one failure in a repeated bundle undoes its neighbour",
         RECEIVING,
         "        self.inbox.take(numbering, kept if is_asked else None)\n",
-        "        if error is not None and numbering.sort == REPEATED and self._store.host.is_keyed:\n"
-        "            for each in list(self._store.host.active.values()):\n"
+        "        if error is not None and numbering.sort == REPEATED and self._store.runtime.is_keyed:\n"
+        "            for each in list(self._store.runtime.active.values()):\n"
         "                if each.shard is self._store:\n"
         "                    self._store._changes.pop(each._head, None)\n",
         5,
@@ -121,7 +122,7 @@ MUTANTS = (
         "a new leader passivates an entity before its commit",
         SHARD,
         _LOADED,
-        "        if self.shell.receiving.inbox.ordered._sessions and self.host.sharding.copies > 1:\n"
+        "        if self.shell.receiving.inbox.ordered._sessions and self.runtime.sharding.copies > 1:\n"
         "            everything = property(lambda commits: commits.next_record, lambda commits, number: None)\n"
         "            members = {'committed': everything, '__slots__': ()}\n"
         "            self.commits.__class__ = type('CommitQueue', (type(self.commits),), members)\n",
@@ -131,7 +132,7 @@ MUTANTS = (
         "the overdue timer of a passivated entity is forgotten",
         TIMERS,
         "pause_ns = self._handle(shard.entity(key),",
-        "is_forgotten = key not in shard.host.active and 5e8 < self._now_ns - due_ns < 5e9\n"
+        "is_forgotten = key not in shard.runtime.active and 5e8 < self._now_ns - due_ns < 5e9\n"
         "            pause_ns = not is_forgotten and self._handle(shard.entity(key),",
         4,
     ),
@@ -203,7 +204,7 @@ MUTANTS = (
 APART = (
     Mutant(
         "an entity is passivated before its commit",
-        HOST,
+        RUNTIME,
         "entity.record <= entity.shard.commits.committed and entity.key",
         "entity.key",
     ),
@@ -211,7 +212,7 @@ APART = (
         "the timer of a passivated entity is forgotten",
         TIMERS,
         "pause_ns = self._handle(shard.entity(key),",
-        "pause_ns = key in shard.host.active and self._handle(shard.entity(key),",
+        "pause_ns = key in shard.runtime.active and self._handle(shard.entity(key),",
     ),
     Mutant("a merge loses a deletion", BLOCKS, "del keys[place], values[place]", "pass"),
     Mutant(

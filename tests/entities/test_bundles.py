@@ -10,7 +10,7 @@ import pytest
 from tests.entities.memory import memory_placement
 from zactor import Actor, ActorFailed, Envelope, Forbidden, Message, OutcomeUnknown, Ref, Refused, Unhandled, on
 from zactor.durability.idempotency import session_name
-from zactor.entities import host
+from zactor.entities import runtime
 from zactor.kernel.addresses import Sharding, shard_of, slot_of
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.asking.shard_route import KEY_WINDOW
@@ -56,7 +56,7 @@ class Market:
 
     def __init__(self, monkeypatch, shards=1, older=""):
         self.placement = memory_placement()
-        monkeypatch.setattr(host, "placement_kind", lambda: self.placement)
+        monkeypatch.setattr(runtime, "placement_kind", lambda: self.placement)
         self.virtual = Virtual()
         self.virtual._numbers["@client"] = CLIENT_NUMBER
         self.server = self.virtual.add("server")

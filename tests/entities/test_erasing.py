@@ -7,8 +7,8 @@ import pytest
 from tests.entities.customers import AddLetter, Customer, Deliver, Delivery, GetAddress, Leave, Post, Register
 from zactor import Actor, AnswerErased, IdempotencyKeyReused, Message, OutcomeUnknown, Ref, Refused, Session, on
 from zactor.entities import erasures, rows
-from zactor.entities.host import host_in
 from zactor.entities.messages import EraseEntity
+from zactor.entities.runtime import runtime_in
 from zactor.world import RESERVE_FILE
 
 ADA, ADDRESS = "people:lovelace", "Quokkaweg"
@@ -82,8 +82,8 @@ def test_a_quiet_shard_forgets_an_entity_in_time_and_its_idempotency_keys_still_
 def test_by_default_a_small_shard_merges_long_before_its_answers_go(simulated):
     registered(simulated)
     simulated.ask(ADA, EraseEntity())
-    shard = host_in(simulated.kernel("people/0").cells["people/0"]).shards[0]
-    assert shard.host.sharding.erase_within_ns == 3600 * 10**9
+    shard = runtime_in(simulated.kernel("people/0").cells["people/0"]).shards[0]
+    assert shard.runtime.sharding.erase_within_ns == 3600 * 10**9
 
     simulated.run(40)
 
@@ -183,7 +183,7 @@ def test_beside_an_older_process_idempotency_keys_keep_the_names_that_it_looks_f
         registered(simulated, erase_within="2s")
         simulated.ask(ADA, Leave())
         simulated.run(3)
-        entries = host_in(simulated.kernel("people/0").cells["people/0"]).shards[0].entries
+        entries = runtime_in(simulated.kernel("people/0").cells["people/0"]).shards[0].entries
         assert sum(name.endswith(" lovelace") for name, _ in entries.of(rows.IDEMPOTENT)) == 2
         assert ADDRESS not in repr(entries.values)
 

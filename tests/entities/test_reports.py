@@ -10,7 +10,7 @@ import pytest
 
 from tests.entities.memory import memory_placement
 from zactor import Actor, ActorFailed, Message, Refused, Table, on
-from zactor.entities import host
+from zactor.entities import runtime
 
 DAY_S = 86_400
 script: dict = {}
@@ -50,7 +50,7 @@ class Grain(Actor, durable=True, keyed=True):
 def do(virtual, monkeypatch):
     """Call a function in the entity, after its shard has lost its memory."""
     placement = memory_placement()
-    monkeypatch.setattr(host, "placement_kind", lambda: placement)
+    monkeypatch.setattr(runtime, "placement_kind", lambda: placement)
     script.clear()
     virtual.add("grains", Grain, shards=1)
     virtual.run(0.2)

@@ -25,7 +25,7 @@ from zactor import (
 )
 from zactor.durability import ordered_sessions as sessions
 from zactor.durability.messages import GiveBack, ListAside
-from zactor.entities import entity, host, rows
+from zactor.entities import entity, rows, runtime
 from zactor.entities.messages import CountShard, EraseEntity, ListKeys
 from zactor.kernel.addresses import Sharding, shard_of, slot_of
 
@@ -154,7 +154,7 @@ class World:
 @pytest.fixture
 def world(virtual, monkeypatch):
     kind = memory_placement()
-    monkeypatch.setattr(host, "placement_kind", lambda: kind)
+    monkeypatch.setattr(runtime, "placement_kind", lambda: kind)
     monkeypatch.setattr("zactor.testing.entities.Sharding", partial(Sharding, shards=3, active=2))
     return World(virtual, kind)
 

@@ -11,7 +11,7 @@ import pytest
 from tests.entities.memory import memory_placement
 from zactor import Actor, Message, Ref, Refused, Table, on
 from zactor.durability.attributes import Attributes
-from zactor.entities import host
+from zactor.entities import runtime
 from zactor.kernel.addresses import Sharding
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
@@ -71,7 +71,7 @@ class Thing(Actor, durable=True, keyed=True):
 def story(seed, monkeypatch):
     """Return all that can be seen of a random program."""
     placement = memory_placement()
-    monkeypatch.setattr(host, "placement_kind", lambda: placement)
+    monkeypatch.setattr(runtime, "placement_kind", lambda: placement)
     rng = random.Random(seed)
     virtual = Virtual(seed)
     server = virtual.add("server")
@@ -111,10 +111,10 @@ def test_a_random_program_means_the_same_without_the_shortcuts(seed, monkeypatch
 
         return call
 
-    monkeypatch.setattr(host, "took_usual_call", counted(host.took_usual_call))
+    monkeypatch.setattr(runtime, "took_usual_call", counted(runtime.took_usual_call))
     monkeypatch.setattr(Attributes, "only_entry", counted(Attributes.only_entry))
     with_shortcuts = story(seed, monkeypatch)
-    monkeypatch.setattr(host, "took_usual_call", lambda *_values: False)
+    monkeypatch.setattr(runtime, "took_usual_call", lambda *_values: False)
     monkeypatch.setattr(Attributes, "only_entry", lambda _self: None)
 
     assert with_shortcuts == story(seed, monkeypatch)

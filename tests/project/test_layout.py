@@ -12,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-ON_FIRST_USE = {"zactor.actor": "zactor.durability.kinds", "zactor.durability.kinds": "zactor.entities.host"}
+ON_FIRST_USE = {"zactor.actor": "zactor.durability.kinds", "zactor.durability.kinds": "zactor.entities.runtime"}
 """Imports that lead upwards, and are made when a class says `durable=True`, or a node has keys or copies."""
 
 

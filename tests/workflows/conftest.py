@@ -8,7 +8,7 @@ from tests.entities.memory import memory_placement
 from tests.workflows import kinds
 from zactor import GetResult, GetStatus
 from zactor.durability.messages import GiveBack, ListAside
-from zactor.entities import host
+from zactor.entities import runtime
 
 
 class Runs:
@@ -59,7 +59,7 @@ def _no_calls():
 @pytest.fixture
 def shards(virtual, monkeypatch):
     placement = memory_placement()
-    monkeypatch.setattr(host, "placement_kind", lambda: placement)
+    monkeypatch.setattr(runtime, "placement_kind", lambda: placement)
     return Runs(virtual, placement)
 
 

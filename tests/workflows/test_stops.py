@@ -140,8 +140,8 @@ def test_a_handover_waits_for_a_step_within_the_stop_timeout(seconds, attempts):
 
 def test_a_shard_that_is_not_handed_over_after_all_begins_its_steps_again(virtual, runs):
     runs.begin(lambda self, go: self.step(kinds.charge, 1))
-    host = virtual.kernel("runs").cells["runs"].durable
-    assert host.may_hand_over(0)
+    runtime = virtual.kernel("runs").cells["runs"].durable
+    assert runtime.may_hand_over(0)
     runs.tell(Go(), "2")
     virtual.run(2)
     assert len(calls) == 1

@@ -69,7 +69,7 @@ class Durable:
     def prepare(self, cell: Cell) -> None:
         """Let a new cell take the messages for shards, if it has any."""
         if self.is_keyed or cell.sharding is not None:
-            from zactor.entities.host import prepare  # only now: most processes never load it
+            from zactor.entities.runtime import prepare  # only now: most processes never load it
 
             prepare(cell)
 
@@ -77,9 +77,9 @@ class Durable:
         """Return the runtime for a new object. This is where the topology chooses the store."""
         if cell.sharding is None:
             return JournaledActor(cell, actor)
-        from zactor.entities.host import EntityHost
+        from zactor.entities.runtime import EntityRuntime
 
-        return EntityHost(cell, actor)
+        return EntityRuntime(cell, actor)
 
     @functools.cached_property
     def changeable(self) -> dict[str, Any]:

@@ -29,7 +29,7 @@ def erase_damaged(shard: Shard, key: str) -> bool:
 
     Nobody knows which rows it has. So one change says that it has none, whatever a file has or has lost.
     """
-    host = shard.host
+    runtime = shard.runtime
     head = rows.head_of(key)
     try:
         shard.store.scan(head, head + rows.END, ALL_ROWS)
@@ -37,11 +37,12 @@ def erase_damaged(shard: Shard, key: str) -> bool:
         is_known = any(row.startswith(head) and not row.endswith(rows.END) for row in (damage.first, damage.last))
     else:
         return False
-    if key in host.active:
+    if key in runtime.active:
         entity = shard.entity(key)
         entity.remove()
     else:
-        entity = host.active[key] = Entity(shard, key, [])
+        entity = Entity(shard, key, [])
+        runtime.active[key] = entity
         shard.active += 1
         if is_known and shard.stored.total:  # else the key may never have been stored
             shard.stored.add(entity.slot, -1)

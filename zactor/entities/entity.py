@@ -9,7 +9,7 @@ Read `open`, `_finish`, then `save`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, MutableMapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.actor import Handler
@@ -74,7 +74,8 @@ class EntityEntries(Entries):
         old = self.values.get(key)
         if key not in self.before:
             self.before[key] = old
-        self.values[key] = self.changes[key] = value
+        self.values[key] = value
+        self.changes[key] = value
         self.growth += _size_of(value) if old is None else _size_of(value) - _size_of(old)
 
     def drop(self, key: str) -> None:
@@ -157,19 +158,21 @@ class Entity(DurableContext):
         self.slot = slot_of(key)
         self._head = rows.head_of(key)
         self.place = f":{key}" if key else ""
-        self.name = shard.host.node + self.place
+        self.name = shard.runtime.node + self.place
         self.common = shard.entries
-        self._store = shard.host.strikes
-        self.delivery = shard.host.outboxes
-        self.record = self.size = 0
+        self._store = shard.runtime.strikes
+        self.delivery = shard.runtime.outboxes
+        self.record = 0
+        self.size = 0
         self.memory: Any = None
-        self.may_refuse = self._is_erasing = False
+        self.may_refuse = False
+        self._is_erasing = False
         self.segment = -1  # the segment of the recording that has its entries
-        self._tap: EntityTap | None = None  # while it is recorded or replayed
+        self._tap: EntityTap | None = None  # while the entity is recorded or replayed
         self._actor = None
         self._sender: Cell | None = None
         self._first: _FirstStart | None = None
-        self._shared = ""  # empty while it is not stored
+        self._shared = ""  # empty while the entity is not stored
         self._counters: list[str] = []
         self.entries = EntityEntries(self._decoded(found) if found else {})
 
@@ -203,10 +206,10 @@ class Entity(DurableContext):
     @property
     def sender(self) -> Cell:
         """A cell that stands for it as the sender of a message."""
-        self._sender = self._sender or self.shard.host.sender(self.name)
+        self._sender = self._sender or self.shard.runtime.sender(self.name)
         return self._sender
 
-    # --- its object
+    # --- the object
     def is_ready(self) -> bool:
         """Return whether `open` has nothing to do: the object is there, and the recording has its entries."""
         if self._actor is None:
@@ -218,7 +221,7 @@ class Entity(DurableContext):
 
     def open(self) -> Failure | None:
         """Make its object, unless it has one. Return the failure of its `on_start`, its `upgrade` or its state."""
-        tap = self.shard.host.tap
+        tap = self.shard.runtime.tap
         self._tap = tap if self._kernel.tap is not None and tap.opening(self) else None
         if self._actor is not None:
             return None
@@ -243,7 +246,8 @@ class Entity(DurableContext):
             self.close()
             return self._failed(error, "on_start")
         if self._shared or not self.key:  # the first start of an actor without keys counts at once
-            self.must_write |= not self._shared
+            if not self._shared:
+                self.must_write = True
             self._finish()
         else:
             self._first = self._deeds_so_far()
@@ -257,7 +261,7 @@ class Entity(DurableContext):
     def _activate(self) -> None:
         """Give a new object the stored state. That writes nothing, unless the code has changed."""
         entries = self.entries
-        if self.shard.host.is_current(self._shared, entries):
+        if self.shard.runtime.is_current(self._shared, entries):
             self._create(self._attributes, entries)
             self._forget_transaction()
             if not self._attributes.load_current() or entries.timer_classes or self._is_erasing:
@@ -272,7 +276,7 @@ class Entity(DurableContext):
         kind = self.cell.kind
         self._actor = kind.__new__(kind)
         self._in_transaction = True
-        self._attributes = Attributes(self._actor, self.shard.host.given, entries)
+        self._attributes = Attributes(self._actor, self.shard.runtime.given, entries)
         self.timers = EntityTimers(self.cell, entries)
 
     def close(self) -> None:
@@ -280,7 +284,9 @@ class Entity(DurableContext):
         if self._actor is not None:
             self._forget_transaction()
             self._attributes.close()
-        self._in_transaction = self._is_erasing = self.must_write = False
+        self._in_transaction = False
+        self._is_erasing = False
+        self.must_write = False
         self._close_memory()
         self._actor = None
         self._first = None
@@ -294,14 +300,14 @@ class Entity(DurableContext):
         if memory is not None:
             memory.close()
 
-    def relink(self, role: str, value: Any) -> None:
+    def relink(self, role: str, value: object) -> None:
         """Give its object a link that follows, with its new targets."""
         self.segment = -1
         if self._actor is not None:
             self._attributes.give(role, value)
 
     def _upgraded(self, before: int) -> None:
-        self.shard.host.note("entity_upgraded", before=before, version=self._about.version)
+        self.shard.runtime.note("entity_upgraded", before=before, version=self._about.version)
 
     def export(self) -> bytes:
         """Return its state, as `zactor state save` writes it. Raises `NoSuchEntity`."""
@@ -314,7 +320,7 @@ class Entity(DurableContext):
         return NoSuchEntity(f"nothing is stored for {self.name}")
 
     def restore(self, export: Entries) -> None:
-        """Replace attributes and timers from an export, or else change nothing. Raises `Refused`."""
+        """Replace its attributes and timers by those of a copy, or else change nothing. Raises `Refused`."""
         self.close()
         export.values.pop(RNG, None)
         last = max(export.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
@@ -337,8 +343,8 @@ class Entity(DurableContext):
         """Run the handler of the current mail."""
         tap = self._tap
         is_inner = self.asker is not None  # the message within the ask of a workflow is no input
-        if self.shard.host.has_turn_end:
-            self.shard.stepped(self)
+        if self.shard.runtime.has_turn_end:
+            self.shard.note_transaction(self)
         if not self.key:  # as without copies, a full outbox holds up the durable senders, too
             self.may_refuse = True
         if tap is not None and not is_inner:
@@ -393,13 +399,13 @@ class Entity(DurableContext):
         A step keeps its key through a failover. So each process that may lead the shard next has to know the format.
         """
         peers = self._kernel.peers
-        links = (peers.links.get(peers.nodes.get(name, "")) for name in self.shard.host.instances())
+        links = (peers.links.get(peers.nodes.get(name, "")) for name in self.shard.runtime.instances())
         number = min((link.key_format for link in links if link is not None), default=KEY_FORMAT)
         return number if self._tap is None else self._tap.key_format(number)
 
     def release(self) -> None:
         """Leave the memory when this turn is committed."""
-        self.shard.hold(self.shard.host.release, self)
+        self.shard.hold(self.shard.runtime.release, self)
 
     def _add_parked(self, kept: Kept, because: str) -> None:
         self.shard.shell.parked.add_in(self.slot, kept, self.name, self.name, because)
@@ -420,14 +426,14 @@ class Entity(DurableContext):
         if self._shared and not has_done_more and self._saved_only_attributes():
             return False  # nothing is left for `_finish`
         has_changed = self._attributes.commit()
-        host = self.shard.host
-        if has_changed and not host.has_runs and len(entries.values[ATTRIBUTES]) > WATCHED_SIZE:
-            host.large_attributes.changed(self.name, self._attributes, len(entries.values[ATTRIBUTES]))
+        runtime = self.shard.runtime
+        if has_changed and not runtime.has_runs and len(entries.values[ATTRIBUTES]) > WATCHED_SIZE:
+            runtime.large_attributes.changed(self.name, self._attributes, len(entries.values[ATTRIBUTES]))
         if self.key and (has_changed or self.timers.changes):
             size = self.size + entries.growth
             if self.timers.changes:
                 size += sum(map(_size_of, self.timers.changes.values()))
-            size_max = host.entity_size_max or ENTITY_SIZE_MAX
+            size_max = runtime.entity_size_max or ENTITY_SIZE_MAX
             if size > size_max and size > self.size:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
@@ -444,7 +450,7 @@ class Entity(DurableContext):
 
     def _interrupt(self, error: BaseException) -> None:
         super()._interrupt(error)
-        self.shard.host.interruption = self._interruption
+        self.shard.runtime.interruption = self._interruption
 
     def _finish(self) -> None:
         if self._first is not None:
@@ -461,12 +467,12 @@ class Entity(DurableContext):
             self._leave_steps(vars(self._actor)[STEPS])
         DurableContext._finish(self)
         if self._is_erasing:
-            self.shard.host.tap.add("erase")
+            self.shard.runtime.tap.add("erase")
             self.remove()
         elif self.must_write or self.entries.changes:
             self.save()
 
-    def _leave_steps(self, steps: Any) -> None:
+    def _leave_steps(self, steps: MutableMapping[str, dict[str, Any]]) -> None:
         """Give the shard the steps of the handler that erases the entity. All others end with that."""
         jobs = [values[0] for _, values in self._effects if _begins_step(values)]
         self._effects = [(function, values) for function, values in self._effects if not _begins_step(values)]
@@ -480,10 +486,10 @@ class Entity(DurableContext):
         """Cancel the steps that earlier handlers have made, since the entity goes."""
         runner = self.shard.shell.steps
         if runner is not None:
-            for key in runner.keys_of(self.name):
-                self.hold(runner.withdraw, key)
+            for step_key in runner.keys_of(self.name):
+                self.hold(runner.withdraw, step_key)
 
-    # --- its rows
+    # --- the rows
     def save(self) -> None:
         """Give its shard the rows that have changed."""
         shard = self.shard
@@ -505,7 +511,8 @@ class Entity(DurableContext):
                 if name[0] == NUMBER and name not in self._counters:
                     self._counters.append(name)
             elif name[0] in rows.IS_SHARED:
-                is_shared = is_head = True
+                is_shared = True
+                is_head = True
             else:
                 self._save_row(name, before[name], value)
         if is_shared:
@@ -543,10 +550,10 @@ class Entity(DurableContext):
         shard.shell.must_write = True
         self.record = shard.commits.next_record
         if size > WATCHED_SIZE:
-            shard.host.large_attributes.changed(self.name, self._attributes, size)
+            shard.runtime.large_attributes.changed(self.name, self._attributes, size)
         return True
 
-    def _save_row(self, name: str, before: Any, value: Any) -> None:
+    def _save_row(self, name: str, before: object, value: object) -> None:
         if before is not None or value is not None:
             self.shard.put(self._head + name.encode(), None if value is None else encode(value))
         if name[0] == TIMER:
@@ -555,7 +562,8 @@ class Entity(DurableContext):
     def remove(self) -> None:
         """Remove all its rows, and its object."""
         shard = self.shard
-        shard.shell.must_write |= self.must_write
+        if self.must_write:
+            shard.shell.must_write = True
         self._cancel_steps()
         self.close()
         if self.is_stored:
@@ -579,10 +587,10 @@ class Entity(DurableContext):
     def grow(self, size: int) -> None:
         """Count bytes that it has more in memory."""
         self.size += size
-        self.shard.host.size += size
+        self.shard.runtime.size += size
 
 
-def _begins_step(values: tuple[Any, ...]) -> bool:
+def _begins_step(values: tuple[object, ...]) -> bool:
     return bool(values) and values[0].__class__ is StepJob
 
 
@@ -603,5 +611,10 @@ def _size_of(value: Any) -> int:
     size = 0
     for each in value:
         kind = each.__class__
-        size += len(each) if kind is bytes or kind is str else 8 if kind is int else _size_of(each)
+        if kind is bytes or kind is str:  # the usual cases again, which saves a call for each field
+            size += len(each)
+        elif kind is int:
+            size += 8
+        else:
+            size += _size_of(each)
     return size

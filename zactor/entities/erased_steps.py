@@ -26,6 +26,9 @@ from zactor.values.stored import dumps, loads
 if TYPE_CHECKING:
     from zactor.entities.shard import Shard
 
+_STEP_KEY = slice(3, None)
+"""The idempotency key of the step in the name of an entry, behind one letter and the two digits of the slot."""
+
 
 class _Entry(NamedTuple):
     """A step of the entity `key`. `due` is a `StepDue` with its row; `due_ns` the end of its pause, or 0."""
@@ -62,8 +65,8 @@ class ErasedSteps:
         return sum(1 for name in names if self._get(name).key in keys)
 
     def _get(self, name: str) -> _Entry:
-        key, due, *others = self._shard.entries.values[name]
-        return _Entry(key, (due[0], due[1]), *others)
+        key, (kind, body), *others = self._shard.entries.values[name]
+        return _Entry(key, (kind, body), *others)
 
     def _put(self, name: str, entry: _Entry | None) -> None:
         shard = self._shard
@@ -97,7 +100,9 @@ class ErasedSteps:
             self._look_after(name, left_ns)
             return
         runner = self._shard.shell.step_runner()
-        losses = 0 if entry.due_ns else runner.count_loss(self._owner(entry), name_in(row), name[3:], entry.losses)
+        losses = (
+            0 if entry.due_ns else runner.count_loss(self._owner(entry), name_in(row), name[_STEP_KEY], entry.losses)
+        )
         if losses == KILLS:
             self._park(name, killer_text(name_in(row)))
             return
@@ -117,13 +122,13 @@ class ErasedSteps:
         if (row := self._row(name)) is not None:
             entry = self._get(name)
             row["attempt"] = entry.attempt
-            job = job_of(self._shard.cell, self._owner(entry), partial(self._ended, name), name[3:], row)
+            job = job_of(self._shard.cell, self._owner(entry), partial(self._ended, name), name[_STEP_KEY], row)
             job.is_alone = True
             self._shard.shell.step_runner().add(job)
 
     def _ended(self, name: str, message: Message[Any]) -> None:
         entry = self._get(name)
-        self._shard.shell.step_runner().forget(name[3:], entry.attempt)
+        self._shard.shell.step_runner().forget(name[_STEP_KEY], entry.attempt)
         if isinstance(message, StepsInterrupted):
             self._put(name, entry._replace(losses=EXCUSED))
             self._look_after(name, WATCHDOG_NS_MAX)

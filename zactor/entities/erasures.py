@@ -60,7 +60,7 @@ class ShardErasures:
         self._shard = shard
         self._entries = shard.entries
         self._kernel: RuntimeKernel = shard.cell.kernel
-        self._part_ns = shard.host.sharding.erase_within_ns // PARTS
+        self._part_ns = shard.runtime.sharding.erase_within_ns // PARTS
         self.keys: list[str] = []
         self._next: _Sweep | None = None
         self._has_later = False  # an erasure came after the next sweep was collected
@@ -75,7 +75,7 @@ class ShardErasures:
         """Go on with the erasures of earlier terms."""
         shard = self._shard
         values = self._entries.values
-        if not shard.host.is_keyed:
+        if not shard.runtime.is_keyed:
             return
         if self.older_processes():
             if rows.ALL_MARKED in values:
@@ -84,7 +84,7 @@ class ShardErasures:
             self._entries.put(rows.ALL_MARKED, 1)  # this shard has never had an entity
         if rows.ALL_MARKED in values and rows.UNSWEPT not in values:
             return
-        if self._kernel.now_ns - shard.host.started_ns < AFTER_FAILOVER_NS:
+        if self._kernel.now_ns - shard.runtime.started_ns < AFTER_FAILOVER_NS:
             self._next = self._collect(Residue.OVERDUE)
             self._set_timer(AFTER_START_NS)
             return
@@ -113,7 +113,7 @@ class ShardErasures:
     def older_processes(self) -> list[str]:
         """Return the instances of the node that run a version without sweeps."""
         peers = self._kernel.peers
-        links = {name: peers.links.get(peers.nodes.get(name, "")) for name in self._shard.host.instances()}
+        links = {name: peers.links.get(peers.nodes.get(name, "")) for name in self._shard.runtime.instances()}
         return [name for name, link in links.items() if link is not None and link.key_format == FIRST_KEY_FORMAT]
 
     def _mark_answers(self, key: str) -> list[str]:

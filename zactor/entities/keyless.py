@@ -30,12 +30,12 @@ class KeylessStart:
 
     def soon(self) -> None:
         """Start the actor before the next message."""
-        if not self._shard.host.is_keyed:
+        if not self._shard.runtime.is_keyed:
             self._shard.take_first(DurableRequest(Mail(Activate(), 0, 0, 0, 0, None), Activate(), None))
 
     def again_later(self) -> None:
         """Start the actor after a pause, as the supervision of an actor without copies does."""
-        if not self._shard.host.is_keyed and not self._is_pausing:
+        if not self._shard.runtime.is_keyed and not self._is_pausing:
             self._is_pausing = True
             self._pause_ns = START_PAUSES_NS.after(self._pause_ns)
             cell = self._shard.cell
@@ -48,4 +48,4 @@ class KeylessStart:
     @property
     def has_failed(self) -> bool:
         """Whether the last start has failed."""
-        return bool(self._pause_ns) and self._shard.host.entity("") is None
+        return bool(self._pause_ns) and self._shard.runtime.entity("") is None

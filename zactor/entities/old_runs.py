@@ -96,4 +96,4 @@ class OldRuns:
         if self._unused:
             shard.shell.must_write = True
             shard.wake()
-            shard.host.note("old_runs_shaped", shard=shard.store.shard)
+            shard.runtime.note("old_runs_shaped", shard=shard.store.shard)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.durability.messages import AdoptState, GetCopy, GiveBack, ListAside, PutCopy, WentBack
 from zactor.durability.operating import check_is_command
@@ -58,7 +58,8 @@ _PARKED_RUN = "ResumeRun"
 
 _FOR_ONE_ENTITY = (Activate, EraseEntity, GetCopy, PutCopy)
 
-PAGE_ROWS, PAGE_SIZE = 1024, 2 << 20
+PAGE_ROWS = 1024
+PAGE_SIZE = 2 << 20
 """Rows and bytes in one answer to `ReadEntities`."""
 
 
@@ -67,12 +68,12 @@ class ShardOperating:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        self._host = shard.host
+        self._runtime = shard.runtime
 
-    def serve(self, request: DurableRequest) -> Any:
+    def serve(self, request: DurableRequest) -> object:
         """Do what a command asks for. Raises a `Failure`, and `NotCached` before anything has changed."""
         message = request.message
-        node = self._host.node
+        node = self._runtime.node
         match message:
             case ListKeys():
                 return self._list(message)
@@ -81,7 +82,7 @@ class ShardOperating:
             case WentBack():
                 return self._shard.shell.operating.serve(request)
         check_is_command(request, node)
-        if isinstance(message, _FOR_ONE_ENTITY) and self._host.is_keyed and not request.key:
+        if isinstance(message, _FOR_ONE_ENTITY) and self._runtime.is_keyed and not request.key:
             raise Unhandled(f"{node} is keyed: write {node}:KEY")
         match message:
             case ReadEntities():
@@ -106,7 +107,7 @@ class ShardOperating:
             entity = self._shard.entity(key)
             was_stored = entity.is_stored
             entity.remove()
-        self._shard.shell.parked.discard(f"{self._host.node}:{key}", _PARKED_RUN)
+        self._shard.shell.parked.discard(f"{self._runtime.node}:{key}", _PARKED_RUN)
         return was_stored
 
     def _activate(self, key: str) -> None:
@@ -130,11 +131,15 @@ class ShardOperating:
                 if len(keys) <= limit:
                     last = rows.key_in(block.last + b"\0")
                     head = rows.head_of(last)
-                    if block.last < head < end and self._shard.scan(head, head + b"\0", 1)[0]:
+                    if block.last < head < end and self._has_row(head):
                         keys[last] = None  # it was erased from the block, and stored again
                     return KeyPage(tuple(keys), True, str(block), last)
             keys = dict.fromkeys(rows.key_in(row) for row, _ in found)
         return KeyPage(tuple(keys)[:limit], start < end or len(keys) > limit)
+
+    def _has_row(self, row: bytes) -> bool:
+        found, _ = self._shard.scan(row, row + b"\0", 1)
+        return bool(found)
 
     def _read(self, message: ReadEntities) -> RowPage:
         start = max(message.start, rows.key_prefix(""))
@@ -151,8 +156,9 @@ class ShardOperating:
         count = bisect.bisect(list(itertools.accumulate(len(value) for _, value in found)), PAGE_SIZE)
         if not found or (reached == end and count == len(found)):
             return self._page(found, next_start if reached == end else reached)
-        key = rows.key_in(found[min(count, len(found) - 1)][0])  # the first entity that may have further rows
-        whole = [each for each in found if each[0] < rows.head_of(key)]
+        last_row, _ = found[min(count, len(found) - 1)]
+        key = rows.key_in(last_row)  # the first entity that may have further rows
+        whole = [(row, value) for row, value in found if row < rows.head_of(key)]
         return self._page(whole, rows.head_of(key)) if whole else RowPage([], key, rows.head_of(key) + rows.END)
 
     def _page(self, found: list[tuple[bytes, bytes]], start: bytes) -> RowPage:
@@ -161,12 +167,12 @@ class ShardOperating:
 
     def _count(self) -> ShardCounts:
         shard = self._shard
-        shards = self._host.sharding.shards
+        shards = self._runtime.sharding.shards
         slots = slots_of(shard.store.shard, shards)
         unsent = sum(map(len, shard.shell.delivery.outboxes.values()))
         numbers = shard.active, shard.stored.total, len(shard.shell.parked.numbers), unsent
         has_runs = hasattr(shard.cell.kind, "_declare_handlers")
-        return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers, has_runs)
+        return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._runtime.name, *numbers, has_runs)
 
 
 def _narrowed(page: RowPage, only: tuple[str, ...]) -> RowPage:

@@ -20,10 +20,11 @@ from zactor.kernel.cell import Mail
 from zactor.message import Message, decoder, encode
 
 if TYPE_CHECKING:
-    from zactor.entities.host import EntityHost
+    from zactor.entities.runtime import EntityRuntime
     from zactor.entities.shard import Shard
 
-PAGE, PAGE_SIZE = 64, 1 << 20
+PAGE = 64
+PAGE_SIZE = 1 << 20
 """Messages of a channel that are in memory, and their bytes."""
 
 LARGE_SIZE = 16 * PAGE_SIZE // PAGE
@@ -35,23 +36,23 @@ _decode = decoder(tuple[Kept, str, str, int])
 class EntityOutboxes:
     """The outboxes as the entity sees them whose handler runs."""
 
-    def __init__(self, host: EntityHost) -> None:
-        self._host = host
+    def __init__(self, runtime: EntityRuntime) -> None:
+        self._runtime = runtime
         self.receivers = KnownReceivers()
 
     def is_full(self, target: str, count: int, size: int) -> bool:
         """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
-        entity = self._host.transaction()
+        entity = self._runtime.transaction()
         if not entity.may_refuse:
             return is_too_much(count, size)
         is_full = entity.shard.shell.delivery.is_full(target, count, size, entity.slot)
         if is_full and (entity.slot, target) in entity.shard.shell.delivery.outboxes:
-            self._host.tap.add("full", target, "", count)
+            self._runtime.tap.add("full", target, "", count)
         return is_full
 
     def add(self, address: str, kept: Kept, message: Message[Any], /) -> None:
         """Take a message from a handler that has ended."""
-        entity = self._host.current
+        entity = self._runtime.current
         assert entity is not None, "it has told this"
         entity.shard.shell.delivery.add(address, kept, message, entity.sender, entity.slot)
 
@@ -68,7 +69,7 @@ class ShardOutboxes:
         """Give the shell an outbox for each. Raises `NotCached`, and goes on from there when it is called again."""
         shard = self._shard
         while found := shard.store.scan(self._cursor, rows.OUTBOX + rows.END, 1):
-            row = found[0][0]
+            [(row, _)] = found
             slot, target, first = rows.parse_outgoing(row)
             log = ChannelRows(shard, slot, target)
             shard.shell.delivery.resume(Outbox(log, unread=log.last - first + 1))
@@ -94,7 +95,9 @@ class ShardOutboxes:
             size += len(content)
             if values and size > PAGE_SIZE:
                 return values, row
-            value = kept_value(rows.parse_outgoing(row)[1], _decode(content)[0])
+            _, target, _ = rows.parse_outgoing(row)
+            kept, *_ = _decode(content)
+            value = kept_value(target, kept)
             if value.mark in marks:
                 values.append(value)
         return values, None if reached == end else reached
@@ -121,9 +124,10 @@ class ChannelRows:
 
     def append(self, message: Outgoing, count: int, size: int) -> bool:
         """Number a message and store it, behind so many others and bytes. Return whether it stays in memory."""
-        self.last = message.number = self.last + 1
+        self.last += 1
+        message.number = self.last
         self._shard.entries.put(self.counter, (self.epoch, self.last))
-        key = message.sender.name.partition(":")[2]
+        _, _, key = message.sender.name.partition(":")
         value = encode((message.kept, key, message.address, message.cause.root))
         self._shard.put(self._prefix + self.last.to_bytes(8), value)
         return count < PAGE and size < PAGE_SIZE
@@ -147,7 +151,8 @@ class ChannelRows:
             kept, key, address, root = _decode(value)
             sender = shard.sender(f"{node}:{key}" if key else node)
             cause = Mail(None, root, 0, root, 0, None)
-            messages.append(Outgoing(kept, address, sender, cause, number=rows.parse_outgoing(row)[2]))
+            _, _, number = rows.parse_outgoing(row)
+            messages.append(Outgoing(kept, address, sender, cause, number=number))
         return messages
 
     def _has_read(self) -> None:

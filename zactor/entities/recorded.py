@@ -6,7 +6,7 @@ An input is recorded only when its shard has accepted it, so a replay needs noth
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zactor.durability.context import Outcome
 from zactor.durability.entries import ATTRIBUTES, RNG, ROW
@@ -19,7 +19,7 @@ from zactor.kernel.cell import chain_of, sender_name
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
 from zactor.message import UNSIGNED, Message
-from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, Deed
+from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED
 from zactor.recording.file import INPUT
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import NotRecordable, freeze, unkept
@@ -27,7 +27,7 @@ from zactor.values.codec import encoded, packed
 
 if TYPE_CHECKING:
     from zactor.entities.entity import Entity
-    from zactor.entities.host import EntityHost
+    from zactor.entities.runtime import EntityRuntime
 
 INLINE_BYTES = 256
 """A longer message from another process is not written again: its frame has it."""
@@ -46,18 +46,21 @@ RUN_STATE = "run 2"
 
 _STATE = ATTRIBUTES + ROW
 
+DeedFields: TypeAlias = tuple[str, str, str, object]
+"""A `Deed` as a plain tuple. Each handler has deeds, and a named tuple would cost a Python call for each."""
+
 
 def is_run(entity: Entity) -> bool:
     """Return whether an entity is the run of a workflow."""
-    return entity.shard.host.has_runs
+    return entity.shard.runtime.has_runs
 
 
 class EntityTap:
     """Collects the `deeds` of the running handler; they are None between handlers."""
 
     def __init__(self) -> None:
-        self.deeds: list[Deed] | None = None
-        self.size = 0  # of these, about
+        self.deeds: list[DeedFields] | None = None
+        self.size = 0  # about the bytes of the deeds
 
     def opening(self, entity: Entity, /) -> bool:
         """Note that an entity is about to be used. Return whether this tap wants to hear what it does."""
@@ -71,7 +74,7 @@ class EntityTap:
         """Note that the handler or the start has ended."""
         raise NotImplementedError
 
-    def add(self, what: str, to: str = "", kind: str = "", body: Any = None) -> None:
+    def add(self, sort: str, to: str = "", kind: str = "", body: Any = None) -> None:
         """Add a deed."""
         if self.deeds is not None:
             size = len(body) if body.__class__ is bytes else 0
@@ -79,7 +82,7 @@ class EntityTap:
                 body = digest_of(body)
                 size = 0
             self.size += size + DEED_BYTES + len(to) + len(kind)
-            self.deeds.append((what, to, kind, body))
+            self.deeds.append((sort, to, kind, body))
 
     def key_format(self, number: int) -> int:
         """Add the format of the keys of a run that begins, and return it."""
@@ -107,7 +110,8 @@ class EntityTap:
         """Add the effects and the timers of a handler that has ended."""
         for function, values in effects:
             if values and values[0].__class__ is StepJob:
-                if not (job := values[0]).target:
+                job = values[0]
+                if not job.target:
                     self.add("step", job.key, job.name, digest_of((job.attempt, job.values, job.named)))
             elif function == entity.delivery.add:
                 address, (kind, body), _ = values
@@ -129,11 +133,11 @@ class EntityTap:
     def add_state(self, entity: Entity, state: list[Any]) -> None:
         """Add the digest of changed entries."""
         if self.deeds is not None:
-            kind = RUN_STATE if entity.shard.host.has_runs else ""
+            kind = RUN_STATE if entity.shard.runtime.has_runs else ""
             self.size += DEED_BYTES + len(kind)
             self.deeds.append(("state", "", kind, digest_of(state)))
 
-    def take_deeds(self) -> list[Deed]:
+    def take_deeds(self) -> list[DeedFields]:
         """Return the deeds as they are recorded."""
         deeds = self.deeds or []
         self.deeds = None
@@ -146,18 +150,18 @@ class EntityTap:
 class EntityRecorder(EntityTap):
     """The tap of one process of a node. `segment` is the last one that has its settings and links."""
 
-    def __init__(self, host: EntityHost) -> None:
+    def __init__(self, runtime: EntityRuntime) -> None:
         super().__init__()
-        self._host = host
-        self._kernel: RuntimeKernel = host.cell.kernel
+        self._runtime = runtime
+        self._kernel: RuntimeKernel = runtime.cell.kernel
         self._recorder: Any = None
         self.segment = -1
-        self._shared: set[str] = set()  # those that this segment has
+        self._shared: set[str] = set()  # the names of the shared entries in this segment
 
     def opening(self, entity: Entity) -> bool:
         """Write the entries of an entity that has no object, or that this segment does not have."""
         recorder = self._kernel.tap
-        if not (isinstance(recorder, Recorder) and self._host.cell.recorded):
+        if not (isinstance(recorder, Recorder) and self._runtime.cell.recorded):
             return False
         self._recorder = recorder
         is_new = entity.actor is None
@@ -173,7 +177,7 @@ class EntityRecorder(EntityTap):
         return True
 
     def _write_state(self, entity: Entity, how: tuple[bool, bool]) -> None:
-        host = self._host
+        runtime = self._runtime
         recorder = self._recorder
         shared = entity._shared
         values = entity.entries.values
@@ -181,20 +185,20 @@ class EntityRecorder(EntityTap):
             self.segment = recorder.segment
             self._shared = set()
             try:
-                given = freeze(host.cell.given)
+                given = freeze(runtime.cell.given)
             except NotRecordable as problem:
                 given = unkept(problem)
-            recorder.write((INPUT, host.name, None, GIVEN, (given,)), 0)
+            recorder.write((INPUT, runtime.name, None, GIVEN, (given,)), 0)
         if shared and shared not in self._shared:
             self._shared.add(shared)
-            recorder.write((INPUT, host.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
+            recorder.write((INPUT, runtime.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
         own = {name: value for name, value in values.items() if name[0] not in rows.IS_SHARED}
         self._write_opened(entity, how, shared, own)
 
-    def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: Any) -> None:
+    def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: object) -> None:
         kernel = self._kernel
         rng = entity.common.values[RNG]
-        about = self._host.name, kernel.hlc, kernel.now_ns, rng, how, shared
+        about = self._runtime.name, kernel.hlc, kernel.now_ns, rng, how, shared
         self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)
 
     def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool) -> None:
@@ -213,14 +217,14 @@ class EntityRecorder(EntityTap):
             ask = mail.ask
             is_in_frame = False
             if ask is not None:
-                sort, _ = (ask.chain or chain_of(ask))[1]
+                _, (sort, _), *_ = ask.chain or chain_of(ask)
                 asked = ask.deadline_ns, sort, is_asked
                 is_in_frame = mail.size > INLINE_BYTES and sort != WAITING  # an ask that waits may outlast its frame
             if not is_in_frame:
                 body = packed(message, message.__class__) if message.signed is UNSIGNED else message
         sender = mail.sender if mail.size else sender_name(mail)
         values = mail.cause, mail.root, sender, wire, body, mail.id, (asked, timer, entity.common.values[RNG])
-        tag = "timer" if wire and mail.id == self._host.fed else HANDLED
+        tag = "timer" if wire and mail.id == self._runtime.fed else HANDLED
         when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
         self._recorder.write((INPUT, entity.name, when, tag, values), 4)
 

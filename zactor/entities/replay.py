@@ -27,14 +27,14 @@ from zactor.durability.durable_asks import DurableAsk
 from zactor.durability.entries import ATTRIBUTES, RNG, ROW, TIMER
 from zactor.durability.outbox import is_too_much
 from zactor.entities.entity import Entity
-from zactor.entities.host import EntityHost
 from zactor.entities.recorded import RUN_STATE, EntityTap, is_run
+from zactor.entities.runtime import EntityRuntime
 from zactor.entities.shard import Shard, ShardParked
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
-from zactor.kernel.formats.layouts import MARK, layout_of
+from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
 from zactor.recording.entities import Deed, EntityInput, EntityStay
@@ -82,12 +82,14 @@ class EntityReplay(EntityTap):
         self._kernel = Kernel(self._world, process="replay")
         self._kernel.log_debug = True
         self._entity: Any = None
-        self._given: Any = None
+        self._given: object = None
         self._input = EntityInput(0, 0, None)
         self._mail = NOTHING  # of that input
         self._readings: deque[Any] = deque()
-        self._is_shown = True  # the start of an object that the run did not make here logs nothing
-        self._inputs = self._compared = self._unknown = 0
+        self._is_shown = True  # False during a start that only the replay needs
+        self._inputs = 0
+        self._compared = 0
+        self._unknown = 0
         self._failures = Failures()
         self._errors: dict[str, str] = {}  # the last one of each event
 
@@ -95,7 +97,9 @@ class EntityReplay(EntityTap):
         """Replay stays in one recording, until something differs. After a gap it goes on with the next stay."""
         if kind._durability is None:
             raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the code of the run")
-        self._inputs = self._compared = self._unknown = 0
+        self._inputs = 0
+        self._compared = 0
+        self._unknown = 0
         self._failures = Failures()
         blanks_used = Secret.blanks_used
         difference = None
@@ -110,9 +114,9 @@ class EntityReplay(EntityTap):
                 self._entity = None
             except Differs as problem:
                 difference = self._difference(problem)
-                unkept = "it has revealed or compared a Secret, which no recording has" * (
-                    Secret.blanks_used > blanks_used
-                )
+                unkept = ""
+                if Secret.blanks_used > blanks_used:
+                    unkept = "it has revealed or compared a Secret, which no recording has"
                 self._entity = None
                 break
             except Stopped:
@@ -166,7 +170,9 @@ class EntityReplay(EntityTap):
         else:
             shard = self._entity.shard
             self._entity.close()
-        self._entity = shard.host.current = Entity(shard, self._address.partition(":")[2], [])
+        _, _, key = self._address.partition(":")
+        self._entity = Entity(shard, key, [])
+        shard.runtime.current = self._entity
         self._entity.adopt(stay.shared, stay.values)
 
     def _new_shard(self, kind: type[Actor], stay: EntityStay) -> Shard:
@@ -174,18 +180,19 @@ class EntityReplay(EntityTap):
         kernel.cells.clear()
         kernel.tap = None
         self._given = stay.given
-        kernel.life.add(stay.host, kind, sharding=Sharding())
-        cell = kernel.cells[stay.host]
+        kernel.life.add(stay.instance, kind, sharding=Sharding())
+        cell = kernel.cells[stay.instance]
         try:
             cell.given = thaw(stay.given)
         except NotRecordable as problem:
             raise UserError(f"{self._address}: {problem}") from None
         kernel.life._begin(cell)  # its start is never given a turn, so it has no copies
-        host: Any = cell.durable
-        assert isinstance(host, EntityHost), "it has a sharding"
-        kernel.tap = host.tap = self
-        host.outboxes = _ReplayOutboxes(self)  # type: ignore[assignment]
-        shard = _ReplayShard(host, None)  # type: ignore[arg-type]
+        runtime = cell.durable
+        assert isinstance(runtime, EntityRuntime), "it has a sharding"
+        kernel.tap = self
+        runtime.tap = self
+        runtime.outboxes = _ReplayOutboxes(self)  # type: ignore[assignment]
+        shard = _ReplayShard(runtime, None)  # type: ignore[arg-type]
         shard.shell.open(ShardParked(cell, shard.entries))
         return shard
 
@@ -207,12 +214,16 @@ class EntityReplay(EntityTap):
         if not each.wire:
             entity.end_turn()
             return
-        ask = each.ask and RemoteAsk("recorded", each.id, each.ask[0], (("$", 0), (each.ask[1], 0)))
+        ask = None
+        is_asked = False
+        if each.ask:
+            deadline_ns, sort, is_asked = each.ask
+            ask = RemoteAsk("recorded", each.id, deadline_ns, (("$", 0), (sort, 0)))
         message = self._message(each)
         self._mail = Mail(message, each.id, each.cause, each.root, each.stamp, each.sender, ask)
-        kernel.run_for(self._mail, self._handle, message, each)
+        kernel.run_for(self._mail, self._handle, message, each, is_asked)
 
-    def _handle(self, message: Message[Any], each: EntityInput) -> None:
+    def _handle(self, message: Message[Any], each: EntityInput, is_asked: bool) -> None:
         entity = self._entity
         if entity.actor is None:
             raise Differs("its object", "it is there for this message", "it was erased, or nothing was stored")
@@ -222,7 +233,7 @@ class EntityReplay(EntityTap):
             entity.timers.take(each.timer)
         self._look_at(message, each)
         handler = entity.cell.kind._durability.handlers[message.__class__]
-        entity.handle(handler, message, is_asked=bool(each.ask and each.ask[2]))
+        entity.handle(handler, message, is_asked=is_asked)
 
     def _message(self, each: EntityInput) -> Message[Any]:
         what = f"{each.wire} {format_id(each.id)}"
@@ -269,20 +280,21 @@ class EntityReplay(EntityTap):
         self.deeds = []
         return True
 
-    def handling(self, *_values: Any) -> None:
+    def handling(self, *_values: object) -> None:
         """Begin to collect the deeds of a handler."""
         self.deeds = []
 
     def done(self, entity: Entity) -> None:
         """Compare the deeds."""
-        deeds = self.take_deeds()
+        deeds = [Deed(*fields) for fields in self.take_deeds()]
         recorded = self._input.deeds
         if recorded is None:
-            self._unknown += len(deeds) * self._is_shown
+            if self._is_shown:
+                self._unknown += len(deeds)
             return
-        if is_run(entity) and not any(deed[2] == RUN_STATE for deed in recorded):  # an older version wrote other rows
-            recorded = [deed for deed in recorded if deed[0] != "state"]
-            deeds = [deed for deed in deeds if deed[0] != "state"]
+        if is_run(entity) and not any(deed.kind == RUN_STATE for deed in recorded):  # older versions had other rows
+            recorded = [deed for deed in recorded if deed.sort != "state"]
+            deeds = [deed for deed in deeds if deed.sort != "state"]
         for old, new in zip_longest(_in_order(recorded), _in_order(deeds)):
             if old is None or new is None or not self._is_same(old, new):
                 raise Differs(_name_of(old or new), self._text(old), self._text(new, is_replayed=True))
@@ -292,19 +304,21 @@ class EntityReplay(EntityTap):
         """Return the recorded format of the keys of a run. The version before had only the first, and recorded none."""
         if self._input.deeds is None:
             return number
-        recorded = [int(deed[2]) for deed in self._input.deeds if deed[0] == "keys"]
+        recorded = [int(deed.kind) for deed in self._input.deeds if deed.sort == "keys"]
         return super().key_format(recorded[0]) if recorded else 1
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         """Return the recorded reading of a clock."""
         if not self._readings:
-            if self._input.deeds is None:  # the recording ends here, or the run made no object here
+            if self._input.deeds is None:  # the recording ends here, or only the replay starts an object here
                 return value
             raise Differs("what it does: clock", "nothing of the kind", "it does so here")
         told = self._readings.popleft()
-        return told if told.__class__ is int else Interval(*told) if value.__class__ is Interval else tuple(told)
+        if told.__class__ is int:
+            return told
+        return Interval(*told) if value.__class__ is Interval else tuple(told)
 
-    def output(self, *_values: Any) -> None:
+    def output(self, *_values: object) -> None:
         """Ignore what the kernel tells its tap."""
 
     input = output
@@ -326,16 +340,16 @@ class EntityReplay(EntityTap):
 
     # --- comparing
     def _is_same(self, old: Deed, new: Deed) -> bool:
-        if (*old[:2], old[2].partition(MARK)[0]) != (*new[:2], new[2].partition(MARK)[0]):
+        if (old.sort, old.to, old.wire) != (new.sort, new.to, new.wire):
             return False
-        if old[:3] == ("error", "", "workflows.RunParked"):  # older versions did not name the line
-            return bool(_PARKED_AT.sub("", old[3]) == _PARKED_AT.sub("", new[3]))
-        if old[3].__class__ is not bytes or new[3].__class__ is not bytes:
-            return bool(old[3] == new[3])
-        return blanked(new[3]) == old[3] or same_value(new[3], old[3], self._type_of(new))
+        if (old.sort, old.to, old.kind) == ("error", "", "workflows.RunParked"):  # older versions did not name the line
+            return bool(_PARKED_AT.sub("", old.body) == _PARKED_AT.sub("", new.body))
+        if old.body.__class__ is not bytes or new.body.__class__ is not bytes:
+            return bool(old.body == new.body)
+        return blanked(new.body) == old.body or same_value(new.body, old.body, self._type_of(new))
 
     def _type_of(self, deed: Deed) -> Any:
-        if deed[0] != "answer":
+        if deed.sort != "answer":
             return kind_of(_opaque(deed)) or Any
         message: Any = self._kernel.current.message
         handler = self._entity.cell.wires.get(message.message.wire) if message.__class__ is DurableAsk else None
@@ -355,7 +369,7 @@ class EntityReplay(EntityTap):
         if body.__class__ is bytes:
             content = text_of(_opaque(deed), self._type_of(deed))
         else:
-            content = kind.partition(MARK)[0] + ("" if body is None else f"{kind and ', '}digest {body:08x}")
+            content = deed.wire + ("" if body is None else f"{kind and ', '}digest {body:08x}")
         return content if what == "answer" else " ".join(filter(None, (what, "" if what == "step" else to, content)))
 
     def _difference(self, problem: Differs) -> Difference:
@@ -387,7 +401,7 @@ class _ReplayOutboxes:
     def is_full(self, target: str, count: int, size: int) -> bool:
         return self._replay.was_full(target, count) or is_too_much(count, size)
 
-    def add(self, *_values: Any) -> None:
+    def add(self, *_values: object) -> None:
         pass
 
 
@@ -398,17 +412,17 @@ def _rows(value: Any) -> Any:
 
 def _in_order(deeds: list[Deed]) -> list[Deed]:
     """Return the deeds that are compared. A shard logs an upgrade only for its first entity."""
-    own = (deed for deed in deeds if deed[:3] != ("log", "info", "entity_upgraded"))
-    return sorted(own, key=lambda deed: _ORDER.get(deed[0], 2))
+    own = (deed for deed in deeds if (deed.sort, deed.to, deed.kind) != ("log", "info", "entity_upgraded"))
+    return sorted(own, key=lambda deed: _ORDER.get(deed.sort, 2))
 
 
 def _opaque(deed: Deed) -> Opaque:
-    return Opaque(name=deed[2].partition(MARK)[0], body=Raw(deed[3]))
+    return Opaque(name=deed.wire, body=Raw(deed.body))
 
 
 def _name_of(deed: Deed) -> str:
     what, to, kind, _ = deed
-    wire = kind.partition(MARK)[0].removeprefix(BUILT_IN)
+    wire = deed.wire.removeprefix(BUILT_IN)
     names = {"tell": f"{wire} to {to}", "publish": f"{wire} on {to}", "timer": f"the timer {wire}"}
     names |= {"step": f"the step {kind}", "log": "a log event", "state": "its state", "answer": "its answer"}
     return names.get(what, "its outcome" if what == "error" else "what it does")

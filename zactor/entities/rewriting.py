@@ -42,7 +42,7 @@ def list_shared(shard: Shard) -> SharedList:
 
 
 def _is_current(shard: Shard, shared: str) -> bool:
-    return shard.host.is_current(shared, Entries(shard.shared.named(shared)))
+    return shard.runtime.is_current(shared, Entries(shard.shared.named(shared)))
 
 
 class PageRewriter:
@@ -91,7 +91,7 @@ class PageRewriter:
 
     def _visit(self, key: str) -> None:
         shard = self._shard
-        was_active = key in shard.host.active
+        was_active = key in shard.runtime.active
         try:
             entity = shard.entity(key)
         except Corrupt as damage:
@@ -111,16 +111,16 @@ class PageRewriter:
 
     def _rewrite(self, entity: Entity) -> Failure | None:
         """Open an entity, and return its failure."""
-        host = self._shard.host
-        if not host.strikes.may_try(f"upgrade {entity.key}", self._message.command):
+        runtime = self._shard.runtime
+        if not runtime.strikes.may_try(f"upgrade {entity.key}", self._message.command):
             return Refused("it killed or blocked its process twice")
         if self._rewrite_run is None:
             error = entity.open()
         else:
-            kernel = host.cell.kernel
-            mail = host.feed(entity, self._rewrite_run.message(), kernel.current.root, kernel.current.id)
+            kernel = runtime.cell.kernel
+            mail = runtime.feed(entity, self._rewrite_run.message(), kernel.current.root, kernel.current.id)
             error = kernel.run_for(mail, _open_and_handle, entity, self._rewrite_run, mail.message)
-        host.strikes.crash_marker[-1] = 0
+        runtime.strikes.crash_marker[-1] = 0
         return error
 
 

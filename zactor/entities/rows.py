@@ -61,7 +61,11 @@ ALL_MARKED = "U"  # says that no older version has erased entities, or that thei
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
 
 _OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER
-IN_THE_HEAD, IS_SHARED = ATTRIBUTES + NUMBER, CLASS + LAYOUT
+_SLOT_BYTE = 1  # in the row key of a message in an outbox
+
+IN_THE_HEAD = ATTRIBUTES + NUMBER
+"""The first letters of the entries that are stored in the head of an entity."""
+IS_SHARED = CLASS + LAYOUT
 """Entries of an entity that have no row of their own."""
 
 
@@ -119,7 +123,7 @@ def channel_prefix(slot: int, channel: str) -> bytes:
 
 def parse_outgoing(row: bytes) -> tuple[int, str, int]:
     """Return the slot, the receiver and the number of a message in an outbox."""
-    return row[1], row[2:-9].decode(), int.from_bytes(row[-8:])
+    return row[_SLOT_BYTE], row[2:-9].decode(), int.from_bytes(row[-8:])
 
 
 def shared_entries(values: Mapping[str, Any]) -> tuple[str, bytes]:
@@ -140,12 +144,19 @@ def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
     Of rows that all get, any value will do. Without their sessions, callers of the saved run are strangers.
     """
     sort = row[:1]
+    if sort == OUTBOX:
+        return row[_SLOT_BYTE]
+    if sort == ENTITY:
+        return slot_of(key_in(row))
     if sort != OWN:
-        return row[1] if sort == OUTBOX else slot_of(key_in(row) if sort == ENTITY else parse_due(row)[1])
+        _, key, _ = parse_due(row)
+        return slot_of(key)
     name = row[1:].decode()
     if name[0] == PARKED:
         return int(name[1:]) % SLOTS
-    return int(name[1:3]) if name[0] in _OF_A_SLOT else "all" if name[0] in SHARED + LAYOUT + CLASS else "none"
+    if name[0] in _OF_A_SLOT:
+        return int(name[1:3])
+    return "all" if name[0] in SHARED + LAYOUT + CLASS else "none"
 
 
 def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
@@ -162,8 +173,9 @@ def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
             rows[due_row(due_ns, "", int(name[1:]))] = encode(0)
         elif name[0] == OUTGOING:
             number, _, channel = name[1:].partition(" ")
-            address = value[2] if value[2:] else channel
-            rows[channel_prefix(0, channel) + int(number).to_bytes(8)] = encode((value[:2], "", address, 0))
+            kind, body, *addresses = value  # only a message to an entity has an address besides the channel
+            address = addresses[0] if addresses else channel
+            rows[channel_prefix(0, channel) + int(number).to_bytes(8)] = encode(((kind, body), "", address, 0))
         own.update(_own_entries(name, value, values))
     return rows | {OWN + name.encode(): encode(value) for name, value in own.items()}
 

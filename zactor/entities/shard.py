@@ -46,7 +46,7 @@ from zactor.message import Message, encode
 from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
-    from zactor.entities.host import EntityHost
+    from zactor.entities.runtime import EntityRuntime
 
 WAITING_MAX = 50_000
 """Messages that wait for the disk or for the commit. Routers keep further ones."""
@@ -88,15 +88,15 @@ class ShardParked(ParkedMessages):
 class Shard:
     """One shard, and the owner of its `shell`. `entries` are its own rows."""
 
-    def __init__(self, host: EntityHost, store: ShardStore) -> None:
-        self.host = host
+    def __init__(self, runtime: EntityRuntime, store: ShardStore) -> None:
+        self.runtime = runtime
         self.store = store
-        self.cell = host.cell
-        self._kernel: RuntimeKernel = host.cell.kernel
-        self.node = host.node
-        self.title = f"a shard of {host.node}" if host.is_keyed else host.node
+        self.cell = runtime.cell
+        self._kernel: RuntimeKernel = runtime.cell.kernel
+        self.node = runtime.node
+        self.title = f"a shard of {runtime.node}" if runtime.is_keyed else runtime.node
         self.entries = Entries({})
-        self.shell: DurableShell = DurableShell(host.cell, self, self.entries, host.outboxes.receivers)
+        self.shell: DurableShell = DurableShell(runtime.cell, self, self.entries, runtime.outboxes.receivers)
         self.commits: CommitQueue = self.shell.commits
         self.timers: ShardTimers = ShardTimers(self)
         self.outboxes: ShardOutboxes = ShardOutboxes(self)
@@ -104,24 +104,24 @@ class Shard:
         self.erasures: ShardErasures = ShardErasures(self)
         self.askers: WaitingAskers = WaitingAskers(self)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
-        self.may_try = host.strikes.may_try
+        self.may_try = runtime.strikes.may_try
         self.is_running: bool = True
         self.is_loaded: bool = False
         self.active: int = 0  # the count of its entities in memory
         self.stored: SlotCounter = SlotCounter(self.entries, rows.STORED)  # of entities
         self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
-        self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=host.is_keyed)
+        self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=runtime.is_keyed)
         self.start: KeylessStart = KeylessStart(self)
         self._changes: RowChanges = {}
-        self._size = 0  # of these
+        self._size = 0  # the bytes of the changes
         self._waiting: deque[DurableRequest] = deque()
-        self._stepped: dict[Entity, None] = {}
+        self._in_this_turn: dict[Entity, None] = {}
         self._cursor = rows.OWN
         self._fetches = 0
         self._fetched: list[Callable[[], None]] = []
         self._is_writing_soon = False
 
-    # --- its term
+    # --- the term
     def _load(self) -> None:
         """Read its own rows. Raises `NotCached`, and goes on from there when it is called again."""
         values = self.entries.values
@@ -132,7 +132,7 @@ class Shard:
             self._cursor = last_row + b"\0"
         _, version = values.get(CLASS, ("", 0))
         if version > about.version:
-            self.host.refuse(
+            self.runtime.refuse(
                 self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
             )
             return
@@ -140,7 +140,7 @@ class Shard:
         self.outboxes.load()
         if RNG not in values:
             self.entries.put(RNG, (self._kernel.rng(self.cell).getrandbits(63), 0))
-        if version < about.version and (self.host.is_keyed or not version):  # else with the upgrade: see `common.py`
+        if version < about.version and (self.runtime.is_keyed or not version):  # else with the upgrade: see `common.py`
             self.entries.put(CLASS, (self.cell.kind.__name__, about.version))
             self.shell.must_write = bool(version)
         self.stored.load()
@@ -150,8 +150,8 @@ class Shard:
         self.is_loaded = True
         self.erased_steps.load()
         self.erasures.load()
-        if self.host.subscriber is not None:
-            self.host.subscriber.take_over(self)
+        if self.runtime.subscriber is not None:
+            self.runtime.subscriber.take_over(self)
         self.start.soon()
         OldRuns(self).begin()
 
@@ -166,7 +166,7 @@ class Shard:
 
     def wake(self) -> None:
         """Give it a turn soon, from any turn."""
-        self.host.wake(self)
+        self.runtime.wake(self)
 
     @property
     def is_busy(self) -> bool:
@@ -222,7 +222,7 @@ class Shard:
         """Handle a message. Return False if it has to wait, and nothing has happened."""
         mail = request.mail
         numbering = request.numbering
-        if numbering is not None and self.host.strikes.is_in_doubt(numbering.source, numbering.number):
+        if numbering is not None and self.runtime.strikes.is_in_doubt(numbering.source, numbering.number):
             return False
         try:
             if numbering is None:
@@ -247,7 +247,7 @@ class Shard:
             entity = self.entity(request.key)
         except Corrupt:
             return
-        mail = self.host.feed(entity, request.message, request.mail.root, request.mail.cause)
+        mail = self.runtime.feed(entity, request.message, request.mail.root, request.mail.cause)
         if not entity.is_ready() and self._kernel.run_for(mail, entity.open) is not None:
             self.start.again_later()
             return
@@ -281,45 +281,46 @@ class Shard:
     # --- entities
     def entity(self, key: str) -> Entity:
         """Return an entity for a message, until `leave`. Raises `NotCached` and `Corrupt`."""
-        host = self.host
-        entity = host.active.get(key)
+        runtime = self.runtime
+        entity = runtime.active.get(key)
         if entity is None:
             head = rows.head_of(key)
             try:
                 found = self.store.scan(head, head + rows.END, ALL)
             except Corrupt as error:
-                raise Corrupt(f"{host.node}{key and ':'}{key} cannot be read: {error}") from None
-            entity = host.active[key] = Entity(self, key, found)
-            host.size += entity.size
+                raise Corrupt(f"{runtime.node}{key and ':'}{key} cannot be read: {error}") from None
+            entity = Entity(self, key, found)
+            runtime.active[key] = entity
+            runtime.size += entity.size
             self.active += 1
         else:
-            host.active.move_to_end(key)
-        host.current = entity
+            runtime.active.move_to_end(key)
+        runtime.current = entity
         entity.may_refuse = False
         return entity
 
     activate = entity
 
-    def stepped(self, entity: Entity) -> None:
+    def note_transaction(self, entity: Entity) -> None:
         """Note that an entity with an `on_turn_end` handles a message in this turn."""
-        self._stepped[entity] = None
+        self._in_this_turn[entity] = None
 
     def leave(self) -> None:
         """Note that the current entity is done with its message. One that is not stored leaves nothing."""
-        host = self.host
-        entity = host.current
-        host.current = None
+        runtime = self.runtime
+        entity = runtime.current
+        runtime.current = None
         if entity is not None:
-            host.strikes.has_ended()
+            runtime.strikes.has_ended()
             if entity.record <= self.commits.committed and not entity.is_stored:
-                host.passivate(entity)
+                runtime.passivate(entity)
 
     def prefetch(self, keys: Iterable[str]) -> None:
         """Begin to read the rows of entities that will be needed."""
         for key in islice(keys, TURN_MAX):
             head = rows.head_of(key)
             try:
-                if key not in self.host.active:
+                if key not in self.runtime.active:
                     self.store.scan(head, head + rows.END, ALL)
             except NotCached as miss:
                 self.fetch(miss, None)
@@ -353,11 +354,11 @@ class Shard:
     def key_of(self, address: str) -> str | None:
         """Return the key of an address if its entity is in this shard."""
         node, _, key = address.partition(":")
-        return key if node == self.node and self.host.shard_of(key) == self.store.shard else None
+        return key if node == self.node and self.runtime.shard_of(key) == self.store.shard else None
 
     def sender(self, name: str) -> Cell:
         """Return the cell in whose name the messages of an entity leave."""
-        return self.host.sender(name)
+        return self.runtime.sender(name)
 
     def outbox_log(self, slot: int, target: str) -> ChannelRows:
         """Return the place for the messages from a slot to a receiver."""
@@ -386,12 +387,12 @@ class Shard:
     @property
     def strike_reason(self) -> str:
         """The reason that is shown for a message with too many strikes."""
-        how = "killed or blocked" if self.host.sharding.copies > 1 else "killed"
+        how = "killed or blocked" if self.runtime.sharding.copies > 1 else "killed"
         return f"it {how} its process twice"
 
     def note(self, event: str) -> None:
         """Count an event, such as a message that came again, and log its first time."""
-        self.host.note(event)
+        self.runtime.note(event)
 
     # --- records, and what waits for them
     def put(self, row: bytes, value: bytes | None) -> None:
@@ -418,7 +419,8 @@ class Shard:
 
     def _write_now(self, _wait: object) -> None:
         self._is_writing_soon = False
-        self.shell.must_write |= bool(self._changes)
+        if self._changes:
+            self.shell.must_write = True
         self.wake()
 
     def end_turn(self) -> None:
@@ -426,9 +428,9 @@ class Shard:
         self._release()
         if not self._fetches:
             self._go_on()
-        if not self.is_running or not self.is_loaded or self.host.interruption:
+        if not self.is_running or not self.is_loaded or self.runtime.interruption:
             return
-        if self._stepped:
+        if self._in_this_turn:
             self._call_turn_ends()
         shell = self.shell
         if shell.delivery.due:  # before the record: it may take messages for a plain actor out of their outbox
@@ -451,7 +453,7 @@ class Shard:
             except NotCached as miss:
                 self.fetch(miss, None)
             except Corrupt as error:
-                self.host.refuse(self, str(error))
+                self.runtime.refuse(self, str(error))
         if self._waiting:
             self._work_off()
         if self.timers.is_due and not self.cell.is_closed:
@@ -460,11 +462,11 @@ class Shard:
             self.store.release()
 
     def _call_turn_ends(self) -> None:
-        stepped = self._stepped
-        self._stepped = {}
-        for entity in stepped:
-            if self.host.active.get(entity.key) is entity:
-                self.host.current = entity
+        entities = self._in_this_turn
+        self._in_this_turn = {}
+        for entity in entities:
+            if self.runtime.active.get(entity.key) is entity:
+                self.runtime.current = entity
                 entity.end_turn()
                 self.leave()
 
@@ -498,7 +500,7 @@ class Shard:
         turns = self.commits.turns
         if not turns or not turns[0].is_committed:
             return
-        self.host.answers.release(self.commits.take_committed(), shell.answer)
+        self.runtime.answers.release(self.commits.take_committed(), shell.answer)
         if shell.delivery.due:
             shell.delivery.flush()
         if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):

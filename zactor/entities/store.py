@@ -1,8 +1,10 @@
-"""The boundary between the shards that run users' code, and the copies that keep their rows.
+"""The boundary between the shards, which run users' code, and the copies, which keep the rows.
 
-A process of a keyed node is one cell, whose runtime is the `ShardHost`. Its child `shards`, of the kind `PLACEMENT`,
-starts the copies. A copy that leads gives the host a `ShardStore`. Both sides call each other directly, in the turn of
-either: so a call only notes what is to be done, and `wake` gives its own actor a turn.
+A process of a keyed node is one cell with a `ShardRuntime`. The cell's child `shards`, of the kind `PLACEMENT`, starts
+the copies. A copy that leads gives the runtime a `ShardStore` for one term.
+
+Messages between the two sides would cost a turn for each read. So the sides call each other directly, and a call runs
+in the caller's turn. The callee therefore only notes the work, and uses `wake` to get a turn for doing the work.
 """
 
 from __future__ import annotations
@@ -17,10 +19,10 @@ from zactor.kernel.addresses import Sharding
 from zactor.world import Recordings
 
 PLACEMENT = "entities.placement"
-"""The kind of the child that starts, moves and repairs the copies of a process. It has no settings and no links.
+"""The kind of the child that starts, moves and repairs the copies of a process, without settings or links.
 
-Each message that it handles and whose wire name begins with `zactor.` can be asked of its parent, which passes it on.
-The parent shows its `status` and its `early_warnings`. It and its children are not recorded.
+The parent passes on each of the placement's messages whose wire name begins with `zactor.`, and shows the placement's
+`status` and `early_warnings`. The placement and the copies are not recorded.
 """
 
 PLACEMENT_NAME = "shards"
@@ -29,18 +31,23 @@ HEARTBEAT_NS = 200_000_000
 ELECTION_TIMEOUT_NS = 1_000_000_000
 
 ENTITY = b"e"
-"""The first byte of the rows of entities. A shard cannot run without its other rows, so a file has those twice."""
+"""The first byte of the rows of entities.
+
+A shard cannot run without the other rows, which a file therefore has twice.
+"""
 
 CLEAR = b"\0"
-"""The first byte of a change that removes all rows of the entity whose head follows. It has no value, and counts before
-the other changes of its record."""
+"""The first byte of a change that removes all rows of the entity whose head follows.
+
+Such a change has no value, and is applied before the other changes of the record.
+"""
 
 RowChanges: TypeAlias = dict[bytes, bytes | None]
-"""New values by their keys. None removes a row, which need not exist."""
+"""New values by row key. None removes a row, which need not exist."""
 
 
 class Residue(IntEnum):
-    """Says whether the files of a copy have bytes of erased entities, and how soon a merge has to remove them."""
+    """Says whether the files of a copy have bytes of erased entities, and how soon a merge has to come."""
 
     NONE = 0
     ERASED = 1  # within a part of `erase_within`
@@ -53,7 +60,7 @@ MERGE_REQUESTS = {Residue.ERASED: b"\1erased", Residue.OVERDUE: b"\1overdue", Re
 
 
 class NotCached(Exception):
-    """The rows are on the disk. Its arguments are for `ShardStore.fetch`."""
+    """A scan needs rows that are only on the disk. Give this exception to `ShardStore.fetch`, and scan again."""
 
 
 class DamagedRows(Corrupt):
@@ -69,7 +76,10 @@ DamagedRows.wire = Corrupt.wire  # other processes get only the text
 
 
 class ShardStore(Protocol):
-    """The rows of one shard, for one term in which this process leads it. After `ShardHost.end` no `done` is called."""
+    """The rows of one shard, for one term in which this process leads.
+
+    After `ShardRuntime.end`, the store calls no `done`.
+    """
 
     shard: int
     term: int
@@ -80,24 +90,25 @@ class ShardStore(Protocol):
 
     @property
     def committed_index(self) -> int:
-        """The entry of the log up to which `scan` shows all."""
+        """The last entry of the log whose changes `scan` shows."""
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return the first `limit` committed rows from `start` up to before `end`, in order. It never waits.
+        """Return the first `limit` committed rows from `start` up to before `end`, in order, without waiting.
 
-        Raises `NotCached`, and `Corrupt` if a block that it needs is damaged.
+        Raises `NotCached`, and `Corrupt` if a needed block is damaged.
         """
 
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
-        """Read what a `scan` has missed, and keep it until `release`. The next `scan` may miss other blocks."""
+        """Load the blocks that a `scan` has missed, until `release`. The next `scan` may miss other blocks."""
 
     def release(self) -> None:
         """Free the blocks that were fetched."""
 
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
-        """Commit a record of any size, wholly or not at all. `done` is called when `scan` shows it, in order.
+        """Commit a record of any size, wholly or not at all. Call `done` when `scan` shows the changes.
 
-        No record is committed unless all before it are. One that cannot be committed ends the term.
+        Records are committed in order. A record that cannot be committed ends the term, since later records build on
+        it.
         """
 
     def confirm(self, done: Callable[[], None]) -> None:
@@ -107,50 +118,50 @@ class ShardStore(Protocol):
         """End the term soon, and let another copy lead if there is one: the shard cannot run here."""
 
 
-class ShardHost(Protocol):
+class ShardRuntime(Protocol):
     """The runtime of one process of a keyed node, or of a node with copies."""
 
     name: str
-    """Of its instance: `carts/1`, or `carts` without replicas."""
+    """The name of the instance: `carts/1`, or `carts` without replicas."""
     node: str
     sharding: Sharding
     is_keyed: bool
     version: int
-    """Of the users' class. A shard that has run with one version refuses a lower one, by `hand_over`."""
+    """The version of the user's class. A shard that has run with a higher version is handed over."""
     snapshot_bytes: int
-    """Bytes of a journal after which it is merged, at least."""
+    """The least size of a journal at which a merge begins."""
     troubles: dict[int, str]
-    """By shard: why it has no leader, with the missing processes. The placement writes it, and callers get it."""
+    """The reason why a shard has no leader, by shard. The placement writes the reasons, and routers show them."""
 
     def instances(self) -> list[str]:
-        """Return the instances of the node by the newest address book, in the order of their numbers."""
+        """Return the instances of the node by the newest address book, ordered by number."""
 
     def on_instances(self, function: Callable[[], None]) -> None:
         """Have a function called whenever `instances` has changed."""
 
     def begin(self, store: ShardStore) -> None:
-        """Run a shard: this process leads it, and has applied all that was committed before."""
+        """Run a shard. The copy in this process leads, and has applied all committed entries."""
 
     def end(self, store: ShardStore, because: str) -> None:
-        """Discard a shard, with all that it has not committed. Call this before its rows change by another leader."""
+        """Discard a shard with all uncommitted changes. Call this before another leader's entries change the rows."""
 
     def may_hand_over(self, number: int) -> bool:
-        """Let the running steps of a shard end, and return whether they have. Ask again until the shard has gone."""
+        """Let the running steps of a shard end, and return whether all have. Ask again until the shard has gone."""
 
     def counts(self) -> dict[int, tuple[int, int]]:
         """Return the active and the stored entities of each shard that runs here."""
 
 
-def host_of(actor: Actor) -> ShardHost:
-    """Return the host above a placement or a copy."""
+def runtime_of(actor: Actor) -> ShardRuntime:
+    """Return the runtime above a placement or a copy."""
     cell = actor._cell
     while cell.parent is not None:
         cell = cell.parent
-    return cast("ShardHost", cell.durable)
+    return cast("ShardRuntime", cell.durable)
 
 
 def busy_with(actor: Actor, instance: str) -> str:
-    """Return what holds the loop of another instance's process, if that is busy and keeps its shards; else ""."""
+    """Return the work that holds up the loop of another instance, if that instance keeps its shards; else ""."""
     peers = actor._cell.kernel.peers
     sign = peers.busy.sign_of(peers.process_of(instance))
     return sign.because if sign is not None and sign.keeps_shards else ""
@@ -162,7 +173,7 @@ def recordings_of(actor: Actor) -> Recordings | None:
 
 
 def wake(actor: Actor, function: Callable[[], None] | None = None) -> None:
-    """Give an actor a turn soon, from the turn of another one. It calls `function`, and then `on_turn_end`."""
+    """Give an actor a turn soon, from the turn of another actor. That turn calls `function`, then `on_turn_end`."""
     cell = actor._cell
     wait = cell.kernel.waits.wait(cell)
     wait.notify = lambda _wait: None if function is None else function()

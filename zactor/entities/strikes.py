@@ -23,7 +23,7 @@ from zactor.message import Ref
 from zactor.world import Map
 
 if TYPE_CHECKING:
-    from zactor.entities.host import EntityHost
+    from zactor.entities.runtime import EntityRuntime
 
 STRIKE = struct.Struct("<IQ")
 """The checksum of a message's source, and its number."""
@@ -31,8 +31,12 @@ STRIKE = struct.Struct("<IQ")
 KEPT = 64
 """Strikes that a process remembers."""
 
-TELL_NS, DOUBT_NS, PAUSE_NS = 500_000_000, 5_000_000_000, 50_000_000
-"""How long a process that starts waits for the others; how long a leader does; the pause between two attempts."""
+TELL_NS = 500_000_000
+"""The longest wait of a starting process for the others to hear of a new strike."""
+DOUBT_NS = 5_000_000_000
+"""The longest wait of a leader for the strikes of the other processes."""
+PAUSE_NS = 50_000_000
+"""The pause between two attempts to reach a process."""
 
 _MARKER_OFFSET = -CRASH_MARKER.size
 
@@ -40,9 +44,9 @@ _MARKER_OFFSET = -CRASH_MARKER.size
 class Strikes:
     """The strikes that one process knows of. `crash_marker` is for the message whose handler runs."""
 
-    def __init__(self, host: EntityHost) -> None:
-        self._host = host
-        self._kernel: RuntimeKernel = host.cell.kernel
+    def __init__(self, runtime: EntityRuntime) -> None:
+        self._runtime = runtime
+        self._kernel: RuntimeKernel = runtime.cell.kernel
         self.crash_marker: Any = bytearray(CRASH_MARKER.size)
         self._file: Any = bytearray(KEPT * STRIKE.size + CRASH_MARKER.size)
         self._by_process: dict[str, tuple[Suspect, ...]] = {}
@@ -54,7 +58,7 @@ class Strikes:
 
     async def start(self) -> None:
         """Read the file. After a death in a handler, tell the others."""
-        cell = self._host.cell
+        cell = self._runtime.cell
         while True:
             try:
                 self._file = await self._kernel.waits.operate(cell, Map(cell.folder, "@slate", len(self._file)), None)
@@ -65,8 +69,8 @@ class Strikes:
         has_died = bool(self._file[-1])
         if has_died:
             self._add()
-            self._kernel.log("warning", cell, "died_in_handler", {"actor": self._host.node})
-        self._learn(self._host.name, self._own())
+            self._kernel.log("warning", cell, "died_in_handler", {"actor": self._runtime.node})
+        self._learn(self._runtime.name, self._own())
         for name, asked in [(name, self._ask(name, TELL_NS)) for name in self._others() if has_died]:
             try:
                 self._learn(name, await asked)
@@ -74,7 +78,8 @@ class Strikes:
                 continue
 
     def _own(self) -> tuple[Suspect, ...]:
-        return tuple(each for each in STRIKE.iter_unpack(bytes(self._file[: KEPT * STRIKE.size])) if each[1])
+        places = STRIKE.iter_unpack(bytes(self._file[: KEPT * STRIKE.size]))
+        return tuple((checksum, number) for checksum, number in places if number)
 
     def _add(self) -> None:
         """Count a strike against the message on the marker."""
@@ -83,11 +88,11 @@ class Strikes:
         self._file[-1] = 0
 
     def _others(self) -> list[str]:
-        host = self._host
-        return [name for name in host.instances() if name != host.name] if host.sharding.copies > 1 else []
+        runtime = self._runtime
+        return [name for name in runtime.instances() if name != runtime.name] if runtime.sharding.copies > 1 else []
 
     def _ask(self, name: str, timeout_ns: int) -> Awaitable[tuple[Suspect, ...]]:
-        return self._kernel.ask(self._host.cell, Ref(name), ShareStrikes(strikes=self._own()), timeout_ns)
+        return self._kernel.ask(self._runtime.cell, Ref(name), ShareStrikes(strikes=self._own()), timeout_ns)
 
     def _learn(self, name: str, strikes: tuple[Suspect, ...]) -> None:
         self._by_process[name] = strikes
@@ -118,19 +123,19 @@ class Strikes:
 
     def _heard(self, name: str, suspect: Suspect, until_ns: int, asked: Wait) -> None:
         if asked.error is not None and self._kernel.now_ns + PAUSE_NS < until_ns:
-            pause = self._kernel.waits.sleep(self._host.cell, PAUSE_NS)
+            pause = self._kernel.waits.sleep(self._runtime.cell, PAUSE_NS)
             pause.notify = partial(self._inquire, name, suspect, until_ns)
             return
         if asked.error is None:
             self._learn(name, asked.value)
         self._doubts[suspect] -= 1
-        self._host.wake_all()
+        self._runtime.wake_all()
 
     def may_try(self, source: str, number: int) -> bool:
         """Write a message on the marker, unless it has killed or blocked processes too often."""
         if not self._counter.may_try(source, number or 1):  # in the file, the number 0 is an empty place
             return False
-        if self._host.sharding.copies > 1:
+        if self._runtime.sharding.copies > 1:
             self._began_ns = self._kernel.world.now_ns()
         return True
 
@@ -142,7 +147,7 @@ class Strikes:
         if self._counter.counts and (self._checksum, number) in self._counter.counts:
             return False
         CRASH_MARKER.pack_into(self.crash_marker, _MARKER_OFFSET, 0, self._checksum, number, 1)
-        if self._host.sharding.copies > 1:
+        if self._runtime.sharding.copies > 1:
             self._began_ns = self._kernel.world.now_ns()
         return True
 
@@ -152,6 +157,6 @@ class Strikes:
         self._began_ns = 0
         if began_ns and self._kernel.world.now_ns() - began_ns > ELECTION_TIMEOUT_NS:
             self._add()
-            self._learn(self._host.name, self._own())
+            self._learn(self._runtime.name, self._own())
             for name in self._others():
                 self._ask(name, TELL_NS)

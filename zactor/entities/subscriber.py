@@ -23,7 +23,7 @@ from zactor.kernel.cell import NOTHING, Mail, Wait, sender_name
 from zactor.message import Ref, detached
 
 if TYPE_CHECKING:
-    from zactor.entities.host import EntityHost
+    from zactor.entities.runtime import EntityRuntime
     from zactor.entities.shard import Shard
 
 REMEMBERED_SIZE_MAX = 16 << 20
@@ -45,8 +45,8 @@ class _Publication(NamedTuple):
 class CopiedSubscriber:
     """The published messages that one process of a node has got."""
 
-    def __init__(self, host: EntityHost) -> None:
-        self._host = host
+    def __init__(self, runtime: EntityRuntime) -> None:
+        self._runtime = runtime
         self._remembered: deque[_Publication] = deque()
         self._size = 0
         self._forgotten: dict[str, Mail] = {}  # by publisher: the last message that is no longer remembered
@@ -58,25 +58,25 @@ class CopiedSubscriber:
         publication = _Publication(mail, handler)
         self._remembered.append(publication)
         self._size += mail.size
-        while len(self._remembered) > self._host.cell.capacity or self._size > REMEMBERED_SIZE_MAX:
+        while len(self._remembered) > self._runtime.cell.capacity or self._size > REMEMBERED_SIZE_MAX:
             oldest = self._remembered.popleft().mail
             self._size -= oldest.size
             self._forgotten[sender_name(oldest) or ""] = oldest
-        shard = self._host.shards.get(0)
+        shard = self._runtime.shards.get(0)
         if shard is None or shard is not self._handling:
             return
-        if shard.backlog < self._host.cell.capacity:
-            self._host.give(shard, _request(publication))
+        if shard.backlog < self._runtime.cell.capacity:
+            self._runtime.give(shard, _request(publication))
         else:  # as for any subscriber whose mailbox is full
-            kernel = self._host.cell.kernel
+            kernel = self._runtime.cell.kernel
             kernel.handled -= 1
-            kernel.dead_letter("full", mail, self._host.node)
+            kernel.dead_letter("full", mail, self._runtime.node)
 
     def take_over(self, shard: Shard) -> None:
         """Give a new leader the messages that no leader before it has committed."""
         taken = shard.shell.receiving.publications.last_taken()
-        peers = self._host.cell.kernel.peers
-        others = [name for name in self._host.instances() if name != self._host.name]
+        peers = self._runtime.cell.kernel.peers
+        others = [name for name in self._runtime.instances() if name != self._runtime.name]
         running = [name for name in others if peers.runs(peers.process_of(name))]
         if running and self._may_lack_messages(taken):
             self._ask_next(shard, ListPublished(taken=taken), running, set())
@@ -91,8 +91,8 @@ class CopiedSubscriber:
 
     def _may_lack_messages(self, taken: Mapping[str, int]) -> bool:
         """Return whether this process may have subscribed only after the last message that was taken."""
-        kernel = self._host.cell.kernel
-        if not any(subscriber == self._host.name for _, subscriber in kernel.subscribing.feeds):
+        kernel = self._runtime.cell.kernel
+        if not any(subscriber == self._runtime.name for _, subscriber in kernel.subscribing.feeds):
             return False
         if not taken:
             return kernel.incarnation > 1
@@ -106,7 +106,7 @@ class CopiedSubscriber:
 
     def _ask_next(self, shard: Shard, question: ListPublished, others: list[str], theirs: set[tuple[str, int]]) -> None:
         """Collect the lists of the other processes in `theirs`, one after the other, and then decide."""
-        cell = self._host.cell
+        cell = self._runtime.cell
         kernel = cell.kernel
 
         def on_answer(asked: Wait) -> None:
@@ -123,25 +123,27 @@ class CopiedSubscriber:
     def _decide(self, shard: Shard, theirs: set[tuple[str, int]]) -> None:
         if not shard.is_running:
             return
-        cell = self._host.cell
+        cell = self._runtime.cell
         lacking = Counter(self._lacking(sorted(theirs)))
         if lacking and not self._has_handed_over:
             self._has_handed_over = True
             shard.store.hand_over("another copy has messages that were published while this process was down")
             return
         for publisher, count in lacking.items():
-            because = f"at least {count:,} came while {self._host.name} was down, and no copy that has them could lead"
+            because = (
+                f"at least {count:,} came while {self._runtime.name} was down, and no copy that has them could lead"
+            )
             cell.kernel.log("error", cell, "published_missed", {"publisher": publisher, "because": because})
         self._begin(shard)
 
     def _begin(self, shard: Shard) -> None:
         self._handling = shard
         publications = shard.shell.receiving.publications
-        cell = self._host.cell
+        cell = self._runtime.cell
         for publisher, mail in self._forgotten.items():
             if publications.is_new(mail):
                 amount = f"{cell.capacity:,} messages or {REMEMBERED_SIZE_MAX >> 20} MiB"
-                because = f"more than {amount} came that no leader of {self._host.node} has handled"
+                because = f"more than {amount} came that no leader of {self._runtime.node} has handled"
                 cell.kernel.log("error", cell, "published_missed", {"publisher": publisher, "because": because})
         self._forgotten = {}
         shard.take_again(_request(each) for each in self._remembered if publications.is_new(each.mail))

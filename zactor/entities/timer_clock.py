@@ -14,9 +14,11 @@ class TimerClock:
     """The offsets of the wall clock from the steady clock that one process has seen. `offset_ns` is the last one."""
 
     def __init__(self, offset_ns: int) -> None:
-        self.offset_ns = self.highest_ns = self._lowest_ns = offset_ns
-        self.setbacks = 0  # counts the steps back
-        self._peak_ns = offset_ns  # the highest offset since the last step back
+        self.offset_ns = offset_ns
+        self.highest_ns = offset_ns
+        self._lowest_ns = offset_ns
+        self.setbacks = 0  # counts the jumps back
+        self._peak_ns = offset_ns  # the highest offset since the last jump back
 
     def observe(self, offset_ns: int) -> None:
         """Take a new reading."""
@@ -37,7 +39,7 @@ class TimerClock:
             self.setbacks += 1
 
     @property
-    def was_stepped(self) -> bool:
+    def has_jumped(self) -> bool:
         """Whether the two clocks have ever disagreed about the time that has passed."""
         return self.highest_ns - self._lowest_ns > SKEW_NS
 

@@ -102,9 +102,14 @@ class ShardTimers:
             self.is_due = True
         if row < self._cursor:
             self._next[row] = value
-            self.is_due |= not self._alarms or rows.parse_due(row)[0] - clock.offset_ns < self._alarms[-1]
+            if self._alarms:
+                due_ns, _, _ = rows.parse_due(row)
+                if due_ns - clock.offset_ns < self._alarms[-1]:
+                    self.is_due = True
+            else:
+                self.is_due = True
             if len(self._next) > 2 * PAGE:
-                self._cursor = self._next.popitem()[0]
+                self._cursor, _ = self._next.popitem()
 
     def _remove(self, row: bytes) -> None:
         self._shard.put(row, None)
@@ -141,17 +146,17 @@ class ShardTimers:
     def _fire(self, row: bytes, value: bytes) -> bool:
         """Handle the first timer. Return False if it is not due. Raises `NotCached`."""
         shard = self._shard
-        (due_ns, key, number) = rows.parse_due(row)
+        due_ns, key, number = rows.parse_due(row)
         if due_ns > self._now_ns:
             self._set_alarm(due_ns)
             return False
-        if shard.host.strikes.is_in_doubt(f"{key} {number}", due_ns):
+        if shard.runtime.strikes.is_in_doubt(f"{key} {number}", due_ns):
             self.is_due = True  # the shard gets a turn when that has ended
             return False
         try:
             pause_ns = self._handle(shard.entity(key), number, due_ns, decode_any(value))
         except Corrupt as error:
-            shard.host.note("timer_postponed", key=key, because=str(error))
+            shard.runtime.note("timer_postponed", key=key, because=str(error))
             pause_ns = FAILED_NS
         finally:
             shard.leave()
@@ -169,16 +174,16 @@ class ShardTimers:
         if own_ns is None or own_ns > due_ns:
             return 0
         timer = Timer(*entity.entries.values[name])
-        if self._clock.was_stepped and (self._steady_left_ns(timer) or 0) > SKEW_NS:
+        if self._clock.has_jumped and (self._steady_left_ns(timer) or 0) > SKEW_NS:
             self._correct(entity, number, root)
             return 0
-        mail = shard.host.feed(entity, entity.entries.opaque(timer.kept), root)
+        mail = shard.runtime.feed(entity, entity.entries.opaque(timer.kept), root)
         return self._kernel.run_for(mail, self._run, entity, timer, number, due_ns)
 
     def _run(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
         shard = self._shard
         name = f"{TIMER}{number}"
-        is_tried = shard.host.strikes.may_try(f"{entity.key} {number}", due_ns)
+        is_tried = shard.runtime.strikes.may_try(f"{entity.key} {number}", due_ns)
         if is_tried and entity.open() is not None:
             return FAILED_NS
         if not is_tried:
@@ -186,14 +191,14 @@ class ShardTimers:
             entity.entries.drop(name)
             return self._park(entity, timer, None)
         if rows.due_of(entity.entries.values.get(name)) != timer.due_ns:
-            shard.host.strikes.crash_marker[-1] = 0
+            shard.runtime.strikes.crash_marker[-1] = 0
             return 0  # its new code has changed the timer
         timer = entity.timers.take(number)
         entity.may_refuse = True
         try:
             entity.handle_kept(timer.kept, entity.name)
         except Failure as failure:
-            shard.host.strikes.crash_marker[-1] = 0
+            shard.runtime.strikes.crash_marker[-1] = 0
             entity.close()
             shard.start.soon()
             if isinstance(failure, NoRoom):
@@ -214,7 +219,7 @@ class ShardTimers:
         entity.save()
         return 0
 
-    # --- after a step of the wall clock
+    # --- after a jump of the wall clock
     def _steady_left_ns(self, timer: Timer) -> int | None:
         """Return the time until a timer is due by the steady clock, or None if it was set by another clock."""
         if not timer.steady_due_ns or timer.boot != self._kernel.boot:
@@ -251,7 +256,7 @@ class ShardTimers:
                 self._maybe_late += found
                 continue
             row, value = self._maybe_late[0]
-            due_ns = rows.parse_due(row)[0]
+            due_ns, _, _ = rows.parse_due(row)
             if due_ns > self._now_ns + clock.lead_ns:
                 self._set_alarm(due_ns - clock.lead_ns)
                 return True
@@ -261,7 +266,7 @@ class ShardTimers:
 
     def _correct_row(self, row: bytes, value: bytes) -> None:
         shard = self._shard
-        (due_ns, key, number) = rows.parse_due(row)
+        due_ns, key, number = rows.parse_due(row)
         try:
             entity = shard.entity(key)
             own_ns = rows.due_of(entity.entries.values.get(f"{TIMER}{number}"))

@@ -19,6 +19,7 @@ from zactor.debug.whatif import WhatIfEffect, log_text
 from zactor.durability.durable_asks import unwrapped, wrapped
 from zactor.durability.entries import TIMER
 from zactor.durability.step_jobs import StepEnded, StepJob
+from zactor.durability.timers import Timer
 from zactor.entities.entity import Entity
 from zactor.entities.replay import EntityReplay
 from zactor.errors import UserError
@@ -45,7 +46,7 @@ def find_input(stays: list[EntityStay], message: str) -> tuple[EntityStay, Entit
         for each in reversed(stay.inputs):
             wire = wire_of(each)
             ids = (each.id, each.cause) if each.ask else (each.id,)
-            if wire and message in (wire, wire.rpartition(".")[2], *map(format_id, ids)):
+            if wire and message in (wire, _short_name(wire), *map(format_id, ids)):
                 return stay, each
     return None
 
@@ -59,10 +60,11 @@ class EntityWhatIf(EntityReplay):
         self._change = change
         self.number = wanted.id
         self._is_opening = False
-        self._last: Any = None  # its entity, which a difference drops
+        self._last: Entity | None = None  # a difference drops `_entity`, but the outcome shows the state
         self._calls: dict[str, str] = {}  # the steps of this handler, by their keys
         self.effects: list[WhatIfEffect] = []
-        self.changed = self.ended = ""
+        self.changed = ""
+        self.ended = ""
 
     def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
         """Run to the end. `stopped_at` of the outcome is the state that the entity has then."""
@@ -91,9 +93,9 @@ class EntityWhatIf(EntityReplay):
         message: Any = super()._message(each)
         entity = self._entity
         if self.changed and (timer := entity.entries.values.get(f"{TIMER}{each.timer}")):
-            return read_message(entity.cell, entity.entries.opaque(timer[2]))
+            return read_message(entity.cell, entity.entries.opaque(Timer(*timer).kept))
         if self.changed and message.__class__ is StepEnded:
-            return StepEnded(**msgspec.structs.asdict(message) | {"key": self._present_key(message.key)})  # type: ignore[arg-type]
+            return StepEnded(**msgspec.structs.asdict(message) | {"key": self._present_step_key(message.key)})  # type: ignore[arg-type]
         if each is not self._wanted:
             return message  # type: ignore[no-any-return]
         is_wrapped = each.wire in ENVELOPES
@@ -103,7 +105,7 @@ class EntityWhatIf(EntityReplay):
         self.changed = text_of(own)
         return msgspec.structs.replace(message, message=wrapped(own)) if is_wrapped else own
 
-    def _present_key(self, recorded: str) -> str:
+    def _present_step_key(self, recorded: str) -> str:
         """Return the key of the step at the place of a recorded one. The key's middle follows the arguments."""
         same_place = (key for key in self._calls if (key[:20], key[28:]) == (recorded[:20], recorded[28:]))
         return recorded if recorded in self._calls else next(same_place, recorded)
@@ -125,7 +127,7 @@ class EntityWhatIf(EntityReplay):
         if not self.changed:
             super().done(entity)
             return
-        deeds = self.take_deeds()
+        deeds = [Deed(*fields) for fields in self.take_deeds()]
         left = [each for each in self._input.deeds or () if _is_listed(each)]
         for new in () if self._is_opening else filter(_is_listed, deeds):
             same = next((old for old in left if self._is_same(old, new)), None)
@@ -134,7 +136,7 @@ class EntityWhatIf(EntityReplay):
                 left.remove(old)
             if same is not None or self._input.deeds is None:
                 self._note(self._does(new))
-            elif old is not None and old[0] == "step":
+            elif old is not None and old.sort == "step":
                 self._note(self._does(new), "other values; the entity gets the result for those, if there is one")
             else:
                 self._note(self._does(new), "nothing of the kind" if old is None else self._does(old))
@@ -146,7 +148,7 @@ class EntityWhatIf(EntityReplay):
         if what == "step":
             return f"calls the step {self._calls.get(to, kind)}"
         if what == "tell" and body.__class__ is bytes and (inner := unwrap(kind, body)) is not None:
-            return f"asks {self._text(('tell', to, inner.wire, inner.body)).removeprefix('tell ')}"
+            return f"asks {self._text(Deed('tell', to, inner.wire, inner.body)).removeprefix('tell ')}"
         text = self._text(deed)
         if what in ("answer", "error"):
             return f"{'answers' if what == 'answer' else 'raises'} {text}"
@@ -154,7 +156,7 @@ class EntityWhatIf(EntityReplay):
 
     def _note(self, does: str, recorded: str = "") -> None:
         each = self._input
-        handling = f"{wire_of(each).rpartition('.')[2]} {format_id(each.id)}" if each.wire else ""
+        handling = f"{_short_name(wire_of(each))} {format_id(each.id)}" if each.wire else ""
         self.effects.append(WhatIfEffect(handling, does, recorded))
 
     def _logged(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
@@ -163,15 +165,20 @@ class EntityWhatIf(EntityReplay):
             self._note(log_text(event, {name: value for name, value in fields.items() if name != "key"}))
 
 
+def _short_name(wire: str) -> str:
+    _, _, name = wire.rpartition(".")
+    return name
+
+
 def _is_listed(deed: Deed) -> bool:
     """Return whether a deed is one for people: no digest, no timer of zactor, and no empty answer."""
-    is_own = deed[0] == "timer" and BUILT_IN in deed[2]
+    is_own = deed.sort == "timer" and BUILT_IN in deed.kind
     return (
-        deed[0] not in ("state", "keys", "log", "full", "cancel")
+        deed.sort not in ("state", "keys", "log", "full", "cancel")
         and not is_own
         and deed != ("answer", "", "", encode(None))
     )
 
 
 def _is_alike(old: Deed, new: Deed) -> bool:
-    return (old[0], old[2]) == (new[0], new[2]) or {old[0], new[0]} <= {"answer", "error"}
+    return (old.sort, old.kind) == (new.sort, new.kind) or {old.sort, new.sort} <= {"answer", "error"}

@@ -271,6 +271,7 @@ MOVED = {
     "zactor.replication.verbs": "zactor.replication.commands",
     "zactor.durability.aside": "zactor.durability.parked",
     "zactor.durability.courier": "zactor.durability.delivery",
+    "zactor.entities.host": "zactor.entities.runtime",
     "zactor.entities.receiving": "zactor.durability.receiving",
     "zactor.entities.sessions": "zactor.durability.ordered_sessions",
     "zactor.durability.homes": "zactor.durability.migration",

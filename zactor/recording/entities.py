@@ -4,17 +4,17 @@
 | --- | --- | --- |
 | `carts/1` | `GIVEN` | its settings and links; once in a segment |
 | `carts/1` | `SHARED` | name and content of entries that entities share; once in a segment |
-| `carts:ada` | `OPENED` | host, stamp, time, rng, (`is_new`, `goes_on`), name of shared entries, own entries |
+| `carts:ada` | `OPENED` | instance, stamp, time, rng, (`is_new`, `goes_on`), name of shared entries, own entries |
 | `carts:ada` | `HANDLED`, "timer" | cause, root, sender, wire name, body, id, and (ask, number of the timer, rng) |
 | `carts:ada` | `DID` | the deeds of that handler, or of the start |
 
 A body of None stands in a frame. Without a wire name the input is `on_turn_end`. Readings of clocks are inputs of the
-host, and lie between an input and its deeds.
+instance, and lie between an input and its deeds.
 """
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,10 +27,22 @@ from zactor.recording.values import LostValue
 
 GIVEN, SHARED, OPENED, HANDLED, DID = "given", "shared", "opened", "handled", "did"
 
-Deed: TypeAlias = tuple[str, str, str, Any]
-"""An output of an entity: its sort, its receiver, the kind of its message, and a body or a digest."""
-
 _OVERWRITTEN = LostValue("it was overwritten")
+
+
+class Deed(NamedTuple):
+    """One output of an entity, such as an answer or a told message."""
+
+    sort: str
+    to: str  # the receiver; for other sorts a topic, a log level, or the idempotency key of a step
+    kind: str  # of the message
+    body: Any  # bytes, a digest, a text or None, by the sort
+
+    @property
+    def wire(self) -> str:
+        """The kind without the mark of the message's layout."""
+        wire, _, _ = self.kind.partition(MARK)
+        return wire
 
 
 class EntityInput(msgspec.Struct):
@@ -62,7 +74,7 @@ class EntityStay(msgspec.Struct):
     """
 
     recording: str
-    host: str
+    instance: str
     start: EntityInput
     is_new: bool
     goes_on: bool
@@ -99,7 +111,7 @@ class _StayReader:
         self._place = encode(address[len(address.partition(":")[0]) :])
         self.stays: list[EntityStay] = []
         self.in_frames: dict[int, list[EntityInput]] = {}
-        self._given: dict[str, list[Any]] = {}  # by host
+        self._given: dict[str, list[Any]] = {}  # by instance
         self._shared: dict[str, Any] = {}
         self._running: EntityInput | None = None
 
@@ -111,14 +123,15 @@ class _StayReader:
             self._given.setdefault(name, []).append(values[0])
         elif tag == SHARED:
             self._shared[values[0]] = values[1]
-        elif tag == "clock" and self._running is not None and name == self.stays[-1].host:
+        elif tag == "clock" and self._running is not None and name == self.stays[-1].instance:
             self._running.readings += values
         elif entry[ACTOR] != self._address:
             return
         elif tag == OPENED:
             self._opened(*values)
         elif tag == DID and self._running is not None:
-            self._running.deeds, self._running = [(what, to, kind, body) for what, to, kind, body in values[0]], None
+            self._running.deeds = [Deed(*fields) for fields in values[0]]
+            self._running = None
         elif tag in (HANDLED, "timer") and self.stays:  # else its entries were overwritten
             cause, root, sender, wire, body, number, (ask, timer, rng) = values
             content = _OVERWRITTEN if body is None else body_of(body)
@@ -129,17 +142,19 @@ class _StayReader:
             if wire and body is None:
                 self.in_frames.setdefault(number, []).append(self._running)
 
-    def _opened(self, host: str, stamp: int, now_ns: int, rng: Any, how: list[bool], shared: str, values: Any) -> None:
-        start, given = EntityInput(stamp, now_ns, rng), self._given.get(host, [None])[-1]
+    def _opened(
+        self, instance: str, stamp: int, now_ns: int, rng: Any, how: list[bool], shared: str, values: Any
+    ) -> None:
+        start, given = EntityInput(stamp, now_ns, rng), self._given.get(instance, [None])[-1]
         is_new, goes_on = how[0], how[1] and bool(self.stays)
-        self.stays.append(EntityStay(self._recording, host, start, is_new, goes_on, shared, values, given))
+        self.stays.append(EntityStay(self._recording, instance, start, is_new, goes_on, shared, values, given))
         self._running = start if is_new else None
 
     def complete(self) -> None:
         """Add what entities share. For one at the very beginning of a ring, that stands after it."""
         for stay in self.stays:
             if stay.given is None:
-                stay.given = self._given.get(stay.host, [_OVERWRITTEN])[0]
+                stay.given = self._given.get(stay.instance, [_OVERWRITTEN])[0]
             if stay.shared and not isinstance(stay.values, LostValue):
                 shared = self._shared.get(stay.shared, _OVERWRITTEN)
                 stay.values = shared if isinstance(shared, LostValue) else shared | stay.values

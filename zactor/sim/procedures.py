@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, cast
 
-from zactor.entities.store import ShardHost
+from zactor.entities.store import ShardRuntime
 from zactor.kernel.cell import Cell
 from zactor.replication.logfiles import MEND
 from zactor.replication.member import Member
@@ -394,5 +394,5 @@ def _targets(node: NodeSpec) -> set[str]:
 def _leads(cell: Cell | None) -> bool:
     """Return whether an actor leads its group, or serves a shard."""
     if cell is not None and cell.sharding:
-        return bool(cast("ShardHost", cell.durable).counts())
+        return bool(cast("ShardRuntime", cell.durable).counts())
     return cell is not None and isinstance(cell.actor, Member) and cell.actor.is_serving

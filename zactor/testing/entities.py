@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.entities.host import host_in
 from zactor.entities.messages import PAGE_MAX, CountShard, ListKeys
+from zactor.entities.runtime import runtime_in
 from zactor.kernel.addresses import SLOTS, Sharding, parse_address, shard_of, slots_of
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
@@ -49,7 +49,7 @@ def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> lis
     return [msgspec.structs.replace(one, name=name, sharding=sharding, keyed=is_keyed) for name in names]
 
 
-def _hosts(kernels: Iterable[Kernel], instances: Iterable[Instance]) -> Iterator[Cell]:
+def _runtime_cells(kernels: Iterable[Kernel], instances: Iterable[Instance]) -> Iterator[Cell]:
     names = [each.name for each in instances]
     cells = (kernel.cells.get(name) for kernel in kernels for name in names)
     return (cell for cell in cells if cell is not None and cell.durable is not None)
@@ -57,11 +57,11 @@ def _hosts(kernels: Iterable[Kernel], instances: Iterable[Instance]) -> Iterator
 
 def is_served(kernels: Iterable[Kernel], instances: list[Instance]) -> bool:
     """Return whether each shard of a node has a leader, or the node cannot start."""
-    cells, sharding = list(_hosts(kernels, instances)), instances[0].sharding
+    cells, sharding = list(_runtime_cells(kernels, instances)), instances[0].sharding
     assert sharding, "the node is sharded"
     if len(cells) < len(instances) or any(cell.last_error for cell in cells):
         return True
-    return len({shard for cell in cells for shard in host_in(cell).counts()}) == sharding.shards
+    return len({shard for cell in cells for shard in runtime_in(cell).counts()}) == sharding.shards
 
 
 def leader_of(kernels: Iterable[Kernel], instances: list[Instance], address: str) -> Cell | None:
@@ -69,8 +69,8 @@ def leader_of(kernels: Iterable[Kernel], instances: list[Instance], address: str
     sharding = instances[0].sharding
     assert sharding, "the node is sharded"
     shard = shard_of(parse_address(address)[2], sharding.shards)
-    serving = [cell for cell in _hosts(kernels, instances) if shard in host_in(cell).shards]
-    return max(serving, key=lambda cell: host_in(cell).shards[shard].store.term, default=None)
+    serving = [cell for cell in _runtime_cells(kernels, instances) if shard in runtime_in(cell).shards]
+    return max(serving, key=lambda cell: runtime_in(cell).shards[shard].store.term, default=None)
 
 
 def stored_keys(ask: Callable[[str, Message[Any]], Any], node: str, prefix: str) -> list[str]:

@@ -21,8 +21,8 @@ from zactor.actor import Actor, describe
 from zactor.clients.workflows import RunCalls
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
-from zactor.entities.host import host_in
 from zactor.entities.messages import Activate
+from zactor.entities.runtime import runtime_in
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
@@ -376,7 +376,7 @@ class Stage(RunCalls):
                 raise ValueError(f"{name} is keyed: write {name}:KEY")
             return self._cell(name).actor
         self.ask(name, Activate(), ELECTION_S)
-        return host_in(self._leader(name)).entity(parse_address(name)[1])
+        return runtime_in(self._leader(name)).entity(parse_address(name)[1])
 
     def keys(self, node: Any, *, prefix: str = "") -> list[str]:
         """Return the sorted keys of the stored entities of a node. Raises ValueError if it is not keyed."""

@@ -16,8 +16,8 @@ from zactor.durability.entries import Entries
 from zactor.durability.export import read_copy
 from zactor.durability.journaled import JournaledActor
 from zactor.durability.steps import check_steps
-from zactor.entities.host import host_in
 from zactor.entities.messages import KeyPage, ListKeys, NoSuchEntity
+from zactor.entities.runtime import runtime_in
 from zactor.errors import Refused
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
@@ -107,7 +107,7 @@ def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
 
 def _is_loaded(cell: Cell) -> bool:
     """Return whether a node can take a copy. One with shards first has to load them."""
-    return cell.sharding is None or any(shard.is_loaded for shard in host_in(cell).shards.values())
+    return cell.sharding is None or any(shard.is_loaded for shard in runtime_in(cell).shards.values())
 
 
 def _restore(cell: Cell, key: str, entries: Entries) -> None:
@@ -116,7 +116,7 @@ def _restore(cell: Cell, key: str, entries: Entries) -> None:
         cell.durable.restore(entries)
         check_steps(cell.actor)
         return
-    shards = host_in(cell).shards
+    shards = runtime_in(cell).shards
     try:
         entity = shards[0].entity(key)
         entity.restore(entries)

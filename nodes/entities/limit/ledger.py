@@ -78,7 +78,8 @@ class PermitLedger:
             self._totals.quiet_until_ns = now_ns + QUIET_NS
             self.changes.put(self._totals)
             return ExchangeOutcome(PermitGrants(is_session_known=False), [])
-        ended_count = unused_count = 0
+        ended_count = 0
+        unused_count = 0
         if message.number > holder.row.number:
             ended_count = len(message.ended)
             unused_count = self._apply(holder, message)

@@ -1,4 +1,4 @@
-"""Simulated processes with real placements and copies. Their hosts count up in each shard, and notice what is lost."""
+"""Simulated processes with real placements and copies. Their runtimes count up in each shard, and notice losses."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ class Count(Message[None]):
 
 
 class TrialPlacement(ShardPlacement):
-    def find_host(self):
+    def find_runtime(self):
         return self._cell.parent.actor
 
 
-class CountingHost(Actor):
-    """A `ShardHost`. Each record has the next number of its shard."""
+class CountingRuntime(Actor):
+    """A `ShardRuntime`. Each record has the next number of its shard."""
 
     def on_start(self):
         self.cluster = cluster = self._cell.kernel.cluster
@@ -140,7 +140,7 @@ class Cluster:
 
     def _fill(self, kernel, process):
         kernel.cluster = self
-        kernel.life.add(process.name, Asker if process.name == "operator" else CountingHost)
+        kernel.life.add(process.name, Asker if process.name == "operator" else CountingRuntime)
 
     @property
     def members(self):
@@ -182,9 +182,9 @@ class Cluster:
             assert self.sim.events < EVENTS_MAX, self.events[-20:]
             for name in self.members:
                 each = self.placement(name)
-                if each is not None and each.host.known != each.host.instances():
-                    each.host.known = each.host.instances()
-                    each.host.changed()
+                if each is not None and each.runtime.known != each.runtime.instances():
+                    each.runtime.known = each.runtime.instances()
+                    each.runtime.changed()
 
     def until(self, condition, seconds=30):
         end_ns = self.sim.now_ns + seconds * SECOND_NS

@@ -1,4 +1,4 @@
-"""Copies of one shard as nodes of a stage, each with a host that only keeps and reads rows."""
+"""Copies of one shard as nodes of a stage, each with a runtime that only keeps and reads rows."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Scan(Message[Rows]):
     limit: int = 1 << 30
 
 
-class RowHost:
+class RowRuntime:
     def __init__(self, snapshot_bytes, copies, shards):
         self.snapshot_bytes, self.sharding = snapshot_bytes, Sharding(shards=shards, copies=copies)
         self.store = None
@@ -87,7 +87,7 @@ class HostedReplica(ShardCopy):
     wants_other_leader = ShardCopy.step_down
 
     async def on_start(self):
-        self.host = RowHost(self.merge_bytes, len(self.peers) + 1, self.shards)
+        self.runtime = RowRuntime(self.merge_bytes, len(self.peers) + 1, self.shards)
         self.replica = ShardReplica(self)
         self.condition = SimpleNamespace(flaw="")
         self.placement = SimpleNamespace(note_change=lambda: None)
@@ -110,20 +110,20 @@ class HostedReplica(ShardCopy):
         return await RaftPeer.snapshot_chunk(self, message, envelope)
 
     def _later(self):
-        if self.host.store is None:
+        if self.runtime.store is None:
             raise Refused("it does not lead")
         later = self.later()
-        self.host.laters.add(later)
+        self.runtime.laters.add(later)
         return later
 
     def _reply(self, later, value):
-        self.host.laters.remove(later)
+        self.runtime.laters.remove(later)
         (later.fail if isinstance(value, Failure) else later.reply)(value)
 
     @on
     def keep_rows(self, message: Keep) -> Later[None]:
         later = self._later()
-        self.host.store.keep(message.changes, lambda: self._reply(later, None))
+        self.runtime.store.keep(message.changes, lambda: self._reply(later, None))
         return later
 
     @on
@@ -131,24 +131,24 @@ class HostedReplica(ShardCopy):
         later = self._later()
         for mark in message.marks:
             changes = {b"e%c%d" % (mark, row): bytes([mark]) * message.size for row in range(message.count)}
-            self.host.store.keep(changes, lambda: None)
-        self.host.store.keep({}, lambda: self._reply(later, None))
+            self.runtime.store.keep(changes, lambda: None)
+        self.runtime.store.keep({}, lambda: self._reply(later, None))
         return later
 
     @on
     def scan_rows(self, message: Scan) -> Later[Rows]:
-        later, store = self._later(), self.host.store
+        later, store = self._later(), self.runtime.store
 
         def attempt():
             try:
                 rows = store.scan(message.start, message.end, message.limit)
             except NotCached as miss:
-                self.host.misses += 1
+                self.runtime.misses += 1
                 store.fetch(miss, attempt)
                 return
             except Corrupt as error:
                 rows = error
-            self.host.hits += 1
+            self.runtime.hits += 1
             store.release()
             self._reply(later, rows)
 
@@ -167,7 +167,7 @@ class Replicas:
         found = []
         for name in self.names:
             try:
-                store = self.stage.actor(name).host.store
+                store = self.stage.actor(name).runtime.store
             except (ValueError, AttributeError):
                 continue
             if store is not None:

@@ -1,4 +1,4 @@
-"""Damaged files under a real host and placement: keys fail by name without copies, and nothing does with them."""
+"""Damaged files under a real runtime and placement: keys fail by name without copies, and nothing does with them."""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shar
         cluster.kill("carts/4")
         cluster.run(2)
 
-        troubles = cluster.placement("carts/0").host.troubles
+        troubles = cluster.placement("carts/0").runtime.troubles
         assert sorted(troubles) == stopped != []
         assert troubles[stopped[0]].startswith(
             f"shard {stopped[0]} of carts has no majority of its copies: carts/3 is missing, carts/4 is missing; "

@@ -56,8 +56,8 @@ def test_scans_take_both_ways_in_the_simulator(simulated):
     simulated.until(lambda: bool(simulated.logged("snapshot_taken")))
     for key in list(rows)[::3]:
         assert group.rows(key, key + b"\0") == {key: bytes(40)}
-    host = simulated.actor("rows/0").host
-    assert 0 < host.misses < host.hits
+    runtime = simulated.actor("rows/0").runtime
+    assert 0 < runtime.misses < runtime.hits
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -117,7 +117,7 @@ def test_point_2_a_leader_that_is_cut_off_confirms_no_read_and_commits_nothing(s
 
 def test_records_wait_for_a_full_disk_and_the_store_says_so(simulated):
     group = Replicas(simulated)
-    store = simulated.actor(group.leader()).host.store
+    store = simulated.actor(group.leader()).runtime.store
     simulated.do("full_disk", "rows/0")
     answers = [simulated.start_ask("rows/0", Keep(changes={b"e": bytes([mark]) * 30_000}), 60.0) for mark in b"abc"]
     simulated.run(5.0)
@@ -130,14 +130,14 @@ def test_records_wait_for_a_full_disk_and_the_store_says_so(simulated):
 
 def test_a_shard_that_hands_over_ends_and_its_store_does_nothing_more(simulated):
     group = Replicas(simulated)
-    host = simulated.actor(group.leader()).host
-    store = host.store
+    runtime = simulated.actor(group.leader()).runtime
+    store = runtime.store
     store.hand_over("its code does not fit")
-    simulated.until(lambda: host.store not in (None, store))
+    simulated.until(lambda: runtime.store not in (None, store))
     store.keep({b"e": b"stale"}, pytest.fail)
     store.confirm(pytest.fail)
-    assert (host.ends, group.rows()) == (["its code does not fit"], {})
-    assert host.store.term > store.term
+    assert (runtime.ends, group.rows()) == (["its code does not fit"], {})
+    assert runtime.store.term > store.term
 
 
 def fill(group: Replicas) -> dict[bytes, bytes]:
@@ -160,7 +160,7 @@ def test_a_copy_alone_names_a_damaged_block_and_goes_on(simulated):
         assert group.rows(b"", block.first) == {key: value for key, value in rows.items() if key < block.first}
         assert "is damaged; its keys fail" in copy.early_warnings(frozenset())["state_damaged"]
         simulated.ask("rows/0", TakeSnapshotNow())
-    assert copy.host.ends == []
+    assert copy.runtime.ends == []
 
 
 @pytest.mark.extra
@@ -170,7 +170,7 @@ def test_a_leader_with_a_damaged_block_lets_another_copy_answer(simulated):
     copy = simulated.actor(leader)
     group.file(leader)[copy.table.blocks[2].offset + 9] ^= 1
     assert group.rows() == rows
-    assert "is damaged" in copy.host.ends[0]
+    assert "is damaged" in copy.runtime.ends[0]
     with pytest.raises(Corrupt):  # the next file would have the damage, and could be sent
         simulated.ask(leader, TakeSnapshotNow())
     assert not any(block.is_lost for block in copy.table.blocks)

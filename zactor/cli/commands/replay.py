@@ -172,7 +172,7 @@ def _each_stay(project: Project, where: Path, address: str, options: tuple[Any, 
     trial.state_of = _state_of_run
     for name, group in itertools.groupby(stays, lambda stay: stay.recording):
         own, head = list(group), read(where / name, head_only=True)
-        kind = project.kind_of(head, own[0].host)[0]
+        kind = project.kind_of(head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
         outcome = _run(functools.partial(trial.run, kind, own), as_json)
         mark_seen(where / name)
@@ -223,7 +223,7 @@ def _entity_what_if(
     while start and stays[start].goes_on:
         start -= 1
     own = list(itertools.takewhile(lambda stay: stay.recording == first.recording, stays[start:]))
-    kind = project.kind_of(read(where / first.recording, head_only=True), first.host)[0]
+    kind = project.kind_of(read(where / first.recording, head_only=True), first.instance)[0]
     assert kind is not None, "its recording names the node"
     trial = EntityWhatIf(wanted, lambda each: with_fields(each, fields), node, *options[:3])
     trial.state_of = _state_of_run

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 from zactor.actor import SYNC, Actor, Handler, LinkChanged
 from zactor.context import Later
@@ -22,6 +22,7 @@ from zactor.durability.shell import HELD
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.steps import may_have_steps
 from zactor.durability.store import SNAPSHOT_BYTES
+from zactor.durability.strikes import Suspect
 from zactor.entities.entity import Entity
 from zactor.entities.messages import ListPublished, ShareStrikes
 from zactor.entities.operating import SERVED
@@ -76,7 +77,7 @@ def placement_kind() -> type[Actor]:
 
 def prepare(cell: Cell) -> None:
     """Give a new cell the handlers for the messages of routers, tools and launchers. Raises `UserError`."""
-    node = cell.name.partition("/")[0]
+    node, _, _ = cell.name.partition("/")
     if class_of(cell.kind).is_keyed and len(node) > NODE_LENGTH_MAX:
         raise UserError(f"the name of a keyed node has at most {NODE_LENGTH_MAX} characters; {node} has {len(node)}")
     cell.sharding = cell.sharding or Sharding()
@@ -94,33 +95,33 @@ def prepare(cell: Cell) -> None:
         cell.turn_messages = TURN_MESSAGES
 
 
-def host_in(cell: Cell) -> EntityHost:
+def runtime_in(cell: Cell) -> EntityRuntime:
     """Return the runtime of a process of a node with keys or copies."""
-    host = cell.durable
-    assert isinstance(host, EntityHost), "the cell has a sharding, and runs"
-    return host
+    runtime = cell.durable
+    assert isinstance(runtime, EntityRuntime), "the cell has a sharding, and runs"
+    return runtime
 
 
 def _who_leads(actor: Actor, _message: WhoLeads) -> Leaders:
-    host = host_in(actor._cell)
-    terms = {number: shard.store.term for number, shard in host.shards.items()}
-    return Leaders(host.sharding.shards, host.is_keyed, terms, host.troubles | host.refusals)
+    runtime = runtime_in(actor._cell)
+    terms = {number: shard.store.term for number, shard in runtime.shards.items()}
+    return Leaders(runtime.sharding.shards, runtime.is_keyed, terms, runtime.troubles | runtime.refusals)
 
 
 def _list_published(actor: Actor, message: ListPublished) -> tuple[tuple[str, int], ...]:
-    subscriber = host_in(actor._cell).subscriber
+    subscriber = runtime_in(actor._cell).subscriber
     return () if subscriber is None else subscriber.listed(message.taken)
 
 
-def _share_strikes(actor: Actor, message: ShareStrikes) -> Any:
-    return host_in(actor._cell).strikes.share(sender_name(actor._cell.kernel.current) or "", message)
+def _share_strikes(actor: Actor, message: ShareStrikes) -> tuple[Suspect, ...]:
+    return runtime_in(actor._cell).strikes.share(sender_name(actor._cell.kernel.current) or "", message)
 
 
-def _serve(actor: Actor, message: Message[Any]) -> Any:
-    return host_in(actor._cell).receive(None, message)
+def _serve(actor: Actor, message: Message[Any]) -> Later[Any]:
+    return runtime_in(actor._cell).receive(None, message)
 
 
-def _pass_on(actor: Actor, message: Message[Any]) -> Any:
+def _pass_on(actor: Actor, message: Message[Any]) -> Later[Any]:
     cell = actor._cell
     ask = actor._cell.kernel.current.ask
     asked = cell.kernel.ask(cell, Ref(f"{cell.name}/{PLACEMENT_NAME}"), message, PASS_ON_NS)
@@ -128,7 +129,7 @@ def _pass_on(actor: Actor, message: Message[Any]) -> Any:
     return HELD
 
 
-class EntityHost:
+class EntityRuntime:
     """The shards of one process. It is new with each start of the node there.
 
     `active` has the entities in memory, the least recently used first, and `size` the bytes of their rows. `current` is
@@ -141,7 +142,7 @@ class EntityHost:
         self._kernel = cell.kernel
         about = class_of(cell.kind)
         self.name = cell.name
-        self.node = cell.name.partition("/")[0]
+        self.node, _, _ = cell.name.partition("/")
         self.sharding = cell.sharding
         self.version = about.version
         self.is_keyed = about.is_keyed
@@ -202,14 +203,14 @@ class EntityHost:
         for shard in list(self.shards.values()):
             self.end(shard.store, because)
 
-    def relink(self, role: str, value: Any) -> None:
+    def relink(self, role: str, value: object) -> None:
         """Give all entities a link that follows, with its new targets."""
         self.given[role] = value
         self.tap = EntityRecorder(self)  # a new one writes the links again
         for entity in self.active.values():
             entity.relink(role, value)
 
-    # --- for the placement and its copies: see `ShardHost`
+    # --- for the placement and its copies: see `ShardRuntime`
     def instances(self) -> list[str]:
         """Return the instances of the node."""
         return self._instances
@@ -221,15 +222,17 @@ class EntityHost:
     def _on_book(self) -> None:
         before = self._instances
         self._instances = self._kernel.routing.instances(self.node) or [self.name]
-        for function in self._listeners if before != self._instances else ():
-            function()
+        if before != self._instances:
+            for function in self._listeners:
+                function()
 
     def begin(self, store: ShardStore) -> None:
         """Run a shard."""
         if store.shard in self.shards:
             self.end(self.shards[store.shard].store, "another term has begun")
         self.refusals.pop(store.shard, None)
-        shard = self.shards[store.shard] = Shard(self, store)
+        shard = Shard(self, store)
+        self.shards[store.shard] = shard
         self.wake(shard)
 
     def end(self, store: ShardStore, because: str) -> None:
@@ -326,13 +329,14 @@ class EntityHost:
     def feed(self, entity: Entity, message: Message[Any], root: int, cause: int = 0) -> Mail:
         """Count a message that comes from no mailbox, that of a timer or a posted one, and return its mail."""
         kernel = self._kernel
-        self.fed = number = kernel.next_id()
+        number = kernel.next_id()
+        self.fed = number
         kernel.handled += 1
         self.cell.handled += 1
         return Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
 
     def timer_message(self, _message: Message[Any], /) -> None:
-        """Return None: the kernel's timers of a host have no message of a user."""
+        """Return None: the kernel's timers of a runtime have no message of a user."""
 
     def sender(self, name: str) -> Cell:
         """Return a cell that stands for an entity as the sender of a message. Nobody can reach it."""
@@ -342,7 +346,7 @@ class EntityHost:
         cell.reference = Ref(name)
         return cell
 
-    def note(self, event: str, **fields: Any) -> None:
+    def note(self, event: str, **fields: object) -> None:
         """Count an event, such as a message that came again, and log its first time."""
         self.cell.measured().count(event, 1)
         if event not in self._noted:
@@ -471,6 +475,6 @@ class EntityHost:
         parked = sum(len(each.shell.parked.numbers) for each in shards)
         return {"set_aside": parked, "troubles": troubles, "entities": counts, **limit_counts(self.shown_actor())}
 
-    def checkpoint(self) -> Any:
+    def checkpoint(self) -> NoReturn:
         """Raise ValueError: each entity is replayed by itself."""
         raise ValueError(f"the entities of {self.node} have no common checkpoint")
