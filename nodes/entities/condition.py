@@ -1,4 +1,4 @@
-"""The condition of one copy, as its placement reports it to the other processes and to operators."""
+"""The condition of one copy, which the placement reports to the other processes and to operators."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ if TYPE_CHECKING:
     from .copy import ShardCopy
 
 SHARD_SIZE_MAX = 1 << 30
-"""Bytes of a shard's file. Beyond them its journal, which is in memory, has more than 64 MiB, and moves take long."""
+"""The advised bound of a shard's file.
+
+With a larger file, the journal in memory exceeds 64 MiB, and moves take long.
+"""
 
 
 class CopyCondition:
-    """Collects the flaws of one copy, and describes them."""
+    """Collects and describes the flaws of one copy."""
 
     def __init__(self, copy: ShardCopy, folder: CopyFolder) -> None:
         self._copy = copy
@@ -53,7 +56,7 @@ class CopyCondition:
         )
 
     def _summary_of_files(self) -> CopyReport:
-        """Describe a copy whose flaw keeps it out of the group."""
+        """Describe a copy that cannot join the group because of a flaw."""
         folder = self._folder
         found = folder.found
         if found is None:
@@ -65,7 +68,7 @@ class CopyCondition:
 
     @property
     def damage(self) -> str:
-        """The reason why the files, or some of their keys, cannot be read; or ""."""
+        """The reason why the files, or some entities in the files, cannot be read; or ""."""
         if self._folder.damage or not self._copy.has_group:
             return self._folder.damage
         return self._copy.block_damage.warning or self.loss

@@ -1,8 +1,8 @@
-"""The part of a process in a purge: it says when its copies are clean, and removes its recordings.
+"""The part of a process in a purge: reports when the copies are clean, and removes recordings.
 
-The log of a shard tells its copies to merge. But any process of the node may have recorded the entity: it may have
-had a copy before, or have passed a message on. So the order to remove recordings does not travel in a log. Each
-process reports the stamp of its last purge, and a process that was away finds a higher stamp in the reports of others.
+The log of a shard tells the copies to merge. But a process without a copy may have recorded the entity too, as a former
+leader or by passing a message on. So the order to remove recordings does not travel in a log. Each process reports the
+stamp of the last purge, and a process that was away finds a higher stamp in the reports of others.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PURGED = "purged"
 """The file with the stamp of the last purge."""
 
 CATCH_UP_S = 2.0
-"""Seconds from the news of a purge until it is made up. A process that was paused first records its old frames."""
+"""The delay before a missed purge is made up. A process that was paused first records the frames that have waited."""
 
 
 class CatchUpOnPurge(Message[None]):
@@ -38,7 +38,7 @@ class CatchUpOnPurge(Message[None]):
 
 
 class ProcessPurges:
-    """The purges of one process. `stamp` is that of the last one whose recordings it has removed."""
+    """The purges of one process. `stamp` names the last purge for which the recordings were removed."""
 
     def __init__(self, placement: ShardPlacement) -> None:
         self._placement = placement
@@ -46,7 +46,7 @@ class ProcessPurges:
         self._heard = 0
 
     async def open(self) -> None:
-        """Read the stamp. Without it the process purges once too often, which does no harm."""
+        """Read the stamp. With a damaged stamp the process purges once too often, which does no harm."""
         with suppress(Corrupt):
             self.stamp = await read_note(self._placement.disk, PURGED, int) or 0
 
@@ -121,7 +121,7 @@ class ProcessPurges:
 
 
 def _wait_of(residue: CopyResidue, index: int) -> str:
-    """Return why a copy may still have what was purged up to an entry, or ""."""
+    """Return why a copy may still have bytes that were purged up to an entry, or ""."""
     copy = residue.copy
     if not copy.has_group:
         return "" if copy.condition.summary() is None else "is damaged or outdated, and waits to be replaced"

@@ -1,4 +1,4 @@
-"""Starts the merges that take erased entities off the disk, and gives them space when the disk is full.
+"""Starts the merges that take erased entities off the disk, and finds space for these merges on a full disk.
 
 A journal only grows, and a sorted file never changes. So the bytes of an erased entity stay until the next merge, and a
 quiet shard would never make one. To merge after each erasure would write a whole shard for one row. Instead, the first
@@ -30,7 +30,7 @@ SECOND_NS = 10**9
 
 DELAY_NS_MIN = 30 * SECOND_NS
 RATE = 64 << 10
-"""A small shard need not wait for its deadline. It merges after `DELAY_NS_MIN`, and a second more for so many bytes."""
+"""Bytes a second. A small shard merges before the deadline: after `DELAY_NS_MIN` plus the size divided by this rate."""
 
 RETRY_PAUSES_NS = Backoff(SECOND_NS // 2, 30 * SECOND_NS)
 """The pauses before a merge is tried again, or the reserve is, after that has failed."""
@@ -39,7 +39,7 @@ FULL_NS = SECOND_NS // 2
 """The time between two reviews while a disk is full. A journal tries to write twice meanwhile."""
 
 PAGE_SIZE = 4 << 10
-"""File systems count space in pages, so a write may need this much more than it has."""
+"""File systems count space in pages, so a write may need this many further bytes."""
 
 
 class ResizeReserve(Message[None]):
@@ -162,9 +162,9 @@ class Reclaimer:
 
 
 class CopyResidue:
-    """The deadline of one copy, and the `MergeWatcher` of its files.
+    """The deadline of one copy, and the `MergeWatcher` of the copy's files.
 
-    `merging` is the residue that the running merge removes. No file has what was erased up to `merged_index`.
+    `merging` is the residue that the running merge removes. The erasures up to `merged_index` have left all files.
     """
 
     def __init__(self, reclaimer: Reclaimer, copy: ShardCopy) -> None:
@@ -186,12 +186,12 @@ class CopyResidue:
 
     @property
     def is_alive(self) -> bool:
-        """Whether its copy has not stopped."""
+        """Whether the copy has not stopped."""
         return self.copy._cell is not None
 
     @property
     def size(self) -> int:
-        """The bytes that its next sorted file has at most, about."""
+        """An estimate of the most bytes that the copy's next sorted file can have."""
         return self._storage.snapshot_size + self._storage.grown
 
     def plan(self, now_ns: int, *, is_full: bool) -> int | None:
@@ -248,7 +248,7 @@ class CopyResidue:
         await reserve.give(self.copy, reserve.portion - free, keeps=self.size)
 
     async def make_space(self, size: int) -> bool:
-        """Free so many bytes of the reserve, and return whether there were any. Only erasures use its margin."""
+        """Free `size` bytes of the reserve, and return whether there were any. Only erasures may use the margin."""
         keeps = 0 if self.merging else self._reserve.margin
         return self._borrow() and await self._reserve.give(self.copy, size + PAGE_SIZE, keeps=keeps)
 

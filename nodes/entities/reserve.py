@@ -3,8 +3,8 @@
 To free space takes space first. An erasure is an entry of the journal, and a merge writes the next file before it
 removes the last one. To overwrite rows in place would need none, but a crash could then tear the rows beside them.
 
-The reserve has the size of the process's largest shard, and a margin for journals. Its space is given back in small
-parts, each just before the write that needs it: other writers would take a large part at once.
+The reserve has the size of the process's largest shard, and a margin for journals. Other writers would take a large
+free space at once. So the reserve shrinks in small portions, each just before the write that needs the space.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from zactor.world import RESERVE_FILE, Append, DiskOperation, Size, Truncate
 
 MARGIN_MIN = 16 << 10
 MARGIN_MAX = 1 << 20
-"""Bytes for the journals, beside those for a merge."""
+"""The bounds of the margin: the bytes for journals, in addition to the bytes for a merge."""
 
 PORTIONS = 8
 """The parts in which the margin is given to journals. A part of `MARGIN_MAX` holds their zeros ahead twice."""
@@ -28,7 +28,7 @@ PIECE_SIZE = 1 << 20
 
 
 class DiskReserve:
-    """The reserve of one process of a node. `for_merge` are the bytes that it keeps for a merge."""
+    """The reserve of one process of a node. `for_merge` counts the bytes that are kept for a merge."""
 
     def __init__(self, owner: Actor, snapshot_bytes: int) -> None:
         self._owner = owner
@@ -45,7 +45,7 @@ class DiskReserve:
 
     @property
     def missing(self) -> int:
-        """The bytes that the file lacks; less than 0 if it has too many."""
+        """The bytes that the file lacks; negative if the file is too large."""
         return self.for_merge + self.margin - self.size
 
     @property
@@ -54,10 +54,10 @@ class DiskReserve:
         return self._given > 0 and self.missing > 0
 
     def cover(self, largest_size: int) -> None:
-        """Follow the size of the largest shard, in steps."""
-        step = largest_size // PORTIONS + self.portion
-        if not largest_size <= self.for_merge <= largest_size + 2 * step:
-            self.for_merge = largest_size + step
+        """Follow the size of the largest shard, with some slack, so that the file seldom changes."""
+        slack = largest_size // PORTIONS + self.portion
+        if not largest_size <= self.for_merge <= largest_size + 2 * slack:
+            self.for_merge = largest_size + slack
 
     async def give(self, writer: Actor, size: int, *, keeps: int = 0) -> bool:
         """Free up to `size` bytes of the disk, but none of the last `keeps`. Return whether any were freed."""
@@ -70,7 +70,7 @@ class DiskReserve:
         return True
 
     async def resize(self) -> None:
-        """Bring the file to its size. It never fills a disk by itself, and takes only a part of scarce space back."""
+        """Bring the file to the wanted size, without filling the disk. Of scarce space, only take back given bytes."""
         owner = self._owner
         if self.missing < 0:
             await self.give(owner, -self.missing)

@@ -1,7 +1,10 @@
-"""The asks of one shard that wait for the end of a run. They are only in memory, and keep no entity there.
+"""Holds the asks that wait for the end of a workflow's run.
 
-An ask that its entity has answered by `NotYet` is handled again when the entity says so. After some time it goes back
-to its router, which knows whether the asker still waits.
+A run may wait for months. If the run itself held the asks, each run with an asker would have to stay in memory. So the
+run answers `NotYet`, and the shard holds the ask until the run calls `wake_askers`.
+
+Nothing here is stored. After `HOLD_NS`, or at the end of the term, an ask goes back to the router, which knows whether
+the asker still waits.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ HOLD_NS = 3_600_000_000_000
 
 
 class WaitingAskers:
-    """The asks that wait, by the keys of their entities."""
+    """The waiting asks of one shard, by the key of the asked entity."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
@@ -44,7 +47,7 @@ class WaitingAskers:
             self._shard.take_again(self._requests.pop(key))
 
     def take_all(self) -> list[DurableRequest]:
-        """Remove all asks, and return them."""
+        """Remove and return all asks."""
         requests = self._requests
         self._requests = {}
         return [each for waiting in requests.values() for each in waiting]

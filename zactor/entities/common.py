@@ -1,4 +1,4 @@
-"""The entries that a shard keeps for all its entities: their class, layouts and shapes, and their counts. Pure."""
+"""The entries that a shard keeps once for all entities: class, layouts, shapes and counts. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from zactor.values.codec import decode_any
 
 
 class SharedEntries:
-    """Class, layouts and shapes are mostly larger than an entity. So an entity only names them, by a hash."""
+    """The classes, layouts and shapes of a shard's entities.
+
+    These entries are mostly larger than the attributes, so an entity stores only a hash as a name.
+    """
 
     def __init__(self, entries: Entries, *, is_keyed: bool) -> None:
         self._entries = entries
@@ -25,7 +28,7 @@ class SharedEntries:
         return self._decoded[name]
 
     def share(self, values: Mapping[str, Any]) -> str:
-        """Keep the entries that an entity shares with others, and return their name."""
+        """Store the class, layouts and shapes of an entity, unless the shard has the same. Return the name."""
         entries = self._entries
         name, content = rows.shared_entries(values)
         if not self._is_keyed and tuple(values[CLASS]) != tuple(entries.values.get(CLASS, ())):
@@ -35,7 +38,7 @@ class SharedEntries:
         return name
 
     def adopt(self, kept: Kept, source: Entries) -> Kept:
-        """Take over the layout and the shapes of a message that an entity has kept."""
+        """Give the shard the layout and shapes of an entity's message, so that the message can outlive the entity."""
         kind, _ = kept
         for name in entries_of_kind(kind):
             if name in source.values:
@@ -44,7 +47,7 @@ class SharedEntries:
 
 
 class SlotCounter:
-    """A count that is stored for each slot, so that it stays right when the slots are dealt to other shards."""
+    """A count that is stored by slot, and so stays right when the slots are dealt to other shards."""
 
     def __init__(self, entries: Entries, letter: str) -> None:
         self._entries = entries
@@ -52,7 +55,7 @@ class SlotCounter:
         self.total = 0
 
     def load(self) -> None:
-        """Add up the slots, when the shard has read its entries."""
+        """Add up the slots, once the shard's entries have been read."""
         self.total = sum(count for _, count in self._entries.of(self._letter))
 
     def add(self, slot: int, more: int) -> None:

@@ -1,4 +1,4 @@
-"""Messages of tools and launchers about the copies of a node's shards. Any process of the node answers them."""
+"""Messages of tools and launchers about the copies of a node's shards. Any process of the node can answer."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from zactor.replication.resizing import ResizeVerdict
 __wire__ = "zactor"
 
 Beginning: TypeAlias = Literal["in progress", "held up", "done"]
-"""Whether the shards of a node have begun, as one process sees it. `held up`: a process or a folder is missing."""
+"""Whether the shards of a node have begun, in the view of one process. `held up`: a process or a folder is missing."""
 
 
 class CopyStatus(msgspec.Struct, frozen=True):
-    """One copy of a shard. `lag`: the committed entries that it lacks, as its leader knows.
+    """One copy of a shard. `lag` counts the committed entries that the copy lacks, as far as the leader knows.
 
     `state` is `leader`, `follower`, `behind`, `joining`, `leaving`, `down`, `lost`, `older` or `damaged`.
     """
@@ -27,7 +27,10 @@ class CopyStatus(msgspec.Struct, frozen=True):
 
 
 class ShardStatus(msgspec.Struct, frozen=True):
-    """One shard. `leader` is "" if it has none, and `trouble` says why. `move` describes what changes, or is ""."""
+    """One shard.
+
+    Without a leader, `leader` is "" and `trouble` says why. `move` describes a change of the copies, or is "".
+    """
 
     shard: int
     leader: str
@@ -42,19 +45,20 @@ class DescribeShards(Message[tuple[ShardStatus, ...]], wire="zactor.DescribeShar
 
 
 class StepAside(Message[ResizeVerdict], wire="zactor.StepAside", idempotent=True):
-    """Asks a process that is about to be restarted to hand over its shards. Repeat it while it says `wait`.
+    """Asks a process to hand over its shards before a restart. Ask again while the answer is `wait`.
 
-    `yes`: it leads nothing that another could lead, and its shards have a majority without it. `no`: they have none.
-    With `only_asks` it hands nothing over, and says `no` or `yes`.
+    `yes`: the process leads no shard that another could lead, and the other copies are a majority. `no`: the other
+    copies are no majority. With `only_asks`, nothing is handed over, and the answer is `no` or `yes`.
     """
 
     only_asks: bool = False
 
 
 class DrainProcesses(Message[ResizeVerdict], wire="zactor.DrainProcesses", idempotent=True):
-    """A `LetGo` that outlasts restarts: these processes get no copies until they leave the topology, or are welcomed.
+    """A `LetGo` that outlasts restarts: the processes in `going` get no copies any more.
 
-    With `only_asks` nothing is changed, and `yes` says that this was done.
+    The drain of a process ends when the process leaves the topology, or is welcomed. With `only_asks` nothing is
+    changed, and `yes` says that the drain is done.
     """
 
     going: tuple[str, ...]

@@ -1,4 +1,8 @@
-"""Entities in damaged blocks: how a command gets past them, and how one is erased although its rows cannot be read."""
+"""Lets commands skip and erase the entities in damaged blocks.
+
+An ordinary erasure removes an entity's rows one by one, and so has to read the rows first. In a damaged block that is
+impossible. So one `CLEAR` change removes the whole range of the entity, whichever rows the file has or has lost.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +29,7 @@ def entities_around(damage: DamagedRows) -> tuple[bytes, bytes]:
 
 
 def erase_damaged(shard: Shard, key: str) -> bool:
-    """Erase an entity if some of its rows are damaged, and return whether they were. Raises `NotCached`.
-
-    Nobody knows which rows it has. So one change says that it has none, whatever a file has or has lost.
-    """
+    """Erase an entity that has damaged rows. For any other entity return False. Raises `NotCached`."""
     runtime = shard.runtime
     head = rows.head_of(key)
     try:

@@ -1,8 +1,8 @@
-"""One entity in memory: an object of the user's class, its entries, and the rows that follow from their changes.
+"""One entity in memory: an object of the user's class, the object's entries, and the rows that store the entries.
 
 Any text is a key, so a read of a key that nobody has written must leave nothing. But `on_start` has to run before that
-read, and may send and set timers. To store each entity at its start would let wrong keys fill the disk. So an entity
-that is not stored gets a new object for each message, and its start counts only if that handler writes something.
+read, and may send and set timers. To store each entity at the start would let wrong keys fill the disk. So an entity
+that is not stored gets a new object for each message, and the start counts only if that handler writes something.
 
 Read `open`, `_finish`, then `save`.
 """
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from zactor.entities.shard import Shard
 
 ENTITY_SIZE_MAX = 16 << 20
-"""Bytes of an entity with its tables and timers. It is loaded whole."""
+"""The most bytes of an entity, with tables and timers. An entity is always loaded whole."""
 
 _IS_WAITING = NUMBER + rows.WAITING
 """The counter that marks a run which has not ended."""
@@ -45,11 +45,11 @@ _IS_WAITING = NUMBER + rows.WAITING
 _ONLY_TIMER_NUMBER = frozenset((NUMBER + TIMER,))
 
 _DROPPED = Timer(0, 0, ("", b""))
-"""Stands for the timer of an `after` in the `on_start` of a stored entity. It has counted at the first start."""
+"""Replaces the timer of an `after` in the `on_start` of a stored entity: only the first start sets that timer."""
 
 
 class _FirstStart(NamedTuple):
-    """The deeds of a new entity up to the end of its `on_start`. A handler that adds to them stores the entity."""
+    """The deeds of a new entity up to the end of `on_start`. Any further deed of a handler stores the entity."""
 
     effect_count: int
     timers: dict[int, Timer | None]
@@ -57,9 +57,9 @@ class _FirstStart(NamedTuple):
 
 
 class EntityEntries(Entries):
-    """Entries that know their values `before` the changes since the last record, and their `growth` in bytes.
+    """Entries whose changes since the last record can be rolled back.
 
-    A new one was None before.
+    `before` has the earlier values, with None for a new entry. `growth` is the difference in bytes.
     """
 
     __slots__ = ("before", "growth")
@@ -98,13 +98,13 @@ class EntityEntries(Entries):
 
 
 class EntityTimers(Timers):
-    """Timers that are only entries. Their shard finds them by its rows, also when the entity is not in memory."""
+    """Timers that are only entries. `ShardTimers` fires the timers, also while the entity is not in memory."""
 
     taken = 0
     """The timer whose message is handled next, for a recording."""
 
     def take(self, number: int) -> Timer:
-        """Return a timer that is due, and remove it, or set a periodic one for its next time."""
+        """Return a due timer. A single timer is removed, and a periodic timer is set again."""
         self.taken = number
         return super().take(number)
 
@@ -136,9 +136,10 @@ class EntityTimers(Timers):
 
 
 class Entity(DurableContext):
-    """The entity `key`. `record` is the number of its shard's record that has its last change.
+    """The entity with one `key`. `record` is the number of the shard's record with the entity's last change.
 
-    `memory` is for what its class keeps beside its attributes; it is closed when the object is dropped or undone.
+    `memory` holds state that is not stored, such as the coroutine of a run. Dropping the object or undoing a
+    transaction closes the memory.
     """
 
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
@@ -195,23 +196,23 @@ class Entity(DurableContext):
 
     @property
     def is_stored(self) -> bool:
-        """Whether it has rows, or will have with its last record."""
+        """Whether the entity has rows, committed or not."""
         return bool(self._shared)
 
     @property
     def actor(self) -> Any:
-        """Its object, or None."""
+        """The object of the user's class; None before `open` and after `close`."""
         return self._actor
 
     @property
     def sender(self) -> Cell:
-        """A cell that stands for it as the sender of a message."""
+        """A cell that stands for the entity as the sender of a message."""
         self._sender = self._sender or self.shard.runtime.sender(self.name)
         return self._sender
 
     # --- the object
     def is_ready(self) -> bool:
-        """Return whether `open` has nothing to do: the object is there, and the recording has its entries."""
+        """Return whether `open` has nothing to do: the object is there, and the recording has the entries."""
         if self._actor is None:
             return False
         recorder: Any = self._kernel.tap
@@ -220,7 +221,7 @@ class Entity(DurableContext):
         return recorder is not None and self.segment == recorder.segment
 
     def open(self) -> Failure | None:
-        """Make its object, unless it has one. Return the failure of its `on_start`, its `upgrade` or its state."""
+        """Make the object, if there is none. Return the failure of `on_start`, of `upgrade` or of reading the state."""
         tap = self.shard.runtime.tap
         self._tap = tap if self._kernel.tap is not None and tap.opening(self) else None
         if self._actor is not None:
@@ -280,7 +281,7 @@ class Entity(DurableContext):
         self.timers = EntityTimers(self.cell, entries)
 
     def close(self) -> None:
-        """Drop its object, and the changes that were not saved."""
+        """Drop the object, and the changes that were not saved."""
         if self._actor is not None:
             self._forget_transaction()
             self._attributes.close()
@@ -301,7 +302,7 @@ class Entity(DurableContext):
             memory.close()
 
     def relink(self, role: str, value: object) -> None:
-        """Give its object a link that follows, with its new targets."""
+        """Give the object the new targets of a link that follows the topology."""
         self.segment = -1
         if self._actor is not None:
             self._attributes.give(role, value)
@@ -310,7 +311,7 @@ class Entity(DurableContext):
         self.shard.runtime.note("entity_upgraded", before=before, version=self._about.version)
 
     def export(self) -> bytes:
-        """Return its state, as `zactor state save` writes it. Raises `NoSuchEntity`."""
+        """Return the state in the form that `zactor state save` writes. Raises `NoSuchEntity`."""
         if not self.is_stored:
             raise self.not_stored()
         return write_copy(Entries(self.entries.values | {RNG: self.common.values[RNG]}))
@@ -320,7 +321,7 @@ class Entity(DurableContext):
         return NoSuchEntity(f"nothing is stored for {self.name}")
 
     def restore(self, export: Entries) -> None:
-        """Replace its attributes and timers by those of a copy, or else change nothing. Raises `Refused`."""
+        """Replace attributes and timers from an export, or else change nothing and raise `Refused`."""
         self.close()
         export.values.pop(RNG, None)
         last = max(export.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
@@ -367,7 +368,7 @@ class Entity(DurableContext):
                 self._tap.done(self)
 
     def erase(self) -> None:
-        """Do a `self.erase()`."""
+        """Remove the entity at the end of this transaction, unless the handler fails."""
         self._is_erasing = True
 
     def post(self, message: Message[Any]) -> None:
@@ -375,15 +376,15 @@ class Entity(DurableContext):
         self.shard.post(self.key, message)
 
     def step_runner(self) -> StepRunner:
-        """Return the runner of its shard's term."""
+        """Return the shard's runner, in which a step goes on while the entity is out of memory."""
         return self.shard.shell.step_runner()
 
     def wake_askers(self) -> None:
-        """Handle the asks again that it has answered by `NotYet`."""
+        """Handle the asks again that this entity has answered by `NotYet`."""
         self.shard.askers.wake(self.key)
 
     def note_waiting(self, *, is_waiting: bool) -> None:
-        """Count it among the runs that have not ended, or not, when the handler has ended."""
+        """Note whether this run is unfinished, for the shard's count. A failed transaction drops the note."""
         if not is_waiting or _IS_WAITING not in self.entries.values:
             self.effect(self._mark_waiting, is_waiting)
 
@@ -394,9 +395,9 @@ class Entity(DurableContext):
             self.entries.drop(_IS_WAITING)
 
     def key_format(self) -> int:
-        """Return the format of the keys of steps for a run that begins now.
+        """Return the format of the steps' idempotency keys, for a run that begins now.
 
-        A step keeps its key through a failover. So each process that may lead the shard next has to know the format.
+        An idempotency key must survive a failover. So each process that may lead the shard next has to know the format.
         """
         peers = self._kernel.peers
         links = (peers.links.get(peers.nodes.get(name, "")) for name in self.shard.runtime.instances())
@@ -415,7 +416,7 @@ class Entity(DurableContext):
         self.effect(self.shard.shell.parked.discard, self.name, kind.__name__)
 
     def hold(self, function: Callable[..., None], *values: Any) -> None:
-        """Call a function when all that its shard has done until the end of this turn is committed."""
+        """Call a function when the shard has committed this turn and all earlier turns."""
         self.shard.hold(function, *values)
 
     def _commit(self) -> bool:
@@ -473,7 +474,7 @@ class Entity(DurableContext):
             self.save()
 
     def _leave_steps(self, steps: MutableMapping[str, dict[str, Any]]) -> None:
-        """Give the shard the steps of the handler that erases the entity. All others end with that."""
+        """Give the shard the steps of the handler that erases the entity. The steps of earlier handlers end."""
         jobs = [values[0] for _, values in self._effects if _begins_step(values)]
         self._effects = [(function, values) for function, values in self._effects if not _begins_step(values)]
         for job in jobs:
@@ -491,7 +492,7 @@ class Entity(DurableContext):
 
     # --- the rows
     def save(self) -> None:
-        """Give its shard the rows that have changed."""
+        """Turn the changed entries into rows for the shard's next record."""
         shard = self.shard
         entries = self.entries
         self.grow(entries.growth)
@@ -526,9 +527,9 @@ class Entity(DurableContext):
         self.record = shard.commits.next_record
 
     def _saved_only_attributes(self) -> bool:
-        """Do a `_commit` and a `save` at once, if only values of attributes can have changed. Else return False.
+        """Commit and save in one go, if only values of attributes can have changed. Else return False.
 
-        Most handlers end here. It stays flat, since to note the change in the entries first takes twice the time.
+        Most handlers end here. The method stays flat: to note the change in the entries first takes twice the time.
         """
         content = self._attributes.only_entry()
         if content is None:
@@ -560,7 +561,7 @@ class Entity(DurableContext):
             self.shard.timers.move(self.key, int(name[1:]), before, value)
 
     def remove(self) -> None:
-        """Remove all its rows, and its object."""
+        """Erase the entity: rows, object and running steps. `erasures.py` removes the kept answers later."""
         shard = self.shard
         if self.must_write:
             shard.shell.must_write = True
@@ -585,7 +586,7 @@ class Entity(DurableContext):
         self._counters = []
 
     def grow(self, size: int) -> None:
-        """Count bytes that it has more in memory."""
+        """Add bytes to the size of the entity, and to the total by which the runtime bounds memory."""
         self.size += size
         self.shard.runtime.size += size
 
@@ -595,14 +596,14 @@ def _begins_step(values: tuple[object, ...]) -> bool:
 
 
 def _entry(value: Any) -> Any:
-    """Return a decoded entry as it was made, so that an equal one compares equal."""
+    """Turn the lists of a decoded entry back into tuples, so that an unchanged entry compares equal."""
     if value.__class__ is not list:
         return value
     return tuple(map(_entry, value)) if list in map(type, value) else tuple(value)
 
 
 def _size_of(value: Any) -> int:
-    """Return the bytes of an entry, about."""
+    """Estimate the bytes of an entry, without the cost of encoding."""
     kind = value.__class__
     if kind is bytes or kind is str:
         return len(value)

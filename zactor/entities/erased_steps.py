@@ -1,7 +1,8 @@
-"""The steps that a handler has made together with `self.erase()`. Their entity is gone, so their shard finishes them.
+"""Finishes the steps that a handler has made together with `self.erase()`.
 
-Each is an entry of the shard until it has succeeded, or is parked after its last attempt. Its result goes to nobody:
-the key may have a new entity by then. A new term of the shard makes the attempts again that the old one has lost.
+A step is normally stored in the entity, so the erasure would cancel a last step such as a farewell mail. Instead, such
+a step becomes an entry of the shard, until an attempt succeeds or the step is parked. The result goes to nobody: the
+key may have a new entity by then. A new term repeats the attempts that the old term has lost.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _STEP_KEY = slice(3, None)
 
 
 class _Entry(NamedTuple):
-    """A step of the entity `key`. `due` is a `StepDue` with its row; `due_ns` the end of its pause, or 0."""
+    """A step of the entity `key`. `due` is a `StepDue` with the step's row; `due_ns` ends a pause, or is 0."""
 
     key: str
     due: Kept
@@ -41,7 +42,7 @@ class _Entry(NamedTuple):
 
 
 class ErasedSteps:
-    """The steps of erased entities in one term of a shard, by the names of their entries."""
+    """The steps of erased entities in one term of a shard. A `name` is the name of a step's entry in the shard."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
@@ -53,7 +54,7 @@ class ErasedSteps:
             self._look(rows.ERASED_STEP + name)
 
     def add(self, key: str, step_key: str, row: dict[str, Any]) -> None:
-        """Take over a step that has not begun, and make its first attempt when this turn is committed."""
+        """Take over a step that has not begun, and make the first attempt when this turn is committed."""
         name = f"{rows.ERASED_STEP}{slot_of(key):02}{step_key}"
         due = StepDue(step=name_in(row), key=step_key, row=dumps(row | {ERASED: True}))
         self._put(name, _Entry(key, self._shard.entries.message(due)))
@@ -89,7 +90,7 @@ class ErasedSteps:
         return row
 
     def _look(self, name: str, _pause: object = None) -> None:
-        """Make the next attempt of a step that has none running, when its pause is over."""
+        """Make the next attempt of a step, or wait for the end of the pause. No attempt of the step is running."""
         if not self._shard.is_running or (row := self._row(name)) is None:
             return
         entry = self._get(name)

@@ -1,13 +1,14 @@
-"""Removes what an erased entity leaves in the rows of its shard: its kept answers, and its key in their names.
+"""Removes the traces of an erased entity from the shard's rows: kept answers, and the key in the answers' names.
 
-The answers cannot go with the entity. A handler often answers and erases, and a caller who missed that answer asks
-again. So a *sweep* removes them later, and then asks all copies for a merge, which takes the bytes off the disks.
+The answers cannot go with the entity. A handler often answers and erases, and a caller that missed the answer asks
+again. So a *sweep* removes the answers later, and then asks all copies for a merge, which takes the bytes off the
+disks.
 
-The time `erase_within` has four equal parts. Erasures are collected during the first part, and their callers can ask
-again during the second. The copies begin to merge within the third part, and the fourth is for the merge itself.
+The time `erase_within` has four equal parts. Erasures are collected during the first part, and callers can ask again
+during the second. The copies begin to merge within the third part, and the fourth is for the merge itself.
 
-The answers of a session do not name their entities, since each call would pay for that. So a sweep removes all that
-are as old as the erasures. A router repeats an ask within seconds, and by then has no more use for these answers.
+An answer in a session does not name an entity, since each call would pay for the name. So a sweep removes all answers
+that are as old as the erasures. A router repeats an ask within seconds, and so no longer needs these answers.
 """
 
 from __future__ import annotations
@@ -30,13 +31,13 @@ PARTS = 4
 """The parts of `erase_within`."""
 
 AFTER_START_NS = 5_000_000_000
-"""The time from the start of a process to its first sweep. The asks that were in flight come again meanwhile."""
+"""The time from the start of a process to the first sweep. The asks that were in flight come again meanwhile."""
 
 AFTER_FAILOVER_NS = 60_000_000_000
-"""The least time from a later change of the leader to its first sweep. A process counts as started for as long."""
+"""The least time from a failover to the next sweep. A term that begins this soon after a start is no failover."""
 
 SEARCH_KEYS_MAX = 256
-"""Entities that one turn looks up, in the search for those that an older version has erased."""
+"""The keys that one turn looks up, in the search for entities that an older version has erased."""
 
 SEARCH_PAUSE_NS = 1_000_000
 
@@ -93,7 +94,10 @@ class ShardErasures:
         self._set_timer(max(due_ns - self._kernel.world.wall_ns(), AFTER_FAILOVER_NS))
 
     def mark(self) -> None:
-        """Put into this turn's record what a sweep needs. By now the answer of the erasing handler is kept, too."""
+        """Note this turn's erasures in the record, for a later sweep.
+
+        The shard calls this at the end of the turn, since only then the answer of the erasing handler is kept, too.
+        """
         for key in self.keys:
             self._mark_answers(key)
         self.keys = []
@@ -117,7 +121,10 @@ class ShardErasures:
         return [name for name, link in links.items() if link is not None and link.key_format == FIRST_KEY_FORMAT]
 
     def _mark_answers(self, key: str) -> list[str]:
-        """Mark the idempotency keys of an entity, and return their names. A new entity of that key keeps its own."""
+        """Mark the idempotency keys of an entity, and return the names.
+
+        A sweep removes only marked answers, and so spares a new entity with the same key.
+        """
         names = self._answers.names_of(key)
         for name in names:
             self._entries.put(rows.ERASED_ANSWER + name, self._answers.expiry_of(name))
@@ -221,7 +228,7 @@ class ShardErasures:
         return may_rename and self._were_delivered(sweep.outboxes)
 
     def _were_delivered(self, last_numbers: dict[Channel, int]) -> bool:
-        """Return whether these messages have left their outboxes. An erased entity may have told some of them."""
+        """Return whether the messages up to these numbers have left. An erased entity may be among the senders."""
         for channel, outbox in self._shard.shell.delivery.outboxes.items():
             delivered = outbox.log.last - len(outbox)
             if delivered < last_numbers.get(channel, 0):

@@ -1,7 +1,7 @@
 """Starts a durable actor with `copies` and without keys, which is the only entity of its shard.
 
-An entity starts with its first message. Such an actor must not wait for one: its `on_start` may set the timers that do
-all its work. So each term begins with a start, and a start that fails is tried again after a pause.
+An entity starts with the first message. An actor without keys may never get a message: `on_start` may set the timers
+that do all the work. So each term begins with a start, and a start that fails is tried again after a pause.
 """
 
 from __future__ import annotations

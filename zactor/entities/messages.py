@@ -22,7 +22,7 @@ class NoSuchEntity(Refused):
 
 
 class KeyPage(msgspec.Struct, frozen=True, array_like=True):
-    """Keys of one shard, sorted by their code points. With `has_more`, ask again after the last one.
+    """Keys of one shard, sorted by code points. With `has_more`, ask again after the last key.
 
     A page may end at a damaged block, which `damage` names. Then ask again after `last_damaged`.
     """
@@ -42,10 +42,10 @@ class ListKeys(Message[KeyPage], wire=f"{BUILT_IN}ListKeys", idempotent=True):
 
 
 class RowPage(msgspec.Struct, frozen=True, array_like=True):
-    """The rows of whole entities, or else the key of one that is too `large`. An empty `start` means the end.
+    """The rows of whole entities, or else the key of an entity that is too `large`. An empty `start` means the end.
 
-    `shared` has the encoded entries that these entities share with others, by their names in the shard. `damage` names
-    a block whose entities are left out before `start`.
+    `shared` has the encoded entries that these entities share with others, by name. `damage` names a block whose
+    entities are left out before `start`.
     """
 
     rows: list[tuple[bytes, bytes]]
@@ -68,18 +68,18 @@ class ReadEntities(Message[RowPage], wire=f"{BUILT_IN}ReadEntities", idempotent=
 
 
 class SharedList(msgspec.Struct, frozen=True):
-    """The encoded entries that entities of a shard share, by their names. The `outdated` ones are of earlier code."""
+    """The encoded entries that entities of a shard share, by name. Earlier code has written the `outdated` entries."""
 
     entries: dict[str, bytes]
     outdated: tuple[str, ...]
 
 
 class ListShared(Message[SharedList], wire=f"{BUILT_IN}ListShared", idempotent=True):
-    """Asks a shard for the classes, versions and shapes with which its entities were ever written."""
+    """Asks a shard for the classes, versions and shapes with which entities were ever written there."""
 
 
 class RewrittenPage(msgspec.Struct, frozen=True):
-    """The counts of one page of entities, and the reason of each failure by its key. An empty `start` means the end."""
+    """The counts of one page of entities, and the reasons of failures by key. An empty `start` means the end."""
 
     seen: int
     rewritten: int
@@ -118,21 +118,21 @@ class ShardCounts(msgspec.Struct, frozen=True, array_like=True):
     parked: int
     unsent: int
     has_runs: bool | None = None
-    """Whether its entities are runs of a workflow. Older versions do not say."""
+    """Whether the entities are runs of a workflow. Older versions do not say."""
 
 
 class CountShard(Message[ShardCounts], wire=f"{BUILT_IN}CountShard", idempotent=True):
-    """Asks a shard for its numbers. Tools go through all shards by their `slots`, beginning with `NODE#0`."""
+    """Asks a shard for `ShardCounts`. Tools begin with `NODE#0`, and find each next shard by `slots`."""
 
 
 class ShareStrikes(Message[tuple[tuple[int, int], ...]], wire=f"{BUILT_IN}ShareStrikes", idempotent=True):
-    """Gives a process of the same node the strikes of its sender, and asks for its own. See `strikes.py`."""
+    """Exchanges strikes between two processes of a node. See `strikes.py`."""
 
     strikes: tuple[tuple[int, int], ...]
 
 
 class ListPublished(Message[tuple[tuple[str, int], ...]], wire=f"{BUILT_IN}ListPublished", idempotent=True):
-    """Asks a process of the same node for the publisher and id of each published message that it has got.
+    """Asks a process of the same node for the publisher and id of each published message that has arrived there.
 
     `taken` has for each publisher the id up to which no message is wanted. See `subscriber.py`.
     """

@@ -1,7 +1,9 @@
-"""Gives the runs that the version before has stored the shapes of their values, in the background of their shard.
+"""Adds the shapes of values to the runs that zactor 0.2.0 has stored, in the background.
 
-A run gets its shapes from the code that opens it first. A run may wait for months, so the shard opens each one soon
-after it has begun. Such runs are known by their shared entries. When no run has these any more they are dropped, and
+The shapes come from the code that first opens a run. To wait for the run's next message could take months, and the
+classes may have changed by then. So the shard opens each such run soon after a term has begun.
+
+Such a run has shared entries without shapes. When no run uses these entries any more, the shard drops the entries, and
 later terms have nothing to do.
 """
 
@@ -22,7 +24,7 @@ PAGE_ROWS = 256
 """Rows that are looked through in one turn."""
 
 WAITING_MAX = 256
-"""Messages that wait in the shard, from which on no further run is added to them."""
+"""The backlog of the shard above which the search pauses, so that calls go on."""
 
 PAUSE_NS = 1_000_000
 
@@ -31,7 +33,7 @@ _END = rows.key_prefix("") + rows.END
 
 
 class OldRuns:
-    """Goes through the runs of one shard twice: to open those without shapes, and to see that none is left."""
+    """Goes through a shard twice: to open the runs without shapes, and to see that no such run is left."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard

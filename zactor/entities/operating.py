@@ -71,7 +71,7 @@ class ShardOperating:
         self._runtime = shard.runtime
 
     def serve(self, request: DurableRequest) -> object:
-        """Do what a command asks for. Raises a `Failure`, and `NotCached` before anything has changed."""
+        """Carry out a command. Raises a `Failure`, or `NotCached` before anything has changed."""
         message = request.message
         node = self._runtime.node
         match message:

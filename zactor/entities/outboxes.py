@@ -1,8 +1,10 @@
-"""The outboxes of a shard as rows. `zactor.durability.delivery` sends their messages.
+"""Stores the outboxes of a shard as rows. `zactor.durability.delivery` sends the messages.
 
-A *channel* has the messages from one slot to one durable node, or to one slot of a keyed node. Only the first ones are
-in memory. So an entity always handles a message from a durable actor, also while a receiver is away, and two shards
-never wait for each other.
+Suppose a shard with a full outbox took no more messages. Two shards that tell each other could then wait for ever. So
+an outbox overflows onto the disk, and only the first messages are in memory. A keyed entity always handles a message
+from a durable actor, also while a receiver is away.
+
+A *channel* has the messages from one slot to one durable node, or to one slot of a keyed node.
 """
 
 from __future__ import annotations
@@ -25,16 +27,16 @@ if TYPE_CHECKING:
 
 PAGE = 64
 PAGE_SIZE = 1 << 20
-"""Messages of a channel that are in memory, and their bytes."""
+"""The most messages of a channel in memory, and the most bytes."""
 
 LARGE_SIZE = 16 * PAGE_SIZE // PAGE
-"""The mean size of messages from which on they are read one at a time."""
+"""The mean size above which messages are read one at a time."""
 
 _decode = decoder(tuple[Kept, str, str, int])
 
 
 class EntityOutboxes:
-    """The outboxes as the entity sees them whose handler runs."""
+    """Passes the messages of the running handler to the outboxes of the entity's shard."""
 
     def __init__(self, runtime: EntityRuntime) -> None:
         self._runtime = runtime
@@ -58,7 +60,7 @@ class EntityOutboxes:
 
 
 class ShardOutboxes:
-    """Finds the channels of one shard that have rows. `proven` are those whose receivers have agreed in this term."""
+    """Finds the stored channels of a shard. `proven` has the channels whose receivers have agreed in this term."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
@@ -66,7 +68,7 @@ class ShardOutboxes:
         self._cursor = rows.OUTBOX
 
     def load(self) -> None:
-        """Give the shell an outbox for each. Raises `NotCached`, and goes on from there when it is called again."""
+        """Give the shell an outbox for each stored channel. After `NotCached`, the next call goes on from there."""
         shard = self._shard
         while found := shard.store.scan(self._cursor, rows.OUTBOX + rows.END, 1):
             [(row, _)] = found
@@ -76,7 +78,7 @@ class ShardOutboxes:
             self._cursor = rows.channel_prefix(slot, target) + rows.END
 
     def count_from(self, keys: set[str]) -> int:
-        """Count the messages that these entities may have told. Those that are only on the disk all count."""
+        """Count the messages that these entities may have told. Unread messages of the same slots all count."""
         slots = set(map(slot_of, keys))
         senders = {f"{self._shard.node}:{key}" for key in keys}
         count = 0
@@ -104,7 +106,7 @@ class ShardOutboxes:
 
 
 class ChannelRows:
-    """The `OutboxLog` of one channel. Each channel has an epoch of its own."""
+    """The `OutboxLog` of one channel. Each channel has a separate epoch."""
 
     def __init__(self, shard: Shard, slot: int, target: str) -> None:
         self._shard = shard
@@ -123,7 +125,7 @@ class ChannelRows:
         return f"${cell.kernel.rng(cell).getrandbits(63):x}"
 
     def append(self, message: Outgoing, count: int, size: int) -> bool:
-        """Number a message and store it, behind so many others and bytes. Return whether it stays in memory."""
+        """Number and store a message, behind `count` others of `size` bytes. Return whether to keep it in memory."""
         self.last += 1
         message.number = self.last
         self._shard.entries.put(self.counter, (self.epoch, self.last))
@@ -133,7 +135,7 @@ class ChannelRows:
         return count < PAGE and size < PAGE_SIZE
 
     def read(self, first: int, last: int, mean_size: int) -> list[Outgoing]:
-        """Return the next stored messages. With none, the shard has begun to read them."""
+        """Return the next stored messages. An empty list means that the shard is still reading the disk."""
         if self._is_reading:
             return []
         shard = self._shard

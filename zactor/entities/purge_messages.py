@@ -1,4 +1,4 @@
-"""The messages by which erased entities leave the disks. `zactor/clients/erasing.py` shows their order in a purge."""
+"""The messages by which erased entities leave the disks. `zactor/clients/erasing.py` shows the order in a purge."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from zactor.message import BUILT_IN, Message
 
 
 class OpenReserve(Message[None], wire=f"{BUILT_IN}OpenReserve", idempotent=True):
-    """Tells a process that erasures in these shards wait. Their journals, if full, get space from its reserve."""
+    """Tells a process that erasures in these shards wait. Full journals then get space from the reserve."""
 
     shards: tuple[int, ...]
     is_command: bool = False
 
 
 class ShardLeftovers(msgspec.Struct, frozen=True):
-    """Counts what some erased entities have sent, and their shard still has. `index` is its last committed entry.
+    """Counts the unfinished messages and steps of erased entities. `index` is the shard's last committed entry.
 
     `older_processes` run a version of zactor that cannot purge.
     """
@@ -28,21 +28,22 @@ class ShardLeftovers(msgspec.Struct, frozen=True):
 
 
 class CountLeftovers(Message[ShardLeftovers], wire=f"{BUILT_IN}CountLeftovers", idempotent=True):
-    """Asks a shard what it still has to deliver or to do for these entities."""
+    """Asks a shard for the unfinished messages and steps of these entities."""
 
     keys: tuple[str, ...]
 
 
 class PurgeEntities(Message[None], wire=f"{BUILT_IN}PurgeEntities"):
-    """Removes the kept answers of erased entities and the parked messages for them, and has all copies merge."""
+    """Removes the kept answers of erased entities and the parked messages to these keys. All copies then merge."""
 
     keys: tuple[str, ...]
 
 
 class PurgeProgress(msgspec.Struct, frozen=True):
-    """The answer of one process, as sentences: what it `waits` for, and the files that it does not touch.
+    """The progress of one process, as sentences. `waits` says why the purge is not complete there.
 
-    `blocked` are such files in the state of the node, and `elsewhere` those beside it.
+    The other fields name files that the purge does not touch: `blocked` within the state of the node, and `elsewhere`
+    outside.
     """
 
     waits: tuple[str, ...] = ()
@@ -57,6 +58,6 @@ class CheckPurge(Message[PurgeProgress], wire=f"{BUILT_IN}CheckPurge", idempoten
 
 
 class PurgeRecordings(Message[PurgeProgress], wire=f"{BUILT_IN}PurgeRecordings"):
-    """Has a process remove the recordings of its node. `stamp` names this purge, and is the time of its caller."""
+    """Has a process remove the node's recordings. `stamp` names this purge, and is the caller's time."""
 
     stamp: int

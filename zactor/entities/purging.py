@@ -1,7 +1,8 @@
 """The part of a shard that serves a purge.
 
-A purge removes what was kept for an entity. It leaves what the entity has sent: a told message or a step may be a
-payment, and its receiver counts on it. Those are counted instead, so that the caller can name them.
+A purge removes the answers and parked messages that were kept for an entity. To remove the entity's told messages and
+steps as well would be wrong: each may be a payment on which a receiver counts. So the purge only counts these
+leftovers, and the caller reports the counts.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def count_leftovers(shard: Shard, keys: Collection[str]) -> ShardLeftovers:
-    """Count what these entities have sent, and the shard still has."""
+    """Count the messages and steps from these entities that the shard still has."""
     addresses = {f"{shard.node}:{key}" for key in keys}
     parked = map(shard.shell.parked.about, shard.shell.parked.numbers)
     return ShardLeftovers(

@@ -43,7 +43,7 @@ _read_value = msgspec.msgpack.Decoder(_QueuedValue | int).decode
 
 
 class ShardQueuedSteps:
-    """Keeps the rows of queued steps and the gate of one shard in step. `add_timed` adds an ordinary timer row."""
+    """Keeps the rows of queued steps and the gate of one shard equal. `add_timed` adds an ordinary timer row."""
 
     def __init__(self, shard: Shard, add_timed: Callable[[bytes, bytes], None]) -> None:
         self._shard = shard

@@ -1,7 +1,11 @@
-"""Records each entity by itself: its entries when its object is made and in each segment, its inputs, and its deeds.
+"""Records each entity separately: entries, inputs and *deeds*, which are the outputs of a handler.
 
-An input is recorded only when its shard has accepted it, so a replay needs nothing of the shard.
-`zactor.recording.entities` has the format and its reader, and `replay.py` puts its own tap in the place of this one.
+An ordinary actor is replayed from one checkpoint and the mailbox. Here a checkpoint would need all entities of the
+process, and the mailbox also has repeated and refused calls. So the entries of an entity are written when the object is
+made, and again in each segment that has an input. An input is recorded only after the shard has accepted the message,
+so a replay needs nothing of the shard.
+
+`zactor.recording.entities` has the format and the reader. `replay.py` has the tap that compares deeds.
 """
 
 from __future__ import annotations
@@ -30,19 +34,19 @@ if TYPE_CHECKING:
     from zactor.entities.runtime import EntityRuntime
 
 INLINE_BYTES = 256
-"""A longer message from another process is not written again: its frame has it."""
+"""The size above which a message from another process is not written again, since the frame is recorded."""
 
 BODY_BYTES = 16 << 10
-"""Of a longer answer or told message there is only a digest."""
+"""The size above which only the digest of an answer or a told message is recorded."""
 
 DEED_BYTES = 64
-"""Bytes of a deed besides its texts and its body, about."""
+"""The estimated bytes of a deed, without texts and body."""
 
 DEEDS_MAX = 256
 """Deeds of one handler that are written out. The rest has one digest."""
 
 RUN_STATE = "run 2"
-"""The kind of the deed with the state of a run. The version before wrote other rows, and its deeds have no kind."""
+"""The kind of the deed with the state of a run. Version 0.2.0 wrote other rows, and left the kind empty."""
 
 _STATE = ATTRIBUTES + ROW
 
@@ -56,14 +60,14 @@ def is_run(entity: Entity) -> bool:
 
 
 class EntityTap:
-    """Collects the `deeds` of the running handler; they are None between handlers."""
+    """Collects the deeds of the running handler. Between handlers, `deeds` is None."""
 
     def __init__(self) -> None:
         self.deeds: list[DeedFields] | None = None
         self.size = 0  # about the bytes of the deeds
 
     def opening(self, entity: Entity, /) -> bool:
-        """Note that an entity is about to be used. Return whether this tap wants to hear what it does."""
+        """Note that an entity is about to be used. Return whether this tap wants the entity's inputs and deeds."""
         raise NotImplementedError
 
     def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool, /) -> None:
@@ -75,7 +79,7 @@ class EntityTap:
         raise NotImplementedError
 
     def add(self, sort: str, to: str = "", kind: str = "", body: Any = None) -> None:
-        """Add a deed."""
+        """Add a deed. A large body becomes a digest, so that one handler cannot fill the recording."""
         if self.deeds is not None:
             size = len(body) if body.__class__ is bytes else 0
             if size > BODY_BYTES or (size > INLINE_BYTES and self.size > 4 * BODY_BYTES):
@@ -85,7 +89,7 @@ class EntityTap:
             self.deeds.append((sort, to, kind, body))
 
     def key_format(self, number: int) -> int:
-        """Add the format of the keys of a run that begins, and return it."""
+        """Add and return the format of the idempotency keys of a run that begins."""
         self.add("keys", "", str(number))
         return number
 
@@ -138,7 +142,7 @@ class EntityTap:
             self.deeds.append(("state", "", kind, digest_of(state)))
 
     def take_deeds(self) -> list[DeedFields]:
-        """Return the deeds as they are recorded."""
+        """End the collection, and return the deeds in recorded form."""
         deeds = self.deeds or []
         self.deeds = None
         self.size = 0
@@ -148,7 +152,7 @@ class EntityTap:
 
 
 class EntityRecorder(EntityTap):
-    """The tap of one process of a node. `segment` is the last one that has its settings and links."""
+    """The tap of one process of a node. `segment` is the last segment that has the node's settings and links."""
 
     def __init__(self, runtime: EntityRuntime) -> None:
         super().__init__()

@@ -1,7 +1,10 @@
-"""Runs one entity again, alone: on a shard that stores nothing, in a kernel that reaches nothing.
+"""Replays one entity alone: on a shard that stores nothing, in a kernel that reaches nothing.
 
-Nothing that waits for a commit is done. So no message leaves, and no step of a workflow runs. Each stay begins with the
-entries that were recorded for it, also where the one before ended in turns that were never committed.
+A replay must not repeat a payment. Each effect of an entity waits for a commit, and this shard never commits. So no
+message leaves, and no step runs.
+
+A *stay* is a recorded state of the entity with the inputs that follow. To carry one state through all stays would be
+wrong: a stay may end in turns that were never committed. So each new object begins with the recorded entries.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ from zactor.values.codec import read
 from zactor.values.secret import Secret, blanked
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
-"""Deeds are compared in this order, and all others between: the first ones say most about a difference."""
+"""The order in which deeds are compared; other sorts rank 2. An error explains more than the digest of a state."""
 
 _PARKED_AT = re.compile(r"(?<= is parked) at \S+(?=, see)")
 
@@ -65,9 +68,9 @@ class _ReplayShard(Shard):
 
 
 class EntityReplay(EntityTap):
-    """The replay of one entity. It is also the tap of its kernel, and its outboxes.
+    """The replay of one entity, and the tap of both the entity and the kernel.
 
-    With a `debugger`, an object that has the entries of its next stay goes on, and with it the frames of a run.
+    With a `debugger`, an object goes on into the next stay if the entries match. So the frames of a run survive.
     """
 
     def __init__(self, address: str, on_log: OnLog, stop_at: int = 0, debugger: pdb.Pdb | None = None) -> None:
@@ -94,7 +97,7 @@ class EntityReplay(EntityTap):
         self._errors: dict[str, str] = {}  # the last one of each event
 
     def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
-        """Replay stays in one recording, until something differs. After a gap it goes on with the next stay."""
+        """Replay the stays in one recording, until something differs. After a gap, go on with the next stay."""
         if kind._durability is None:
             raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the code of the run")
         self._inputs = 0
@@ -149,7 +152,7 @@ class EntityReplay(EntityTap):
             self._feed(each)
 
     def _goes_on(self, stay: EntityStay) -> bool:
-        """Return whether the object of the stay before is that of this one, too."""
+        """Return whether this stay continues with the object of the previous stay."""
         entity = self._entity
         if entity is None or entity.actor is None or not entity.is_stored or stay.given != self._given:
             return False
@@ -252,7 +255,7 @@ class EntityReplay(EntityTap):
         return message
 
     def _look_at(self, message: Message[Any], each: EntityInput) -> None:
-        """Stop at the message that was asked for, by its own id or that of the router's attempt."""
+        """Stop at the wanted message. The user may name the id of the call, or of the router's attempt."""
         is_wanted = self._stop_at in (each.id, each.ask and each.cause) if self._stop_at else self._debugger is not None
         if is_wanted and not self.has_stopped:
             self.has_stopped = True
@@ -301,7 +304,7 @@ class EntityReplay(EntityTap):
             self._compared += 1
 
     def key_format(self, number: int) -> int:
-        """Return the recorded format of the keys of a run. The version before had only the first, and recorded none."""
+        """Return the recorded format of a run's idempotency keys. Version 0.2.0 had format 1, and recorded none."""
         if self._input.deeds is None:
             return number
         recorded = [int(deed.kind) for deed in self._input.deeds if deed.sort == "keys"]
@@ -319,12 +322,12 @@ class EntityReplay(EntityTap):
         return Interval(*told) if value.__class__ is Interval else tuple(told)
 
     def output(self, *_values: object) -> None:
-        """Ignore what the kernel tells its tap."""
+        """Ignore the kernel's inputs and outputs: only the entity's deeds are compared."""
 
     input = output
 
     def was_full(self, target: str, count: int) -> bool:
-        """Return whether an outbox refused this message of the running handler in the run."""
+        """Return whether, in the recording, an outbox refused this message of the running handler."""
         is_full = ("full", target, "", count) in (self._input.deeds or ())
         if is_full:
             self.add("full", target, "", count)
@@ -392,7 +395,7 @@ class EntityReplay(EntityTap):
 
 
 class _ReplayOutboxes:
-    """Outboxes that are full where they were in the run, and keep nothing."""
+    """Outboxes that keep nothing, and are full where the recording says so."""
 
     def __init__(self, replay: EntityReplay) -> None:
         self._replay = replay
@@ -406,12 +409,12 @@ class _ReplayOutboxes:
 
 
 def _rows(value: Any) -> Any:
-    """Return the rows of a table, and any other value as it is."""
+    """Return the rows of a table, and any other value unchanged."""
     return dict(value) if value.__class__ is Table else value
 
 
 def _in_order(deeds: list[Deed]) -> list[Deed]:
-    """Return the deeds that are compared. A shard logs an upgrade only for its first entity."""
+    """Return the deeds that are compared. An upgrade is left out, since a process logs only the first upgrade."""
     own = (deed for deed in deeds if (deed.sort, deed.to, deed.kind) != ("log", "info", "entity_upgraded"))
     return sorted(own, key=lambda deed: _ORDER.get(deed.sort, 2))
 

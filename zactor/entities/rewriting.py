@@ -1,7 +1,8 @@
-"""The part of a shard that serves `zactor state upgrade`: it writes stored entities again, with today's classes.
+"""The part of a shard that serves `zactor state upgrade`: writes stored entities again, with today's classes.
 
-An entity is fitted to new classes when it is opened, so this only opens those that no message has opened yet. The shard
-keeps no cursor: the command has it, and an entity that was rewritten is passed over when a page comes a second time.
+Opening an entity fits the entity to new classes. So an upgrade only opens the entities that no message has opened yet,
+a page at a time. A cursor in the shard's memory would be lost in a failover, so the command has the cursor. When a page
+comes a second time, the rewritten entities are passed over.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ PAGE_ROWS = 1024
 
 OPENED_MAX = 64
 OPENED_SIZE_MAX = 1 << 20
-"""Entities that are opened in one turn, and their bytes. Calls to the shard wait meanwhile."""
+"""The most entities and bytes that one turn opens. Calls to the shard wait meanwhile."""
 
 REWRITE_RUN = f"{BUILT_IN}RewriteRun"
 """The message by which a workflow rewrites the history of a run. Opening a run does not do that."""
@@ -61,7 +62,7 @@ class PageRewriter:
         self._failures: dict[str, str] = {}
 
     def run(self) -> RewrittenPage:
-        """Do the page. Raises `NotCached` before anything has changed."""
+        """Rewrite one page. Raises `NotCached` only before anything has changed."""
         first = rows.key_prefix("")
         start = max(self._message.start, first)
         end = first + rows.END
@@ -110,7 +111,7 @@ class PageRewriter:
         shard.leave()
 
     def _rewrite(self, entity: Entity) -> Failure | None:
-        """Open an entity, and return its failure."""
+        """Open an entity with today's classes. Return the failure, if any."""
         runtime = self._shard.runtime
         if not runtime.strikes.may_try(f"upgrade {entity.key}", self._message.command):
             return Refused("it killed or blocked its process twice")
@@ -132,7 +133,7 @@ def _open_and_handle(entity: Entity, handler: Handler, message: Message[Any]) ->
 
 
 def _heads(found: list[tuple[bytes, bytes]]) -> Iterator[tuple[str, str]]:
-    """Yield the key of each entity that begins in some rows, and the name of its shared entries."""
+    """Yield the key and the name of the shared entries, for each entity that begins in these rows."""
     for row, value in found:
         if rows.is_head(row):
             yield rows.key_in(row), rows.shared_name_in(value)

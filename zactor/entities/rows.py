@@ -1,15 +1,16 @@
-"""The rows of a shard: how their keys are made, and to which slot each belongs. Values are msgpack. Pure.
+"""The layout of a shard's rows: how row keys are made, and to which slot each row belongs. Values are msgpack. Pure.
 
-| key | value |
+| row key | value |
 | --- | --- |
-| `e` KEY | the head of an entity: the id of its shared entries, its attributes, its counters |
+| `e` KEY | the head of an entity: the id of the shared entries, the attributes, the counters |
 | `e` KEY NAME | another entry of that entity: a row of a table, a timer |
 | `o` SLOT CHANNEL NUMBER | a message that its receiver has not acknowledged |
 | `s` NAME | an entry of the shard itself; all of these are in memory |
-| `t` DUE KEY NUMBER | the root id of a timer, in the order of their times |
+| `t` DUE KEY NUMBER | the root id of a timer, sorted by due time |
 
-KEY is UTF-8 with its zeros escaped, and ends with two zeros. So keys sort by their code points, and the rows of an
-entity lie together. The first letter of a NAME says what it is, as in `zactor.durability.entries`.
+One scan must find all rows of an entity, and no others. With a plain prefix, the rows of `ab` would lie among the rows
+of `a`. So KEY is UTF-8 with escaped zeros, and ends with two zeros. Keys still sort by code points. The first letter of
+a NAME gives the sort of entry, as in `zactor.durability.entries`.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ OWN = b"s"
 DUE = b"t"
 
 END = b"\xff"
-"""It follows on all rows that have a prefix, since no text in UTF-8 has it."""
+"""A byte that never occurs in UTF-8. So `prefix + END` sorts behind all rows with that prefix."""
 
 # Entries of a shard. Those of a slot have its two digits after their letter: also `RECEIVED` and `IDEMPOTENT`.
 # `zactor.durability.ordered_sessions` has the letters S and Q.
@@ -54,7 +55,7 @@ STORED = "E"  # with a slot: the number of its entities
 WAITING = "W"  # with a slot: the number of its runs of workflows that have not ended
 CHANNEL = "O"  # with a slot and a receiver: the epoch, and the number of the last message
 PARKED_COUNT = "X"  # with a slot
-ERASED_STEP = "Z"  # with a slot and the key of a step: one that goes on after the erasure of its entity
+ERASED_STEP = "Z"  # with a slot and the idempotency key of a step that goes on after the erasure of its entity
 ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was erased: when that key expires
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
@@ -66,7 +67,7 @@ _SLOT_BYTE = 1  # in the row key of a message in an outbox
 IN_THE_HEAD = ATTRIBUTES + NUMBER
 """The first letters of the entries that are stored in the head of an entity."""
 IS_SHARED = CLASS + LAYOUT
-"""Entries of an entity that have no row of their own."""
+"""The first letters of the entries that the shard stores once for many entities."""
 
 
 class _Head(msgspec.Struct, array_like=True, gc=False):
@@ -82,7 +83,7 @@ def key_prefix(key: str) -> bytes:
 
 
 def head_of(key: str) -> bytes:
-    """Return the key of an entity's first row, with which all its others begin."""
+    """Return the row key of an entity's first row, the *head*. All other rows of the entity have this prefix."""
     return key_prefix(key) + b"\0\0"
 
 
@@ -92,17 +93,17 @@ def key_in(row: bytes) -> str:
 
 
 def is_head(row: bytes) -> bool:
-    """Return whether a row of an entity is its first one."""
+    """Return whether a row is the first row of an entity."""
     return row.endswith(b"\0\0")
 
 
 def shared_name_in(head: bytes) -> str:
-    """Return the name of the shared entries of an entity, from the value of its first row."""
+    """Return the name of an entity's shared entries, from the value of the head."""
     return SHARED + _read_head(head).shared.hex()
 
 
 def due_row(due_ns: int, key: str, number: int) -> bytes:
-    """Return the row of a timer in the order of their times."""
+    """Return the row key that sorts a timer by due time."""
     return DUE + due_ns.to_bytes(8) + key.encode() + number.to_bytes(8)
 
 
@@ -112,7 +113,7 @@ def parse_due(row: bytes) -> tuple[int, str, int]:
 
 
 def due_of(entry: Any) -> int | None:
-    """Return when the entry of a timer is due; None if there is none, or it never is."""
+    """Return when the entry of a timer is due; None for a missing or cancelled timer."""
     return None if entry is None or sort_of(entry) == CANCELLED else int(entry[0])
 
 
@@ -127,7 +128,7 @@ def parse_outgoing(row: bytes) -> tuple[int, str, int]:
 
 
 def shared_entries(values: Mapping[str, Any]) -> tuple[str, bytes]:
-    """Return the entries that an entity shares with others, encoded, and their name in its shard."""
+    """Return the name and the encoded content of the entries that an entity shares with others."""
     content = encode({name: values[name] for name in sorted(values) if name[0] in IS_SHARED})
     return SHARED + hashlib.blake2b(content, digest_size=8).hexdigest(), content
 
@@ -139,9 +140,10 @@ def encode_head(shared: str, values: Mapping[str, Any], counters: list[str]) -> 
 
 
 def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
-    """Return the slot of a row, for another number of shards; or whether all new shards get it, or none.
+    """Return where a row goes when the number of shards changes: to a slot, to all new shards, or to none.
 
-    Of rows that all get, any value will do. Without their sessions, callers of the saved run are strangers.
+    For a row that goes to all, the value from any old shard will do. Sessions go to none, so earlier callers have to
+    begin new sessions.
     """
     sort = row[:1]
     if sort == OUTBOX:
@@ -160,7 +162,7 @@ def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
 
 
 def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
-    """Return the rows of a shard whose only entity has these entries of a durable actor. Its sessions end."""
+    """Convert the entries of a durable actor to the rows of a shard with one entity. Sessions are left out."""
     shared, content = shared_entries(values)
     head = head_of("")
     counters = [name for name in values if name == NUMBER + TIMER]

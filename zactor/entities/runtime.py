@@ -1,8 +1,12 @@
-"""The runtime of one process of a keyed node, or of a node with copies: it runs the shards that this process leads.
+"""The runtime of one process of a keyed node, or of a node with copies: runs the shards that this process leads.
 
-The kernel sees one cell of the user's class. Its object only has the settings and links, and each entity gets a copy of
-them. Messages come from routers (`zactor.kernel.asking.routing`), with their key in the chain of the ask. Read
-`receive`, then `end_turn`.
+A node may have millions of entities. A cell for each entity would be simple, but takes 14 KB and 230 µs. So the kernel
+sees one cell of the user's class, whose object has only the settings and links. The runtime finds the entity for each
+message, and keeps the recently used entities in memory. An entity with an uncommitted change is never dropped: the next
+message would load the older rows.
+
+Messages come from routers (`zactor.kernel.asking.routing`), with the key in the chain of the ask. Read `receive`, then
+`end_turn`.
 """
 
 from __future__ import annotations
@@ -54,18 +58,18 @@ from zactor.plugins import registry
 from zactor.values.changes import are_current
 
 JOURNAL_BYTES = 2 << 20
-"""Bytes of a shard's journal after which it is merged, unless the class says otherwise. Memory has four times that."""
+"""The default size at which a shard's journal is merged. In memory, a journal takes four times as many bytes."""
 
 ACTIVE_SIZE_MAX = 256 << 20
-"""Bytes of the rows of all active entities of a process. Beyond it they are passivated, however few they are."""
+"""The most bytes in the rows of a process's active entities. A bound on the count alone would miss large entities."""
 
 READY_NS = 3_000_000_000
 LOOK_NS = 5_000_000
-"""How long the only process of a node waits for its shards before it is ready, and how often it looks."""
+"""The only process of a node waits up to `READY_NS` for the shards, and checks every `LOOK_NS`."""
 
 TURN_MESSAGES = 256
 TURN_NS = 10_000_000
-"""The bounds of a turn. Each turn ends with a record for each of its shards, so a whole bundle should fit into one."""
+"""The bounds of a turn. Each turn costs a record in each changed shard, so a whole bundle should fit into one turn."""
 
 PASS_ON_NS = 60_000_000_000
 
@@ -130,10 +134,10 @@ def _pass_on(actor: Actor, message: Message[Any]) -> Later[Any]:
 
 
 class EntityRuntime:
-    """The shards of one process. It is new with each start of the node there.
+    """The shards and the active entities of one process. Each start of the node makes a new runtime.
 
-    `active` has the entities in memory, the least recently used first, and `size` the bytes of their rows. `current` is
-    the one that handles a message.
+    `active` has the entities in memory, the least recently used first, and `size` is the sum of their bytes. `current`
+    is the entity that handles a message.
     """
 
     def __init__(self, cell: Cell, actor: Actor) -> None:
@@ -175,7 +179,7 @@ class EntityRuntime:
 
     # --- start and stop
     async def start(self) -> None:
-        """Start the copies. The only process of a node is ready when it serves all shards."""
+        """Start the copies. The only process of a node also waits until all shards are served."""
         kernel = self._kernel
         cell = self.cell
         kernel.routing.on_book[self.name] = self._on_book
@@ -204,7 +208,7 @@ class EntityRuntime:
             self.end(shard.store, because)
 
     def relink(self, role: str, value: object) -> None:
-        """Give all entities a link that follows, with its new targets."""
+        """Give all entities the new targets of a link that follows the topology."""
         self.given[role] = value
         self.tap = EntityRecorder(self)  # a new one writes the links again
         for entity in self.active.values():
@@ -254,7 +258,7 @@ class EntityRuntime:
         shard.store.hand_over(because)
 
     def may_hand_over(self, number: int) -> bool:
-        """Let the running steps of a shard end, and return whether they have. Ask again until the shard has gone."""
+        """Let the running steps of a shard end, and return whether all have. Ask again until the shard has gone."""
         runner = self.shards[number].shell.steps if number in self.shards else None
         return runner is None or steps_of(self.cell).may_hand_over(runner)
 
@@ -264,7 +268,7 @@ class EntityRuntime:
 
     # --- messages
     def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
-        """Give a message to its shard."""
+        """Give a message to the shard of the addressed key. The shard answers after the commit, so return `HELD`."""
         mail = self._kernel.current
         if handler is not None and took_usual_call(self, handler, mail):
             return HELD
@@ -292,7 +296,7 @@ class EntityRuntime:
         return HELD
 
     def _took_notice(self, mail: Mail, handler: Handler) -> bool:
-        """Take a message that each process gets for itself, without a router. Return False if it is none."""
+        """Take a publication or a `LinkChanged`, which come without a router. Return False for any other message."""
         if mail.__class__ is Published and self.subscriber is not None:
             self.subscriber.receive(mail, handler)
             return True
@@ -327,7 +331,7 @@ class EntityRuntime:
         return shard_of(slot_of(key), self.sharding.shards)
 
     def feed(self, entity: Entity, message: Message[Any], root: int, cause: int = 0) -> Mail:
-        """Count a message that comes from no mailbox, that of a timer or a posted one, and return its mail."""
+        """Make and count the mail for a timer's message or a posted message, which come from no mailbox."""
         kernel = self._kernel
         number = kernel.next_id()
         self.fed = number
@@ -336,10 +340,10 @@ class EntityRuntime:
         return Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
 
     def timer_message(self, _message: Message[Any], /) -> None:
-        """Return None: the kernel's timers of a runtime have no message of a user."""
+        """Return None: the timers of entities are rows, so no kernel timer of this cell has a user's message."""
 
     def sender(self, name: str) -> Cell:
-        """Return a cell that stands for an entity as the sender of a message. Nobody can reach it."""
+        """Return a cell that stands for an entity as the sender of a message. The cell receives nothing."""
         cell = Cell(self._kernel, name, Actor, {})
         cell.recorded = False
         cell.state = "stopped"
@@ -347,7 +351,7 @@ class EntityRuntime:
         return cell
 
     def note(self, event: str, **fields: object) -> None:
-        """Count an event, such as a message that came again, and log its first time."""
+        """Count an event, such as a repeated message. Log only the first occurrence, since there may be millions."""
         self.cell.measured().count(event, 1)
         if event not in self._noted:
             self._noted.add(event)
@@ -355,7 +359,7 @@ class EntityRuntime:
 
     # --- the context of the entity that handles a message
     def transaction(self) -> Entity:
-        """Return the entity for a call by its code. Raises RuntimeError outside of a step."""
+        """Return the entity whose handler runs. Raises RuntimeError outside of a transaction."""
         if self.current is None:
             raise RuntimeError(OUTSIDE_OF_A_TRANSACTION)
         return self.current.transaction()
@@ -365,7 +369,10 @@ class EntityRuntime:
         return self.active[key].actor if key in self.active else None
 
     def ref(self) -> Ref[Any]:
-        """Do an `Actor.ref`."""
+        """Return the address of the current entity, or else of the node.
+
+        Unlike an instance, both survive a failover.
+        """
         return Ref(self.node if self.current is None else self.current.name)
 
     @property
@@ -415,14 +422,14 @@ class EntityRuntime:
                 active.move_to_end(entity.key)
 
     def passivate(self, entity: Entity) -> None:
-        """Drop an entity from memory. That runs none of its handlers, and writes nothing."""
+        """Drop an entity from memory. No handler runs, and nothing is written."""
         del self.active[entity.key]
         self.size -= entity.size
         entity.shard.active -= 1
         entity.close()
 
     def release(self, entity: Entity) -> None:
-        """Passivate an entity that expects no message soon, unless it has had one meanwhile."""
+        """Passivate an entity that expects no message soon, unless a newer change still waits for the commit."""
         if self.active.get(entity.key) is entity and entity.record <= entity.shard.commits.committed:
             self.passivate(entity)
 
@@ -440,7 +447,7 @@ class EntityRuntime:
         return default if cell is None else read(cell)
 
     def shown_actor(self) -> Actor | None:
-        """Return the object of an actor without keys, in the process that leads it."""
+        """Return the object of an actor without keys, if this process leads."""
         return None if self.is_keyed else self.entity("")
 
     def status(self) -> str:
@@ -450,7 +457,7 @@ class EntityRuntime:
         return f"{line}\n{self._of_placement(inspection.status, '')}".strip()
 
     def warnings(self) -> dict[str, str]:
-        """Return the early warnings of its copies and shards."""
+        """Return the early warnings of the copies and shards in this process."""
         found: dict[str, str] = self._of_placement(inspection.early_warnings, {})
         for number, because in self.refusals.items():
             found["shard_refused"] = f"shard {number} cannot run here: {because}"
@@ -461,7 +468,7 @@ class EntityRuntime:
         return found | limit_warnings(self.cell)
 
     def about(self) -> dict[str, Any]:
-        """Return the numbers of its shards, and what holds them up."""
+        """Return the counts and troubles of the shards, for `zactor ps`."""
         shards = self._loaded()
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.shell.delivery.troubles()][:3]

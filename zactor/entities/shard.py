@@ -1,4 +1,4 @@
-"""A shard in one term is the store of a `DurableShell`: it activates entities, and keeps their changes as rows.
+"""One term of a shard, as the store of a `DurableShell`: activates entities, and keeps changes as rows.
 
 The rows go to a `ShardStore`, which is a Raft group. To wait for each commit before the next handler would be simple,
 and would allow one call for each sync. So handlers run ahead of the commit, and the store has older rows than the
@@ -64,10 +64,10 @@ ALL = 1 << 40
 
 
 class ShardParked(ParkedMessages):
-    """The parked messages of a shard. The number of each has its slot, so that its id is the address of its shard."""
+    """The parked messages of a shard. A message's number encodes the slot, so the id is an address of the shard."""
 
     def has_ever_parked(self, slot: int, /) -> bool:
-        """Return whether a message of a slot was ever parked, also if it has been removed since."""
+        """Return whether a slot has ever parked a message, even a message that is gone by now."""
         return f"{rows.PARKED_COUNT}{slot:02}" in self._entries.values
 
     def slot_of(self, number: int, /) -> int:
@@ -86,7 +86,7 @@ class ShardParked(ParkedMessages):
 
 
 class Shard:
-    """One shard, and the owner of its `shell`. `entries` are its own rows."""
+    """One shard in one term. `entries` are the rows that belong to no entity; all of these are in memory."""
 
     def __init__(self, runtime: EntityRuntime, store: ShardStore) -> None:
         self.runtime = runtime
@@ -123,7 +123,7 @@ class Shard:
 
     # --- the term
     def _load(self) -> None:
-        """Read its own rows. Raises `NotCached`, and goes on from there when it is called again."""
+        """Read the shard's entries, and begin the term. After `NotCached`, the next call goes on from there."""
         values = self.entries.values
         about = class_of(self.cell.kind)
         while found := self.store.scan(self._cursor, rows.OWN + rows.END, 4096):
@@ -156,7 +156,7 @@ class Shard:
         OldRuns(self).begin()
 
     def end(self, because: str) -> None:
-        """End the term. The asks that wait go back to their routers."""
+        """End the term. Waiting asks go back to the routers, which try the next leader."""
         self.is_running = False
         text = f"shard {self.store.shard} of {self.node}: {because}"
         self.shell.close(lambda: NotServed(text, "deposed"))
@@ -165,12 +165,12 @@ class Shard:
         self._waiting = deque()
 
     def wake(self) -> None:
-        """Give it a turn soon, from any turn."""
+        """Give the shard a turn soon, from any turn."""
         self.runtime.wake(self)
 
     @property
     def is_busy(self) -> bool:
-        """Whether it takes no message now, since too much waits for the commit."""
+        """Whether messages have to wait, since the shard is still loading or too much waits for the commit."""
         return len(self.commits.turns) >= RECORDS_MAX or self._size >= RECORD_SIZE or not self.is_loaded
 
     @property
@@ -185,13 +185,13 @@ class Shard:
 
     # --- messages
     def takes_at_once(self) -> bool:
-        """Return whether a new message need not wait: none is before it, and the shard is not busy."""
+        """Return whether a new message need not wait: the queue is empty, and the shard is not busy."""
         if self._waiting or not self.is_loaded:
             return False
         return len(self.commits.turns) < RECORDS_MAX and self._size < RECORD_SIZE
 
     def take(self, request: DurableRequest) -> None:
-        """Handle a message, or let it wait in its order."""
+        """Handle a message now, or queue the message behind the others that wait."""
         if self.takes_at_once() and self._handled(request):
             return
         if len(self._waiting) < WAITING_MAX or request.mail.ask is None:
@@ -214,12 +214,12 @@ class Shard:
         self.wake()
 
     def take_again(self, requests: Iterable[DurableRequest]) -> None:
-        """Handle asks again that have waited for their entity."""
+        """Queue requests that have waited elsewhere: asks for the end of a run, or remembered publications."""
         self._waiting.extend(requests)
         self.wake()
 
     def _handled(self, request: DurableRequest) -> bool:
-        """Handle a message. Return False if it has to wait, and nothing has happened."""
+        """Handle a message. Return False, with nothing changed, if the message has to wait."""
         mail = request.mail
         numbering = request.numbering
         if numbering is not None and self.runtime.strikes.is_in_doubt(numbering.source, numbering.number):
@@ -257,7 +257,7 @@ class Shard:
             entity.save()
 
     def _ask_for_result(self, request: DurableRequest) -> None:
-        """Handle an ask that was answered by `NotYet` before. It is in no session, since it changes nothing."""
+        """Handle an ask that was answered by `NotYet` before. Such an ask changes nothing, and so needs no session."""
         ask = request.mail.ask
         assert ask is not None, "it came from a router"
         value, _, error = self.shell.receiving.run(request, request.key, ask.id, is_asked=True)
@@ -280,7 +280,7 @@ class Shard:
 
     # --- entities
     def entity(self, key: str) -> Entity:
-        """Return an entity for a message, until `leave`. Raises `NotCached` and `Corrupt`."""
+        """Load an entity if needed, and make it the current entity until `leave`. Raises `NotCached` and `Corrupt`."""
         runtime = self.runtime
         entity = runtime.active.get(key)
         if entity is None:
@@ -306,7 +306,7 @@ class Shard:
         self._in_this_turn[entity] = None
 
     def leave(self) -> None:
-        """Note that the current entity is done with its message. One that is not stored leaves nothing."""
+        """End the use of the current entity. An entity that is not stored leaves the memory at once."""
         runtime = self.runtime
         entity = runtime.current
         runtime.current = None
@@ -328,7 +328,7 @@ class Shard:
                 continue
 
     def fetch(self, miss: NotCached, then: Callable[[], None] | None) -> None:
-        """Read what a scan has missed. When all reads have ended, `then` is called in a turn of the shard."""
+        """Load the blocks that a scan has missed. When all reads have ended, call `then` in a turn of the shard."""
         self._fetches += 1
         if then is not None:
             self._fetched.append(then)
@@ -352,7 +352,7 @@ class Shard:
 
     # --- names, for the shell: see `StateStore`
     def key_of(self, address: str) -> str | None:
-        """Return the key of an address if its entity is in this shard."""
+        """Return the key of an address in this shard; None for any other address."""
         node, _, key = address.partition(":")
         return key if node == self.node and self.runtime.shard_of(key) == self.store.shard else None
 
@@ -365,11 +365,11 @@ class Shard:
         return ChannelRows(self, slot, target)
 
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:
-        """Return some messages of its outboxes, and where the next ones start. Raises `NotCached`."""
+        """Return a page of the messages in the outboxes, and the start of the next page. Raises `NotCached`."""
         return self.outboxes.read(marks, start)
 
     def sent_numbers(self) -> dict[str, int]:
-        """Return the last number of each outbox, by its `counter`."""
+        """Return the last number of each outbox, by the name of the outbox's counter."""
         return {rows.CHANNEL + name: last for name, (_, last) in self.entries.of(rows.CHANNEL)}
 
     def sender_entry(self, slot: int, sender: str) -> str:
@@ -381,7 +381,7 @@ class Shard:
         return f"{request.slot:02}{key} {request.key}"
 
     def recorded(self, fact: bool) -> bool:
-        """Return a fact as it is: the recording of an entity has only the messages that its shard has accepted."""
+        """Return a fact unrecorded. An entity's recording has only accepted messages, so no replay needs the fact."""
         return fact
 
     @property
@@ -391,7 +391,7 @@ class Shard:
         return f"it {how} its process twice"
 
     def note(self, event: str) -> None:
-        """Count an event, such as a message that came again, and log its first time."""
+        """Count an event, such as a repeated message, and log the first occurrence."""
         self.runtime.note(event)
 
     # --- records, and what waits for them
@@ -411,7 +411,10 @@ class Shard:
         self.write_soon()
 
     def write_soon(self) -> None:
-        """Write the changes for which nobody waits in a while, unless a record takes them along."""
+        """Write the pending changes within `WRITE_NS`.
+
+        Nobody waits for these changes, so another record may take them along and save a sync.
+        """
         if not self._is_writing_soon:
             self._is_writing_soon = True
             self._kernel.waits.sleep(self.cell, WRITE_NS).notify = self._write_now
@@ -424,7 +427,7 @@ class Shard:
         self.wake()
 
     def end_turn(self) -> None:
-        """Do what has waited, hand the record of this turn to the store, and send what may leave."""
+        """Handle waiting messages and timers, give this turn's record to the store, and release committed effects."""
         self._release()
         if not self._fetches:
             self._go_on()
@@ -471,7 +474,10 @@ class Shard:
                 self.leave()
 
     def keep(self) -> None:
-        """Close the turn, and give its record to the copies."""
+        """Close the turn, and give the record to the copies.
+
+        The store calls `_done` when a majority of the copies has synced the record, and this copy has applied it.
+        """
         if self.erasures.keys:
             self.erasures.mark()
         self.shell.receiving.inbox.ordered.write()
@@ -485,7 +491,7 @@ class Shard:
         self.store.keep(changes, partial(self._done, turn))
 
     def confirm(self) -> None:
-        """Close a turn without a record. Its effects leave when a majority has confirmed the term."""
+        """Close a turn without a record. The effects leave when a majority has confirmed the term."""
         if self.commits.held:
             turn = self.commits.close_turn(has_record=False)
             self.store.confirm(partial(self._done, turn))
@@ -496,6 +502,7 @@ class Shard:
             self.wake()
 
     def _release(self) -> None:
+        """Send the answers and messages of the committed turns, in the order of the turns."""
         shell = self.shell
         turns = self.commits.turns
         if not turns or not turns[0].is_committed:
@@ -503,5 +510,7 @@ class Shard:
         self.runtime.answers.release(self.commits.take_committed(), shell.answer)
         if shell.delivery.due:
             shell.delivery.flush()
+        # The released effects may have made new changes, and a busy shard now has room for messages and timers.
+        # Both need another turn. While blocks are being read, `_has_fetched` wakes the shard for the messages.
         if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):
             self.wake()

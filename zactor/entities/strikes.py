@@ -1,8 +1,12 @@
-"""Strikes against messages that kill or block their process, so that one message does not take all copies along.
+"""Counts strikes against messages that kill or block a process, so that one message does not take all copies along.
 
-The mapped file with the crash marker (`zactor.durability.strikes`) also keeps the last strikes of this process. A
-process that has died in a handler tells the others of its node before its copies start. A leader that knows of one
-strike asks all of them for theirs, and waits a while for those that are away, before it tries that message again.
+A router repeats a call at the next leader, which then dies in the same handler. The Raft log cannot count these deaths,
+since a dead process writes no entry. So each process keeps strikes in the mapped file with the crash marker
+(`zactor.durability.strikes`).
+
+After a death in a handler, the restarted process tells the other processes before starting any copy. A leader that
+knows of one strike collects the strikes of all processes before the next attempt, and waits a while for a process that
+is away.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ if TYPE_CHECKING:
     from zactor.entities.runtime import EntityRuntime
 
 STRIKE = struct.Struct("<IQ")
-"""The checksum of a message's source, and its number."""
+"""One strike in the file: the checksum of the message's source, and the message's number."""
 
 KEPT = 64
 """Strikes that a process remembers."""
@@ -132,7 +136,7 @@ class Strikes:
         self._runtime.wake_all()
 
     def may_try(self, source: str, number: int) -> bool:
-        """Write a message on the marker, unless it has killed or blocked processes too often."""
+        """Write a message on the crash marker. Return False instead if the message has too many strikes."""
         if not self._counter.may_try(source, number or 1):  # in the file, the number 0 is an empty place
             return False
         if self._runtime.sharding.copies > 1:
@@ -140,7 +144,7 @@ class Strikes:
         return True
 
     def mark_unless_suspect(self, session: str, number: int) -> bool:
-        """Do a `may_try` for a call without any strike. For a call with one, do nothing and return False."""
+        """Write a usual call on the crash marker, faster than `may_try`. Return False if the call has any strike."""
         if session != self._session:
             self._session = session
             self._checksum, _ = suspect_of(session, number)
@@ -152,7 +156,7 @@ class Strikes:
         return True
 
     def has_ended(self) -> None:
-        """Note the end of a handler. One that has blocked for an election timeout has lost its turn: a strike."""
+        """Note the end of a handler. Blocking for longer than an election timeout counts as a strike."""
         began_ns = self._began_ns
         self._began_ns = 0
         if began_ns and self._kernel.world.now_ns() - began_ns > ELECTION_TIMEOUT_NS:

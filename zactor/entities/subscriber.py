@@ -1,12 +1,13 @@
 """The subscriptions of an actor with `copies`.
 
-Each process of the node subscribes, so each gets all messages. The leader handles them, and its shell marks them as
-taken (`zactor.durability.published`). All processes remember the last messages. A new leader handles those that have no
-committed mark, so a failover neither loses a message nor repeats one.
+If only the leader subscribed, the messages during an election would be lost. So each process of the node subscribes,
+and remembers the last messages. The leader handles each message, and marks the message as taken
+(`zactor.durability.published`). A new leader handles the messages without a committed mark, so a failover neither loses
+nor repeats a message.
 
-A process remembers only the messages that came while it ran. Suppose two of three processes were down, and one of those
-two is elected: its first mark would cover messages that only the third process has. So such a leader first asks the
-others. If it lacks messages, it hands the shard over, once. A leader that still lacks messages logs their number.
+A process misses messages while being down. Suppose two of three processes were down, and one of the two is elected.
+That leader's first mark would cover messages that only the third process has. So such a leader first asks the others,
+and hands the shard over, once, if messages are missing. A leader that still lacks messages logs how many.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from zactor.entities.shard import Shard
 
 REMEMBERED_SIZE_MAX = 16 << 20
-"""Bytes of the messages that a process remembers. Their number is limited by the size of the actor's mailbox."""
+"""The most bytes of remembered messages. The capacity of the actor's mailbox limits the count."""
 
 
 ANSWER_NS = 1_000_000_000
@@ -73,7 +74,7 @@ class CopiedSubscriber:
             kernel.dead_letter("full", mail, self._runtime.node)
 
     def take_over(self, shard: Shard) -> None:
-        """Give a new leader the messages that no leader before it has committed."""
+        """Give a new leader the messages that no earlier leader has committed."""
         taken = shard.shell.receiving.publications.last_taken()
         peers = self._runtime.cell.kernel.peers
         others = [name for name in self._runtime.instances() if name != self._runtime.name]
@@ -84,7 +85,7 @@ class CopiedSubscriber:
             self._begin(shard)
 
     def listed(self, taken: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
-        """Return publisher and id of the messages behind those `taken`. Of forgotten ones only the last is known."""
+        """Return publisher and id of the messages after `taken`. Only a publisher's last forgotten message is known."""
         mails = [*self._forgotten.values(), *(each.mail for each in self._remembered)]
         named = ((sender_name(mail) or "", mail.id) for mail in mails)
         return tuple((publisher, number) for publisher, number in named if number > taken.get(publisher, 0))

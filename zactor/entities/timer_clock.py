@@ -1,8 +1,8 @@
-"""`TimerClock` notices that the wall clock of a process was stepped, by comparing it with the steady clock. Pure.
+"""Notices jumps of the wall clock, by comparison with the steady clock. Pure.
 
-The timers of a shard are ordered by the wall clock, since the shard may go on on any computer. A step of that clock
-must still neither fire them early nor delay them. So each timer also has its time by the steady clock, and after a step
-the shard corrects the timers that it concerns: see `timers.py`.
+The timers of a shard are ordered by the wall clock, since the shard may go on on any computer. A jump of that clock
+must still neither fire a timer early nor delay a timer. So each timer also has a time by the steady clock, from which
+`timers.py` corrects the timer after a jump.
 """
 
 from __future__ import annotations

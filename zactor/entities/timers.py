@@ -1,10 +1,12 @@
-"""The timers of a shard's entities, which are rows in the order of their times by the wall clock.
+"""Fires the timers of a shard's entities, from rows that are sorted by the wall clock.
 
-Invariant: all rows below `_cursor` are in memory, whether they are committed or not. A row only wakes its entity, which
-then looks at its own entry. So a row may be later than its timer, or be left over from one that has ended.
+A timer must fire also while the entity is on disk. A kernel timer for each would fill the memory, and a new leader
+would have to read all entities first. So each timer has a second row, sorted by time, and only the earliest rows are in
+memory: all rows below `_cursor`, committed or not. A row only wakes the entity, whose own entry decides. So a row may
+be later than the timer, or be left over from a timer that has ended.
 
-After a step of the wall clock, the steady clock corrects the timers of this boot. One that has become due too early is
-set again. One that may be stored as too late is looked at as early as the clock was ever ahead: see `_correct_late`.
+After a jump of the wall clock, the steady clock corrects the timers of this boot. A timer that has become due too early
+is set again. For a timer that may be stored as too late, see `_correct_late`.
 """
 
 from __future__ import annotations
@@ -144,7 +146,7 @@ class ShardTimers:
         self.is_due = True
 
     def _fire(self, row: bytes, value: bytes) -> bool:
-        """Handle the first timer. Return False if it is not due. Raises `NotCached`."""
+        """Handle the earliest timer. Return False if that timer has to wait. Raises `NotCached`."""
         shard = self._shard
         due_ns, key, number = rows.parse_due(row)
         if due_ns > self._now_ns:
@@ -167,7 +169,7 @@ class ShardTimers:
         return True
 
     def _handle(self, entity: Entity, number: int, due_ns: int, root: int) -> int:
-        """Give an entity the message of its timer. Return the time after which that is to be tried again, or 0."""
+        """Give an entity the message of a timer. Return the pause before another attempt, or 0 if none is needed."""
         shard = self._shard
         name = f"{TIMER}{number}"
         own_ns = rows.due_of(entity.entries.values.get(name))
@@ -221,13 +223,13 @@ class ShardTimers:
 
     # --- after a jump of the wall clock
     def _steady_left_ns(self, timer: Timer) -> int | None:
-        """Return the time until a timer is due by the steady clock, or None if it was set by another clock."""
+        """Return the time until a timer is due by the steady clock; None for a timer of another boot."""
         if not timer.steady_due_ns or timer.boot != self._kernel.boot:
             return None
         return max(0, timer.steady_due_ns - (self._now_ns - self._clock.offset_ns))
 
     def _correct(self, entity: Entity, number: int, root: int) -> None:
-        """Give a timer the time that the steady clock has for it, if that is another one."""
+        """Move a timer to the time that the steady clock gives, or a `Cron` to the time that the line gives."""
         timer = Timer(*entity.entries.values[f"{TIMER}{number}"])
         left_ns = self._steady_left_ns(timer)
         if timer.line:
@@ -237,10 +239,10 @@ class ShardTimers:
             self._kernel.run_for(Mail(None, 0, 0, root, 0, None), entity.save)
 
     def _correct_late(self) -> bool:
-        """Correct the timers that would be due if the clock were still ahead. Return False if more of them wait.
+        """Correct the timers that would be due if the clock were still ahead. Return False if more such timers wait.
 
-        So a timer is corrected before its true time, and a step back reads no more rows than that time does anyway.
-        Raises `NotCached`.
+        To correct all timers at the jump would read all entities at once. This way each timer is still corrected in
+        time, and no more rows are read than without the jump. Raises `NotCached`.
         """
         shard = self._shard
         clock = self._clock

@@ -1,7 +1,7 @@
-"""A replay of an entity that goes on with other values in one message, and lists what the entity does from there.
+"""Replays an entity with other values in one message, and lists the entity's deeds from there on.
 
-Up to that message everything is compared. After it the entity keeps its own state, and gets the remaining inputs of
-that recording for as long as they fit.
+Up to that message everything is compared. The recorded states of later stays would undo the change. So the entity then
+goes on with the changed state, and gets the remaining inputs for as long as these fit.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _VERBS = {"tell": "tells", "publish": "publishes", "timer": "sets a timer of"}
 
 
 def wire_of(each: EntityInput) -> str:
-    """Return the wire name of an input; for a start or the ask of a workflow, that of the message in it."""
+    """Return the wire name of an input. For a start or the ask of a workflow, use the wrapped message."""
     is_kept = isinstance(each.body, bytes | bytearray | memoryview | msgspec.Raw)
     if is_kept and (inner := unwrap(each.wire, bytes(each.body))) is not None:
         return inner.wire
@@ -41,7 +41,7 @@ def wire_of(each: EntityInput) -> str:
 
 
 def find_input(stays: list[EntityStay], message: str) -> tuple[EntityStay, EntityInput] | None:
-    """Return the last input with this id or of this type, and its stay."""
+    """Return the last input with this id or of this type, together with the stay."""
     for stay in reversed(stays):
         for each in reversed(stay.inputs):
             wire = wire_of(each)
@@ -52,7 +52,7 @@ def find_input(stays: list[EntityStay], message: str) -> tuple[EntityStay, Entit
 
 
 class EntityWhatIf(EntityReplay):
-    """A replay in which `change` replaces the message of one input. It has the results of a `WhatIf`."""
+    """A replay in which `change` replaces the message of one input. The results have the form of a `WhatIf`."""
 
     def __init__(self, wanted: EntityInput, change: Callable[[Any], Any], *values: Any) -> None:
         super().__init__(*values)
@@ -106,7 +106,10 @@ class EntityWhatIf(EntityReplay):
         return msgspec.structs.replace(message, message=wrapped(own)) if is_wrapped else own
 
     def _present_step_key(self, recorded: str) -> str:
-        """Return the key of the step at the place of a recorded one. The key's middle follows the arguments."""
+        """Return the idempotency key of the step that replaces a recorded step.
+
+        The middle of an idempotency key depends on the arguments, so only the two ends are compared.
+        """
         same_place = (key for key in self._calls if (key[:20], key[28:]) == (recorded[:20], recorded[28:]))
         return recorded if recorded in self._calls else next(same_place, recorded)
 
@@ -123,7 +126,7 @@ class EntityWhatIf(EntityReplay):
             self._calls[job.key] = f"{job.name}({', '.join(given)})"
 
     def done(self, entity: Entity) -> None:
-        """List the deeds, each with what the run did in its place."""
+        """List the deeds, each beside the recorded deed in the same place."""
         if not self.changed:
             super().done(entity)
             return
