@@ -1,1 +1,1 @@
-"""Workflows: coroutines that outlive crashes, since they are run again from a history. The README has the design."""
+"""Workflows: coroutines that outlive crashes by a replay of a history. The README has the design."""

@@ -1,12 +1,12 @@
-"""Copies the function and the arguments of a step: once at its call, and again for each attempt. Pure.
+"""Copies the function and the arguments of a step: once in `self.step`, and again for each attempt. Pure.
 
-A replay does not call the function. So the run must never see what an attempt does to an argument, and one attempt must
-not see what another did. Each object is one of three sorts:
+A replay does not call the function. So the run must never see an attempt's changes of an argument, and one attempt must
+not see the changes of another attempt. Each object is one of three sorts:
 
 - *Data* is copied: containers, models, and the objects of users' classes, also behind a method or in a closure.
   So are the attributes of the workflow that the step's code names.
 - A *resource* is passed on: a client, a connection, and an object from outside of the run, such as a global.
-- A *stream* cannot be copied and is used up: a generator, or a file that is read. `used_up` names it afterwards.
+- A *stream* cannot be copied and is used up: a generator, or a file that is read. `used_up` finds such an argument.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _OF_RESOURCES = frozenset(
         "subprocess",
     ]
 )
-"""Modules of Python whose objects make their holder a resource, as its lock or its socket does."""
+"""Modules of Python whose objects mark a resource: an object with a lock or a socket is not copied."""
 
 _CLOSING = ("close", "aclose", "__enter__", "__aenter__", "__del__")
 
@@ -93,7 +93,7 @@ class StreamArgument(NamedTuple):
 
 
 class StepCall:
-    """A copy of a step's function and arguments from the moment of `self.step`. Each attempt copies them again."""
+    """A copy of a step's function and arguments from the moment of `self.step`. Each attempt gets a new copy."""
 
     __slots__ = (
         "_cell_names",
@@ -306,7 +306,7 @@ class _Copier:
         return value
 
     def _copy_workflow(self, workflow: Actor) -> Actor:
-        """Return `self` for a step. Only the attributes that its code names are copied: the others may be large."""
+        """Return `self` for a step. Only the attributes that the step names are copied: the others may be large."""
         if "_execution" not in vars(workflow):  # another actor
             return workflow
         kind = type(workflow)
@@ -379,7 +379,7 @@ class _Copier:
         return {name for code in self._codes_of_run for name in code.co_cellvars}
 
     def _is_outside(self, value: Any) -> bool:
-        """Return whether an object is there without the run. A replay does not make it again, so a copy is no help."""
+        """Return whether an object is there without the run. No replay makes such an object, so a copy is no help."""
         if self._workflow is None:
             return id(value) in self.passed_on
         names = getattr(sys.modules.get(type(value).__module__), "__dict__", {})
@@ -390,7 +390,7 @@ class _Copier:
 
     @functools.cached_property
     def _named_outside(self) -> set[int]:
-        """The ids of the settings and globals in the calling code, and of their items and named attributes."""
+        """The ids of the settings and globals in the calling code, with the items and named attributes."""
         kind = type(self._workflow)
         found = [getattr(self._workflow, name, None) for name in describe(kind).settings]
         names: set[str] = set()
@@ -405,7 +405,7 @@ class _Copier:
 
 
 def is_plain_class(kind: type, workflow_module: str) -> bool:
-    """Return whether the objects of a class are only their attributes, which users' code has given them."""
+    """Return whether a class is the user's own and has no hidden state, so that copying the attributes is enough."""
     bases = [each for each in kind.__mro__[:-1] if each.__module__ not in ("abc", "typing", "collections.abc")]
     return bool(bases) and all(
         is_of_user(each.__module__, workflow_module) and vars(each).keys().isdisjoint(_OWN_COPYING) for each in bases
@@ -417,7 +417,7 @@ def _holds_values(function: FunctionType) -> bool:
 
 
 def _has_own_defaults(function: FunctionType) -> bool:
-    """Return whether a function may have got values of the run as its defaults: `lambda item=item: pack(item)`."""
+    """Return whether a function may have got values of the run as defaults: `lambda item=item: pack(item)`."""
     return bool(function.__defaults__ or function.__kwdefaults__) and "<" in function.__code__.co_qualname
 
 

@@ -1,4 +1,4 @@
-"""Inputs of a run that are no turns yet. Those of a parked run are stored, so the tags never change."""
+"""Inputs of a run that are no turns yet. A parked run stores arrivals, so the tags never change."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class StepArrival(msgspec.Struct, tag=2, array_like=True):
 
 
 class AnswerArrival(msgspec.Struct, tag=3, array_like=True):
-    """An ask has its answer, or has failed."""
+    """An ask was answered, or has failed."""
 
     message: AskAnswered
 

@@ -1,9 +1,9 @@
-"""The awaitables that `self` gives a run: those of commands, and `gather` and `first`. Pure.
+"""The awaitables that `self` gives a run: commands, `gather` and `first`. Pure.
 
-They are no futures of asyncio. A cancelled future has no result any more, but a compensation has to await its step
-again, to learn what it must undo. So a cancellation only takes a waiter away from a `Promise`.
+A promise is no future of asyncio. A cancelled future has no result any more, but a compensation has to await the step
+again, to learn whether the step has had an effect. So a cancellation only takes a waiter away from a `Promise`.
 
-One event settles one promise, and tasks go on in the order in which they were woken. So the order of the events decides
+One event settles one promise, and tasks go on in the order of waking. So the order of the events decides
 everything, and work in parallel replays alike.
 """
 
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from zactor.workflows.execution import Execution
 
 RACE_PARTS_MIN = 8
-"""Commands of one `first` from which it is a `Race`."""
+"""Commands of one `first` from which a `Race` is used."""
 
 
 class Promise(DirectWait):
-    """A result that comes later. It may be awaited several times."""
+    """A result that comes later, and may be awaited several times."""
 
     __slots__ = ("error", "execution", "is_done", "value")
 
@@ -59,7 +59,7 @@ class Promise(DirectWait):
         return self.value
 
     def settle(self, value: Any, error: BaseException | None) -> None:
-        """Set the result, and wake all that wait for it."""
+        """Set the result, and wake all waiters."""
         self.is_done = True
         self.value = value
         self.error = error
@@ -76,9 +76,9 @@ class Promise(DirectWait):
 class CommandPromise(Promise):
     """The result of a step, an ask, a sleep or a `receive`.
 
-    A signal or a time comes only while somebody waits for it. A step whose waiter has given up `is_abandoned`, and so
-    is each step of a cancelled run: no new attempt begins unless it is awaited again. `due_ns` is the end of a sleep,
-    of a timeout, or of a step's pause.
+    A signal or a time comes only while the command has a waiter. A step whose waiter has given up `is_abandoned`, and
+    so is each step of a cancelled run: no new attempt begins unless the step is awaited again. `due_ns` is the end of a
+    sleep, of a timeout, or of a step's pause.
     """
 
     __slots__ = ("attempt", "command", "details", "due_ns", "is_abandoned", "key", "number", "was_awaited")
@@ -159,10 +159,10 @@ class Join(Promise):
 
 
 class Race(Promise):
-    """A `first` of many commands. Its value is the index of the winner.
+    """A `first` of many commands. The value is the index of the winner.
 
-    A loop gives the losers to the next `first` at once. A `Join` would cancel all of them and await them again each
-    time, which takes quadratic time. So a race leaves its losers only at the end of its turn, unless it goes on.
+    A loop gives the losers to the next `first` at once. A `Join` would cancel and await every loser again each
+    time, which takes quadratic time. So a race leaves the losers only at the end of the turn.
     """
 
     __slots__ = ("parts", "task")
@@ -182,7 +182,7 @@ class Race(Promise):
         self.settle(index, None)
 
     def go_on_with(self, awaitables: list[Any]) -> bool:
-        """Wait for these, if they are the losers so far, and then commands that nobody waits for. Else return False."""
+        """Wait again if `awaitables` has the losers so far, and then only fresh commands. Else return False."""
         new = awaitables[len(self.parts) :]
         if not all(isinstance(each, CommandPromise) and not (each.is_done or each.waiters) for each in new):
             return False
@@ -206,7 +206,7 @@ class Race(Promise):
 
 
 async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], return_exceptions: bool) -> list[Any]:
-    """Wait for all awaitables. Unlike in asyncio, the first error cancels the others, and waits for their ends."""
+    """Wait for all awaitables. Unlike in asyncio, the first error cancels the other awaitables before being raised."""
     parts = _promises(execution, "gather", awaitables)
     if parts:
         last = await _joined(execution, parts, len(set(parts)), ends_at_error=not return_exceptions)
@@ -219,7 +219,7 @@ async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], r
 
 
 async def first(execution: Execution, awaitables: tuple[Awaitable[Any], ...]) -> tuple[int, Any]:
-    """Wait for one awaitable. The others are cancelled, and their compensations are over when this returns."""
+    """Wait for one awaitable. The others are cancelled, and `first` returns after all compensations."""
     if not awaitables:
         raise TypeError("self.first takes at least one awaitable; with none it would wait for ever")
     if len(awaitables) >= RACE_PARTS_MIN and (race := _race_of(execution, list(awaitables))) is not None:
@@ -235,7 +235,7 @@ async def first(execution: Execution, awaitables: tuple[Awaitable[Any], ...]) ->
 
 
 def _race_of(execution: Execution, awaitables: list[Any]) -> Race | None:
-    """Return the race of the last `first` if it can go on, or else a new one. None: not all are open commands."""
+    """Return the race of the last `first` if possible, or else a new race. None: not all are open commands."""
     if execution.is_closed:
         return None
     if (last := execution.race) is not None:
@@ -247,7 +247,7 @@ def _race_of(execution: Execution, awaitables: list[Any]) -> Race | None:
 
 
 async def _joined(execution: Execution, parts: list[Promise], count: int, *, ends_at_error: bool) -> Promise:
-    """Wait for some parts. Then cancel the coroutines among the others, and wait until those have ended."""
+    """Wait for some parts. Then cancel the remaining coroutines, and wait for the compensations."""
     join = Join(execution, parts, count, ends_at_error=ends_at_error)
     cancelled: Cancelled | None = None
     try:

@@ -1,8 +1,8 @@
-"""The arrivals of a run that are no turns yet, in their order, each with its time. Pure.
+"""The arrivals of a run that are no turns yet, ordered by time. Pure.
 
-A run takes its arrivals, its signals and its due times in the order of their times. So a run that was busy, parked or
-down for a while decides as it would have without that. The time of a stored arrival or signal is the number in its key.
-Older versions wrote small numbers there, which count as early.
+A run takes arrivals, signals and due times, always the earliest first. So a run that was busy, parked or
+down for a while decides like a run without such a pause. The time of a stored arrival or signal is the number in the
+row key. Older versions wrote small numbers there, which count as early.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from zactor.workflows.limits import ARRIVALS_SIZE_MAX
 
 
 class Arrived(msgspec.Struct, frozen=True, gc=False):
-    """An arrival with its time. `has_waited`: it came in an earlier transaction."""
+    """An arrival with a time. `has_waited`: the arrival came in an earlier transaction."""
 
     at_ns: int
     arrival: RunArrival

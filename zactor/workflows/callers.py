@@ -1,6 +1,7 @@
 """Gives the result of a run to clients, and to the workflows that wait for the run.
 
-A workflow that asks is a row in the table `ASKERS` of the run that it waits for, by its address and the key of its ask.
+A workflow that asks is a row in the table `ASKERS` of the asked run, by the asker's address and the ask's idempotency
+key.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
 
 
 def probe(run: RunState, path: AskPath) -> None:
-    """Follow the asks of this run, if the last ask of a path waits for it."""
+    """Follow the asks of this run, if the last ask of a path waits for this run."""
     if run.header.status == RUNNING and path[-1] in run.attributes.get(ASKERS, ()):
         execution = run.load()
         run.attributes[HEADER] = stored(run.header)
@@ -81,7 +82,7 @@ def answer_askers(run: RunState) -> None:
 
 
 def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
-    """Return the result of a run that has ended. Raises its `Refused`, or `RunCancelled`."""
+    """Return the result of a run that has ended. Raises the run's `Refused`, or `RunCancelled`."""
     turn = last_turn(history)
     assert turn is not None, "a turn has ended it"
     if status == DONE:

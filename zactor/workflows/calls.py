@@ -1,4 +1,4 @@
-"""Says which call a command is: a step's real function, its arguments' fingerprint, and its idempotency key. Pure.
+"""Says which call a command is: a step's real function, the arguments' fingerprint, and the idempotency key. Pure.
 
 The name of a function is not enough: two functions share a name, and one function gets a new name. So the history has
 the function's path. A replay accepts a recorded command under a former name, and gives that command the present name.
@@ -6,7 +6,7 @@ the function's path. A replay accepts a recorded command under a former name, an
 
 An idempotency key is the nonce of the run, a mark, and the number of the command. The number alone would not do: a
 restored state gives the same numbers again, maybe to other calls. So the mark is a checksum of the call. The row keeps
-the mark, so a recorded step keeps its idempotency key, whatever is renamed.
+the mark, so a recorded step keeps the same idempotency key, whatever is renamed.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from zactor.workflows.surroundings import RunSurroundings
 T = TypeVar("T")
 
 ARGUMENTS_MAX = 16
-"""Arguments of a call that have a digest of their own. All further ones share one."""
+"""Arguments of a call that get one digest each. All further arguments share a last digest."""
 
 YEAR_S = 366 * 86_400
 
 _CAPTURED_SEED = 1000
-"""The seed for the digest of a wrapper's first captured value. An argument has its position as seed."""
+"""The seed for the digest of a wrapper's first captured value. An argument's seed is the position."""
 
 _PLAIN_ANSWERS = (None, *PLAIN)
 _DIGESTS = [struct.Struct(f"<{count}I") for count in range(ARGUMENTS_MAX + 2)]
@@ -66,7 +66,7 @@ def new_arguments(subject: T) -> T:
 
 
 class Call(msgspec.Struct, gc=False):
-    """The subject of a command: a function with its arguments, a message, or the classes of signals."""
+    """The subject of a command: a function with arguments, a message, or the classes of signals."""
 
     subject: Any
     values: tuple[Any, ...] = ()
@@ -90,14 +90,14 @@ class ChangedArguments(NamedTuple):
 
 
 Purpose = Literal["run", "check", "rewrite"]
-"""Why a history is replayed: to go on with the run, to compare its arguments, or to write them again."""
+"""Why a history is replayed: to go on with the run, to compare arguments, or to rewrite the fingerprints."""
 
 
 class RunCalls:
     """The calls of one execution.
 
-    A check leaves `changed_arguments`, by the numbers of their commands. Its second replay gets those of the first as
-    `changed_before`. A replay with the purpose "rewrite" leaves its turns in `rewritten`.
+    A check leaves `changed_arguments`, by the numbers of the commands. The second replay gets the first replay's
+    findings as `changed_before`. A replay with the purpose "rewrite" leaves the turns in `rewritten`.
     """
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
@@ -226,7 +226,7 @@ class RunCalls:
     ) -> dict[int, int | None]:
         """Return the digests that no change of a class explains, by position. None: one side has no argument.
 
-        The search for such a change is long. So only the second replay makes it, for what has stayed the same.
+        The search for such a change is long. So only the second replay searches, for digests that repeat.
         """
         before = self.changed_before[number].digests if number in self.changed_before else {}
         differing: dict[int, int | None] = {}
@@ -240,7 +240,7 @@ class RunCalls:
         return differing
 
     def _new_key_mark(self, real: RealCall, arguments: list[tuple[int, Any]], fingerprint: bytes) -> int | None:
-        """Return the mark of a new step. A restored run makes it again with that mark, also after a rename."""
+        """Return the mark of a new step. A restored run repeats the step with the same mark, also after a rename."""
         former_paths = real.functions[0].former_paths
         if self.key_format != KEYS_BY_CALL:
             return crc32c(former_paths[0].rpartition(".")[2].encode()) if former_paths else None
@@ -280,7 +280,7 @@ def _digests_in(fingerprint: bytes) -> list[int]:
 
 
 def origin_of(address: str) -> int:
-    """Return the checksum of the key of a run. Its node may get another name."""
+    """Return the checksum of the key of a run. The node's name is left out, since a node may be renamed."""
     return crc32c(address.partition(":")[2].encode())
 
 
@@ -304,7 +304,7 @@ def advice_on_renames(old: RunCommand, new: RunCommand) -> str:
 
 
 def _arguments_of(call: Call, real: RealCall | None) -> list[tuple[int, Any]]:
-    """Return each argument with the seed of its digest. An argument has the same seed by name as by position."""
+    """Return each argument with the seed for the digest. An argument has the same seed by name as by position."""
     if real is None:
         return [(0, call.subject)]
     arguments = list(enumerate(real.values))
@@ -350,7 +350,7 @@ def _is_message(value: object) -> bool:
 
 
 def _is_path_of_a_function(path: str) -> bool:
-    """Return whether a function still has this path as its own."""
+    """Return whether a path still names a function directly, and not through an alias."""
     parts = path.split(".")
     for count in range(1, len(parts)):
         found: Any = sys.modules.get(".".join(parts[:count]))

@@ -1,6 +1,6 @@
-"""Tries new code on stored runs, without effects: their values, their commands, and the arguments of these. Pure.
+"""Tries new code on stored runs, without effects: on values, commands and arguments. Pure.
 
-A replay gives a step the recorded result, whatever its arguments are now. So new code could get the result of another
+A replay gives a step the recorded result, whatever the arguments are now. So new code could get the result of another
 call, and the check compares fingerprints of the arguments. One comparison would refuse every step that takes a time.
 So a run whose arguments differ is replayed twice, and only a difference that repeats counts.
 """
@@ -30,9 +30,9 @@ LATER_NS = (400 * 86_400 + 3_723) * 10**9 + 456_789_000
 
 
 class RunCheck:
-    """Replays the waiting runs of a node against the class of `entity`, an object with its settings and links.
+    """Replays the waiting runs of a node against the class of `entity`, an object with the node's settings and links.
 
-    `checked` counts those runs. Of a run that has ended or not begun, only the values are tried.
+    `checked` counts the waiting runs. Of a run that has ended or not begun, only the values are tried.
     """
 
     def __init__(self, node: str, entity: Any) -> None:
@@ -90,7 +90,7 @@ class RunCheck:
                 raise UnreadableRun(f"the signal {name} waits, and {kind} takes no such signal any more: {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
-        """Raise `RunDiffers`. An argument counts as changed only if a second replay gives it the same value."""
+        """Raise `RunDiffers`. An argument counts as changed only if a second replay computes the same new value."""
         changed = self._changed_arguments(run, tables, {})
         if not changed:
             return
@@ -116,7 +116,7 @@ class RunCheck:
         return execution.calls.changed_arguments
 
     def warning(self) -> str:
-        """Return what the check could not see, or ""."""
+        """Return a warning about runs without shapes, which the check cannot judge, or ""."""
         if not self._unshaped:
             return ""
         runs = "1 run" if self._unshaped == 1 else f"{self._unshaped:,} runs"

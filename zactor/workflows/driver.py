@@ -1,13 +1,14 @@
-"""`RunDriver` drives one run: it gives the execution each event, stores the turn, and has its commands done.
+"""`RunDriver` gives a run's execution each event, stores the turn, and has the commands done.
 
-The simple way would be to give the code each event as it comes. Then a run that was busy, parked or down would decide
+The simple way would be to give the code each event at once. Then a run that was busy, parked or down would decide
 otherwise than one that was not: a late signal could overtake a timeout. And code that fails halfway would have sent
-half of its messages. These rules prevent that:
+half of a turn's messages. Four rules prevent that:
 
-- Arrivals, awaited signals and due times become turns in the order of their times: see `backlog.py`.
-- A turn that raises, or that differs from the history, is neither stored nor done. The run is parked with its event.
-- While a run has a step that a crash could lose, or waits for a time, it has a timer that is not later than that.
-- A result is taken only for a command that is open, by its idempotency key and its attempt.
+- Arrivals, awaited signals and due times become turns earliest first: see `backlog.py`.
+- A turn that raises, or that differs from the history, is neither stored nor done. The run is parked and keeps the
+  event.
+- While a run has a step that a crash could lose, or waits for a time, the run's timer is set early enough.
+- A result is taken only for a command that is open, by idempotency key and attempt.
 
 Read `RunDriver.take`, `_advance`, then `_turn`.
 """
@@ -74,13 +75,13 @@ from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
 
 SIGNALS_MAX = 10_000
-"""Signals that wait for their `receive`, as in a mailbox."""
+"""Signals that wait for a `receive`, as in a mailbox."""
 
 TURNS_MAX = 256
 """Turns of a run in one transaction. The timer brings the rest, so other entities of the shard do not wait."""
 
 SHORT_TURNS = 32
-"""A run with at most so many turns leaves the memory while it waits for a signal or for a long time.
+"""A run with at most so many turns leaves the memory while waiting for a signal or for a long time.
 
 One that keeps getting signals stays there when more than so many wait.
 """
@@ -89,7 +90,7 @@ _NEVER = 1 << 63
 
 
 class _AwaitedSignal(NamedTuple):
-    """A signal that a `receive` can take. Its row key is its number and its wire name."""
+    """A signal that a `receive` can take. The row key has the signal's number and wire name."""
 
     receive: CommandPromise
     row_key: tuple[int, str]
@@ -97,7 +98,7 @@ class _AwaitedSignal(NamedTuple):
 
 
 class RunDriver:
-    """Takes one message for a run, and makes all turns that follow from it."""
+    """Takes one message for a run, and makes all turns that the message allows."""
 
     __slots__ = ("_arrivals", "_effects", "_goes_on", "_is_reloaded", "_is_retry", "_overdue", "run")
 
@@ -169,7 +170,7 @@ class RunDriver:
         self.take(CancelArrival())
 
     def erase(self) -> bool:
-        """Give the run up, without its code. Return whether anything was stored."""
+        """Give the run up, without calling the user's code. Return whether anything was stored."""
         run = self.run
         context = run.context
         if (sender_name(context.cell.kernel.current) or "")[:1] != "@":
@@ -183,7 +184,7 @@ class RunDriver:
         return bool(context.is_stored)
 
     def alarm(self) -> None:
-        """Take the run's timer: it ends sleeps, is the watchdog of steps, and erases a run after its `retention`."""
+        """Take the run's timer, which ends sleeps, is the watchdog of steps, and erases a run after the `retention`."""
         run = self.run
         header = run.header
         if run.context.timers.cancel(header.alarm):  # this one was parked, and the run has set another one since
@@ -226,7 +227,7 @@ class RunDriver:
             self.take(is_watchdog=True)
 
     def excuse(self, attempts: dict[str, int]) -> None:
-        """Note attempts that a stop has left, or that have given up. The watchdog makes them again."""
+        """Note attempts that a stop has left, or that have given up. The watchdog repeats such attempts."""
         run = self.run
         runner = run.context.step_runner()
         for key, attempt in attempts.items():
@@ -236,7 +237,7 @@ class RunDriver:
             run.unload()  # the replay makes the arguments again that they have used up
 
     def take_permit(self, step: StepDueByPermit) -> None:
-        """Go on with a queued step that has got its permit."""
+        """Go on with a queued step that has got a permit."""
         unqueue_step(self.run, step.key)
         self._effects.permitted = step
         self.take()
@@ -252,7 +253,7 @@ class RunDriver:
             runner.forget(key, attempt)  # as an effect it would store an entity that was erased
 
     def take(self, arrival: RunArrival | None = None, *, is_watchdog: bool = False) -> None:
-        """Let the run go on as far as it can."""
+        """Make turns until the run waits, ends or is parked."""
         run = self.run
         header = run.header
         arrivals = self._arrivals
@@ -311,7 +312,7 @@ class RunDriver:
             run.set_alarm(run.now_ns)
 
     def _turn_of(self, execution: Execution, arrival: RunArrival) -> RunTurn | None:
-        """Return the turn for an arrival, or None if the run does not wait for it."""
+        """Return the turn for an arrival, or None if the arrival is outdated."""
         run = self.run
         if isinstance(arrival, StepArrival):
             return step_turn(execution, arrival.message, run.now_ns)
@@ -400,7 +401,7 @@ class RunDriver:
         return ahead
 
     def _watch(self, execution: Execution, due: CommandPromise | None, is_watchdog: bool) -> None:
-        """Set the timer of a run that waits. As the watchdog, begin again what a crash has lost."""
+        """Set the timer of a run that waits. As the watchdog, repeat the calls that a crash has lost."""
         run = self.run
         has_watchdog = 0 < run.header.alarm_ns <= run.now_ns + WATCHDOG_NS_MIN
         has_limit = QUEUED in run.attributes or self._effects.permitted is not None
@@ -450,7 +451,7 @@ class RunDriver:
         answer_askers(run)
 
     def _fail(self, execution: Execution, turn: RunTurn, error: BaseException, *, has_waited: bool) -> None:
-        """Park the run for a turn that has failed, unless it can go on without that turn."""
+        """Park the run for a turn that has failed, unless the run can go on without that turn."""
         run = self.run
         if execution.loop.uses_asyncio:
             trial = new_execution(run.entity, run.context.name, run.header.nonce)

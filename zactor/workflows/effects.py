@@ -1,6 +1,6 @@
-"""Does the commands of a run's turns: it begins steps, and sends messages.
+"""Does the commands of a run's turns, by beginning steps and sending messages.
 
-A step that began before its turn is committed could be forgotten by a crash, with its effect in the world. So nothing
+A step that began before the commit could have an effect in the world, and then be forgotten in a crash. So nothing
 here acts at once: each command becomes an effect of the transaction, and the runner or the outbox waits for the commit.
 A crash after the commit loses the attempt instead. `repeat_lost` makes up for that, when the run's watchdog is due.
 """
@@ -25,14 +25,14 @@ from zactor.workflows.run_state import RunState
 
 
 class RunEffects(msgspec.Struct):
-    """The effects of one run in one transaction. `given` has the steps that the runner has got from it."""
+    """The effects of one run in one transaction. `given` has the steps that the runner has got meanwhile."""
 
     run: RunState
     given: set[CommandPromise] = set()
     permitted: StepDueByPermit | None = None  # the queued step whose permit has caused this transaction
 
     def send(self, execution: Execution, encoded: dict[int, WrappedValue]) -> None:
-        """Do the commands of the turn that was just stored, in their order."""
+        """Do the commands of the turn that was just stored, in the order of the calls."""
         run = self.run
         outputs = execution.outputs
         execution.outputs = []
@@ -48,7 +48,7 @@ class RunEffects(msgspec.Struct):
                 run.context.publish(*promise.details)
 
     def attempt(self, step: CommandPromise, since_ns: int = 0) -> None:
-        """Give the runner the next attempt of a step. `since_ns` is the step's place in the line of its limit."""
+        """Give the runner the next attempt of a step. `since_ns` is the step's place in a limit's line."""
         run = self.run
         if QUEUED in run.attributes and step.key in run.attributes[QUEUED]:
             return
@@ -71,7 +71,7 @@ class RunEffects(msgspec.Struct):
         context.effect(context.step_runner().add, job)
 
     def attempt_again(self, step: CommandPromise) -> None:
-        """Repeat an attempt if a crash has lost it. A step that keeps killing the process is held, and then parked."""
+        """Repeat an attempt that a crash has lost. A step that keeps killing the process is held, and then parked."""
         run = self.run
         context = run.context
         if self.permitted is not None and self.permitted.key == step.key:
@@ -102,7 +102,7 @@ class RunEffects(msgspec.Struct):
             self.attempt(step)
 
     def repeat_lost(self, execution: Execution) -> None:
-        """Give the runner all steps and asks in flight again. It begins only those that a crash has lost."""
+        """Give the runner all steps and asks in flight again. The runner ignores attempts that still run."""
         for promise in list(execution.in_flight):
             if promise.command.sort != STEP:
                 self._add_ask(promise, None)
@@ -112,7 +112,7 @@ class RunEffects(msgspec.Struct):
                 return
 
     def needs_watchdog(self, execution: Execution) -> bool:
-        """Give the runner the step that has its permit. Return whether anything is in flight and not queued."""
+        """Give the runner the step that has a permit. Return whether anything is in flight and not queued."""
         step = None if self.permitted is None else execution.keyed.get(self.permitted.key)
         if step in execution.in_flight and step not in self.given:
             self.attempt_again(step)
@@ -146,7 +146,7 @@ class RunEffects(msgspec.Struct):
             run.park(None, f"the step {step.command.name} has failed, and {what}: {hint}. {error}", step.command.place)
 
     def ask(self, promise: CommandPromise, message: WrappedValue) -> None:
-        """Send an ask through the outbox, which keeps it in order with the run's tells."""
+        """Send an ask through the outbox, so that the run's asks and tells stay in order."""
         context = self.run.context
         target = promise.command.target
         if ":" not in target:  # it may be plain

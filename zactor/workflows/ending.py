@@ -1,16 +1,16 @@
-"""The end of a run: what becomes of the tasks and steps that are left when the user's `run` is over. Pure.
+"""Finishes the tasks and steps that are left when the user's `run` is over. Pure.
 
-Dropping them would skip compensations and hide errors. Waiting for all of them would never end, since workers wait on
-their queues for ever. Cancelling all at once would cancel the tasks of a `TaskGroup` twice, and cut their compensation.
+Dropping the tasks would skip compensations and hide errors. Waiting for all tasks would never end, since workers wait
+on queues for ever. Cancelling all at once would cancel the tasks of a `TaskGroup` twice, and cut each compensation.
 So the end goes in this order:
 
-1. Each task whose maker has ended is cancelled, unless it is shielded or cancelled already. The run waits for these
-   tasks, and repeats that with the tasks that they leave.
+1. Each task whose maker has ended is cancelled, unless shielded or cancelled already. The run waits for all such
+   tasks, and then does the same with the next generation.
 2. Async generators that were left halfway are closed.
 3. The first error of a task that nobody has read is raised.
-4. The run waits for the steps that nobody has awaited, and raises the first of their errors.
+4. The run waits for the steps that nobody has awaited, and raises the first error of such a step.
 
-An error that parks the run skips all of this, since its turn is dropped.
+An error that parks the run skips all of this, since the whole turn is dropped.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 
 
 class ContinueAsNew(BaseException):
-    """Ends a history. Its argument is the encoded first message of the next one."""
+    """Ends a history. The argument is the encoded first message of the next history."""
 
 
 async def run_to_end(execution: Execution, message: Any) -> Any:
-    """Call the user's `run`, and then finish what that has left."""
+    """Call the user's `run`, and then finish the remaining tasks and steps."""
     try:
         value = await execution.workflow.run(message)
     except (ContinueAsNew, Refused, Cancelled, asyncio.CancelledError, BaseExceptionGroup) as error:
@@ -57,7 +57,7 @@ def leaves_of(error: BaseException) -> list[BaseException]:
 
 
 def _orderly_end(execution: Execution, error: BaseException) -> BaseException | None:
-    """Return the exception that ends the run, or None for an error that parks it. A `TaskGroup` may have wrapped it."""
+    """Return the exception that ends the run, also from within a group. None: the error parks the run."""
     if isinstance(error, BaseExceptionGroup):
         leaves = leaves_of(error)
         if not (execution.loop.uses_asyncio and all(isinstance(each, Refused | ContinueAsNew) for each in leaves)):
@@ -112,7 +112,7 @@ async def _finish_tasks(execution: Execution) -> None:
 async def _finish_steps(execution: Execution, *, with_cancelled: bool) -> None:
     """Wait for all steps that nobody has awaited, and raise the error of the first that was given and has failed.
 
-    So the end does not depend on when a step fails. A run that has outlived its cancellation goes on with the steps
+    So the end does not depend on when a step fails. A run that has outlived a cancellation goes on with the steps
     that the cancellation has reached.
     """
     steps = [

@@ -1,11 +1,11 @@
-"""An execution is one run in memory: its tasks, and the commands that they wait for. Pure.
+"""An execution is one run in memory: the run's tasks and open commands. Pure.
 
-Python cannot store a coroutine. So a run comes back by a replay: its code runs again, and gets the stored events. That
-goes wrong if the live code has seen anything that the rows lack. So each value is decoded from its row, also in the
+Python cannot store a coroutine. So a run comes back by a replay: the code runs again, and gets the stored events. That
+goes wrong if the live code has seen anything that the rows lack. So each value is decoded from a row, also in the
 live turn, and each turn runs the loop until all tasks wait.
 
-An execution has no effects. A live turn leaves its commands in its row, and their messages in `outputs`.
-A replayed turn compares its commands with those of the row. Read `turn`, then `command`.
+An execution has no effects. A live turn leaves the commands in the row, and the messages in `outputs`.
+A replayed turn compares the new commands with the stored commands. Read `turn`, then `command`.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ class Execution:
 
     # --- turns
     def replay(self, rows: Iterable[bytes], *, is_end: bool = False) -> None:
-        """Go through a history, or with `is_end` through the row that has ended it. Raises `RunDiffers`."""
+        """Go through a history, or with `is_end` through the last row of an ended run. Raises `RunDiffers`."""
         for row in rows:
             turn = read_turn(row)
             self._recorded = [each for each in turn.commands if each.sort != PATCH]
@@ -295,7 +295,7 @@ class Execution:
         self.main = Branch(self, run_to_end(self, loads(turn.body)))
 
     def _keep_unread(self) -> None:
-        """Warn of each task that has failed in this turn while nobody waited for it, and keep it for the run's end."""
+        """Warn of each task that has failed in this turn without a waiter, and keep the error for the run's end."""
         for failed in self.loop.new_errors:
             if failed._log_traceback:
                 self._unread.append(failed)
@@ -358,7 +358,7 @@ class Execution:
         heapq.heappush(self.times, (step.due_ns, step.number))
 
     def skip_cleanups(self) -> None:
-        """Give each of the `cleanups` the result None, and those that follow. The execution is useless afterwards."""
+        """Give all present and following `cleanups` the result None. The execution is useless afterwards."""
         self.is_live = True
         for _ in range(CLEANUPS_MAX * max(1, len(self.loop.tasks))):
             if not self.cleanups:
@@ -384,7 +384,7 @@ class Execution:
             raise RunDiffers("drew from `self.rng`", "", "draws more or less before it waits", turn.place)
 
     def _drawn(self) -> int:
-        """Return a mark of how far this turn has drawn its random stream; 0 if it has none."""
+        """Return a mark of how far this turn has drawn the random stream; 0 without a draw."""
         if self._rng is None:
             return 0
         _version, words, _gauss = self._rng.getstate()  # the words of the Mersenne Twister, and then its position
@@ -411,9 +411,9 @@ class Execution:
         return RunDiffers(*did, f"waits for `{command}`", command.place)
 
     def close(self) -> None:
-        """Unload the run. Its `finally` blocks run, and all that they do through `self` is dropped.
+        """Unload the run. The code's `finally` blocks run, but calls of `self` are dropped.
 
-        It leaves no cycle, so the run is freed at once, and not by the garbage collector.
+        No cycle is left, so a run without asyncio is freed at once, and not by the garbage collector.
         """
         self.is_closed = True
         self._is_unloaded = True
@@ -432,7 +432,7 @@ class Execution:
             few.clear()
 
     def __del__(self) -> None:
-        """Unload a run that nobody has closed. Python would end its tasks on any loop, even on that of another run."""
+        """Unload a run that nobody has closed. Python would end the tasks on any loop, even on another run's."""
         if self.workflow is not None:
             self.close()
 
@@ -475,7 +475,7 @@ class Execution:
         return promise
 
     def _keep_span(self, command: RunCommand, recorded: RunCommand) -> None:
-        """Let a time that has begun keep its length. Under another Python it may be the time of another task."""
+        """Keep the recorded length of a time. Under another Python, a new length may mean that two tasks swapped."""
         if self._python not in ("", _THIS_PYTHON) and recorded.sort == command.sort:
             differs = RunDiffers(f"did `{recorded}`", recorded.place, "gives it another time", command.place)
             self.loop.fail(differs, command.place)
@@ -550,7 +550,7 @@ class Execution:
         return self._rng
 
     def awaits(self, promise: CommandPromise) -> None:
-        """Note that a command has got its first waiter."""
+        """Let signals, times and new attempts come for a command that has got a first waiter."""
         if promise.command.sort != SLEEP or promise.command.name != TIMEOUT:
             self.awaited[promise] = None
         promise.was_awaited = True
@@ -564,7 +564,7 @@ class Execution:
         promise.is_abandoned = False
 
     def gives_up(self, promise: CommandPromise) -> None:
-        """Note that a command has lost its last waiter."""
+        """Stop signals, times and new attempts for a command that has no waiter any more."""
         self.awaited.pop(promise, None)
         self.receiving.pop(promise, None)
         if promise.command.sort == STEP:

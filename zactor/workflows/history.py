@@ -1,9 +1,9 @@
 """The stored form of a run: a header, and a history with one row for each turn. Pure.
 
-A *turn* gives the coroutine one event, and lets it go on until it waits again. Its row has that event, and the
-*commands* that the code gave meanwhile. Commands are numbered from 0 in their order; marks of `patched` do not count.
-New fields go at the end of these structs, with a default. A process of the version before skips new fields,
-and drops those of the header when it writes that again.
+A *turn* gives the coroutine one event, and lasts until the code waits again. The row has that event, and the
+*commands* that the code gave meanwhile. Commands are numbered from 0 on; marks of `patched` do not count.
+New fields go at the end of the structs, with a default. A process of the version before skips new fields,
+and drops the new fields of a header on writing.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 ENTRIES_MAX = 10_000
-"""Commands and repeated attempts of one run. A replay goes through all of them."""
+"""Commands and repeated attempts of one run. A replay goes through every entry."""
 
 SIZE_MAX = 12 << 20
 """Bytes of a history beyond which the run gives no more commands. `limits.py` has the other limits."""
@@ -30,7 +30,7 @@ QUEUED = "_queued"
 """A table while steps are queued at a limit: the number of the timer and the limit's node, by idempotency key."""
 
 LOSSES = "_losses"
-"""An attribute while attempts were lost or repeated since the last turn: their counts of losses, by their keys."""
+"""An attribute while attempts were lost or repeated since the last turn: the losses by idempotency key."""
 
 STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 """Sorts of commands."""
@@ -41,7 +41,7 @@ TIMEOUT = "timeout"
 """The name of a `sleep` command for any other timer of asyncio than `asyncio.sleep`."""
 
 PYTHON_MARK = "$python "
-"""The beginning of the mark that names the Python whose asyncio has ordered this turn and the next ones."""
+"""The beginning of the mark that names the Python whose asyncio has ordered this turn and later turns."""
 
 STARTED, RETURNED, RAISED, RETRYING, CANCELLED = range(5)
 """Sorts of events: the first message; the result or the exception of a command; a failed attempt; a cancellation."""
@@ -72,9 +72,9 @@ KEYS_BY_CALL = 2
 class RunCommand(msgspec.Struct, array_like=True, gc=False):
     """One call of `self` that a replay has to repeat. `span_ns` is the time of a sleep or a timeout.
 
-    `function` is the path of the function that a step really calls, and `arguments` the fingerprint of its arguments,
-    or of a message. An ask whose answer may have objects has its class as `function`. `key_mark` is the middle of the
-    key of a step or an ask, if that is not the checksum of `name`. Older entries have none of the three.
+    `function` is the path of the function that a step really calls, and `arguments` the fingerprint of the arguments,
+    or of a message. An ask whose answer may have objects has the message's class as `function`. `key_mark` is the
+    middle of the key of a step or an ask, if that is not the checksum of `name`. Older entries have none of the three.
     """
 
     sort: int
@@ -102,12 +102,12 @@ class RunCommand(msgspec.Struct, array_like=True, gc=False):
 
 
 class RunTurn(msgspec.Struct, array_like=True, gc=False):
-    """A row of a history. `body` is a value or an exception, and `number` the command that it belongs to.
+    """A row of a history. `body` is a value or an exception for the command `number`.
 
     `waits_for` and `place` say where the code stands afterwards. The last turn has the `outcome` of the run instead.
     `pause_ns` is the time until the next attempt of a step, or `NO_TIME` for an attempt that `zactor lost retry` makes
     again. `drawn` marks how far `self.rng` was drawn, or is 0.
-    The first turn has the `origin`, a checksum of the key under which the run began, and the `key_format` of its steps.
+    The first turn has the `origin`, a checksum of the key under which the run began, and the `key_format` for steps.
     """
 
     at_ns: int
@@ -125,7 +125,7 @@ class RunTurn(msgspec.Struct, array_like=True, gc=False):
 
 
 class RunHeader(msgspec.Struct, array_like=True, gc=False):
-    """The part of a run that changes in place. `nonce` is drawn for each history, and begins its keys.
+    """The part of a run that changes in place. `nonce` is drawn for each history, and begins idempotency keys.
 
     `alarm` is the run's only timer, or 0. `error` says why the run is parked, and `place` where.
     """

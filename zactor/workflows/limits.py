@@ -1,7 +1,7 @@
 """The room of a run, and the errors of one that is full. Pure.
 
 The parts of a run's entity have separate limits, so none takes the room of another. A run that reaches one is parked,
-and its code never gets that error. A cancelled run has a reserve, so its compensation can end it.
+and the code never gets that error. A cancelled run has a reserve, so a compensation still has room.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RESERVE_ENTRIES = 1_000
 RESERVE_SIZE = 2 << 20
 
 SIGNALS_SIZE_MAX = 16 << 20
-"""Bytes of the signals that wait for their `receive`."""
+"""Bytes of the signals that wait for a `receive`."""
 
 ARRIVALS_SIZE_MAX = 8 << 20
 """Bytes of the results and answers that wait for a parked run."""
@@ -30,7 +30,7 @@ RUN_SIZE_MAX = 72 << 20
 """Bytes of the entity of a run: all the parts above, a last row for each, and the names of 121,000 rows."""
 
 ASK_OVERHEAD = 512
-"""Bytes that an ask or an answer has beside its value, at most: the address of the asker, and the key."""
+"""Bytes that an ask or an answer has beside the value, at most: the address of the asker, and the idempotency key."""
 
 TO_GO_ON = "or end the run with `zactor workflow cancel`"
 
@@ -60,7 +60,7 @@ def results_full(address: str) -> HistoryFull:
 
 
 def row_full(size: int) -> TurnFull:
-    """Return the error of a turn that does not fit its row."""
+    """Return the error of a turn that does not fit into a row."""
     hint = "make fewer calls before the next await, such as self.sleep(0)"
     return TurnFull(f"a result and what follows on it have {size:,} bytes, and at most 1 MiB is stored: {hint}")
 
@@ -73,7 +73,7 @@ def outbox_full(target: str) -> TurnFull:
 
 
 class SentAmounts:
-    """The messages and bytes that one handler has sent, by their channels. An outbox takes only so much at once."""
+    """The messages and bytes that one transaction has sent, by channel. An outbox takes only so much at once."""
 
     __slots__ = ("_amounts",)
 
@@ -81,7 +81,7 @@ class SentAmounts:
         self._amounts: dict[str, tuple[int, int]] = {} if before is None else dict(before._amounts)
 
     def add(self, target: str, size: int) -> bool:
-        """Count a message. Return False if the outbox would refuse it."""
+        """Count a message. Return False if the outbox has no room."""
         channel = channel_of(target)
         count, sent_size = self._amounts.get(channel, (0, 0))
         self._amounts[channel] = count + 1, sent_size + size

@@ -1,4 +1,4 @@
-"""Messages to the run of a workflow, besides its first message and its signals."""
+"""Messages to the run of a workflow, besides the first message and the signals."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
 
 
 class StartRun(Message[RunStatus], wire=f"{BUILT_IN}StartRun"):
-    """Starts a run unless its key has one, and does not wait for its result. `start_of` makes it."""
+    """Starts a run unless the key has a run, and does not wait for the result. See `start_of`."""
 
     message: WrappedValue
 
@@ -83,7 +83,7 @@ class RetryRun(Message[RunStatus], wire=f"{BUILT_IN}RetryRun"):
 
 
 class EraseRun(Message[bool], wire=f"{BUILT_IN}EraseRun"):
-    """Erases a run for `zactor state erase`, and fails the asks of workflows that wait for it."""
+    """Erases a run for `zactor state erase`, and fails the asks of waiting workflows."""
 
 
 class RewriteRun(Message[bool], wire=f"{BUILT_IN}RewriteRun"):
@@ -93,11 +93,11 @@ class RewriteRun(Message[bool], wire=f"{BUILT_IN}RewriteRun"):
 
 
 class RunAlarm(Message[None], wire=f"{BUILT_IN}RunAlarm"):
-    """The only timer of a run: a sleep, a timeout or a pause is over, or the watchdog of its steps is due."""
+    """The only timer of a run: a sleep, a timeout or a pause is over, or the watchdog of steps is due."""
 
 
 class ResumeRun(Message[None], wire=f"{BUILT_IN}ResumeRun"):
-    """Stands for a parked run among the parked messages. `zactor lost retry` gives it back."""
+    """Stands for a parked run among the parked messages, until `zactor lost retry`."""
 
 
 def start_of(message: Message[Any], *, again: bool = False) -> StartRun | StartRunAgain:

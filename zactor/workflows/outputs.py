@@ -1,4 +1,4 @@
-"""Checks the messages of a turn before that is stored. So sending them cannot fail the handler of the run. Pure."""
+"""Checks the messages of a turn before the turn is stored, so that sending cannot fail the transaction. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class HandlerFull(Exception):
 
 
 def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
-    """Return the encoded messages by their numbers. Raises the error of one that cannot be sent."""
+    """Return the encoded messages by command number. Raises the error of a message that cannot be sent."""
     encoded = {}
     for promise in execution.outputs:
         command = promise.command
@@ -42,7 +42,7 @@ def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
 
 
 def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: SentAmounts | None) -> SentAmounts:
-    """Return what a handler has sent with this turn. Raises `TurnFull` and `HandlerFull`."""
+    """Return the amounts that a transaction has sent with this turn. Raises `TurnFull` and `HandlerFull`."""
     alone = SentAmounts()
     together = SentAmounts(sent)
     has_room = True

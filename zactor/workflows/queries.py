@@ -1,7 +1,7 @@
 """Queries: the plain handlers of a workflow, which read the attributes that `run` has set.
 
-Those attributes are not stored, so only an execution has them. A run that is parked, has ended or is on disk is
-replayed for its query. A replay that stops halfway has attributes, too, but old ones: then the query fails.
+The attributes are not stored, and exist only in an execution. A run that is parked, has ended or is on disk is
+replayed for a query. A replay that stops halfway would show outdated attributes, so then the query fails.
 
 The answer waits for the shard's commit, as each answer does. A query writes nothing: even values of older classes are
 converted only in memory. `run_view.py` keeps the query's own code from changing the run.
@@ -75,7 +75,7 @@ def query_handler(handler: Handler) -> Handler:
 
 
 def _load(entity: Any, context: Any) -> Execution:
-    """Replay a run for a query. The execution stays in memory for further queries, unless its values were converted."""
+    """Replay a run for a query. The execution stays in memory for further queries, unless values were converted."""
     header = _begin(entity, context)
     execution: Execution | None = context.memory
     if execution is not None:
@@ -125,7 +125,7 @@ def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> 
 
 
 def _replay_ended(make: Callable[[], Execution], rows: list[bytes], status: str) -> Execution:
-    """Replay a run to its end. No deploy has checked this run, so its arguments are compared here, as in that check."""
+    """Replay an ended run. No deploy has checked this run, so arguments are compared here, as in that check."""
     execution = make()
     execution.calls.purpose = "check"
     changed = _replay(execution, rows[:-1], rows[-1:]).calls.changed_arguments

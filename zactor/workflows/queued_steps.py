@@ -1,7 +1,7 @@
 """The steps of a run that are queued at a limit. See `zactor/durability/permits/gate.py`.
 
-A queued step has a timer of its own, which its permit fires. The watchdog leaves such a step alone. Invariant: a step
-is a row of the table `QUEUED` just as long as its timer exists, so a step without a timer always has the watchdog.
+A queued step has a separate timer, which the permit fires. The watchdog leaves such a step alone. Invariant: a step
+is a row of the table `QUEUED` just as long as that timer exists, so a step without a timer always has the watchdog.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def unqueue_step(run: RunState, key: str) -> None:
 
 
 def unqueue_all(run: RunState) -> None:
-    """Take the steps of a run out of their lines, since the run is parked or its history ends."""
+    """Take the steps of a run out of the limits' lines, since the run is parked or the history ends."""
     for key in list(run.attributes.get(QUEUED, ())):
         unqueue_step(run, key)
 

@@ -1,14 +1,14 @@
 """Lets `zactor lost retry` repeat the step or the ask whose error has parked a run. Pure.
 
-A history cannot be rewound, since its commands have had effects. So a call is made again only under one condition:
+A history cannot be rewound, since the commands have had effects. So a call is made again only under one condition:
 no stored turn has shown the code that error. Then the call can have another result, and nothing that the run has done
-contradicts it. Four ways lead there:
+contradicts the new result. Four ways lead there:
 
 - The error came in the turn that parks the run. That turn is not stored.
-- It came earlier, when nobody awaited the step. Its row becomes that of a failed attempt: see `reopen`.
-- It ended a task that the run awaits only now, and nothing has followed from that: see `take_back_error`.
-- It passes a `finally` or a `with` that awaits. `look_ahead` finds out whether it would leave `run` afterwards. Then
-  the run is parked before that block has any effect, and the block runs once, after the retry.
+- The error came earlier, when nobody awaited the step. The row then becomes a failed attempt: see `reopen`.
+- The error ended a task that the run awaits only now, and nothing has followed from that: see `take_back_error`.
+- The error passes a `finally` or a `with` that awaits. `look_ahead` finds out whether the error would leave `run`
+  afterwards. Then the run is parked before that block has any effect, and the block runs once, after the retry.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def _text_of(error: BaseException) -> str:
 
 
 def look_ahead(execution: Execution, rows: Iterable[bytes], turn: RunTurn) -> BaseException | None:
-    """Try a turn and its cleanups on a new execution. Return the error of a call, if that then leaves `run`."""
+    """Try a turn and the cleanups on a new execution. Return the error of a call, if that then leaves `run`."""
     with events.muted():
         try:
             execution.replay(rows)
@@ -89,10 +89,10 @@ def look_ahead(execution: Execution, rows: Iterable[bytes], turn: RunTurn) -> Ba
 
 
 def take_back_error(execution: Execution, error: BaseException, rows: list[bytes], trial: Execution) -> None:
-    """Let the old error of a step count as new, if the run has done the same as it would have without that error.
+    """Let the old error of a step count as new, if the run would have done the same without that error.
 
-    A replay on `trial` decides that. In its history the step is still to be made, with the other steps of its line
-    that have ended tasks which nobody has awaited.
+    A replay on `trial` decides that. In the trial's history the step is still to be made, with the other steps of the
+    line that have ended tasks which nobody has awaited.
     """
     cause = execution.call_of_error(error, may_be_old=True)
     if cause is None or cause.command.sort != STEP:
@@ -135,8 +135,8 @@ def is_timeout(execution: Execution, error: BaseException) -> bool:
 def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[int, bytes], backlog: Backlog) -> bool:
     """Have a call made again whose error parks the run. Return False if a retry cannot do that, as for a timeout.
 
-    The same goes for all calls of its line that have failed meanwhile. Else a fan-out that an outage has failed would
-    need one retry for each of its steps.
+    The same goes for all calls of the same line that have failed meanwhile. Else a fan-out that an outage has failed
+    would need one retry for each step.
     """
     failed = execution.unseen_errors | execution.new_errors
     line = cause.command.place, cause.command.name

@@ -1,4 +1,4 @@
-"""The log events about a run's turns and its end."""
+"""The log events about a run's turns and end."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TURN_COMMITTED = "run_went_on"
 
 
 def log_commit(run: RunState, execution: Execution, turn: RunTurn) -> None:
-    """Log a turn when it is committed. `crash_at_every_await` listens for this event."""
+    """Log a turn after the commit. `crash_at_every_await` listens for this event."""
     context = run.context
     has_result = turn.event in (RETURNED, RAISED)
     fields = {"key": context.key, "turn": execution.turns, "waits_for": turn.waits_for, "place": turn.place}
@@ -24,16 +24,16 @@ def log_commit(run: RunState, execution: Execution, turn: RunTurn) -> None:
 
 
 def log_warnings(run: RunState, execution: Execution) -> None:
-    """Log what the loop has noticed in a turn that is stored, such as a task that has failed."""
+    """Log the loop's warnings for a turn that is stored, such as a task that has failed."""
     for event, fields in execution.loop.warnings:
         run.log("warning", event, **fields)
     execution.loop.warnings = ()
 
 
 def log_refusal(run: RunState, error: BaseException) -> None:
-    """Log why the run was refused, when that is durable: often nobody waits for its result.
+    """Log why the run was refused, when that is durable: often nobody waits for the result.
 
-    The event does not pass the tap. Older recordings lack it, and their replay would differ.
+    The event does not pass the tap, since the replay of an older recording would then differ.
     """
     context = run.context
     kernel = run.context.cell.kernel

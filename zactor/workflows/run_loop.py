@@ -1,8 +1,8 @@
-"""`RunLoop` is the event loop of one run. Its only inputs are the turns of the history. Pure.
+"""`RunLoop` is the event loop of one run. The only inputs are the turns of the history. Pure.
 
-Each timer of asyncio is a `sleep` command, so it outlives crashes. All else that could wake a task from outside is
-refused. An exception would be too weak for that: `gather(return_exceptions=True)` would swallow it, and the run would
-end with its work left out. So a refusal sets the loop's `failure`, which parks the run whatever the code catches.
+Each timer of asyncio is a `sleep` command, and so outlives crashes. All else that could wake a task from outside is
+refused. An exception would be too weak for that: `gather(return_exceptions=True)` would swallow the error, and the run
+would end with work left out. So a refusal sets the loop's `failure`, which parks the run whatever the code catches.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ install_backports()
 
 
 class TurnInterrupted(BaseException):
-    """Ends the code of a turn that parks its run whatever the code does."""
+    """Ends the code of a turn that parks the run whatever the code does."""
 
 
 class RunWarning(NamedTuple):
@@ -81,7 +81,7 @@ class _DurableTimer(LoopTimer):
 
 
 class RunLoop(DrivenLoop):
-    """The loop of an `execution`. `module` is that of the workflow, and tells users' lines from those of libraries."""
+    """The loop of an `execution`. The workflow's `module` tells users' lines from lines of libraries."""
 
     cancellation = TaskCancelled
 
@@ -97,7 +97,7 @@ class RunLoop(DrivenLoop):
     # --- time
     @functools.cached_property
     def timers(self) -> dict[int, list[_DurableTimer]]:
-        """The timers of asyncio by their due times, also those that were cancelled."""
+        """The timers of asyncio by due time. Cancelled timers stay listed."""
         return {}
 
     def time(self) -> float:
@@ -135,7 +135,7 @@ class RunLoop(DrivenLoop):
 
     # --- users' lines
     def place_of(self, caller: FrameType) -> str:
-        """Return the user's line that has led to a call. In a task of a library it is the line that began the task."""
+        """Return the user's line that has led to a call. A library's task has the line that began the task."""
         return place_of_caller(caller, self.module) or ("" if self.task is None else self.task.place)
 
     def places_of(self, tasks: list[LoopTask]) -> list[str]:
@@ -173,7 +173,7 @@ class RunLoop(DrivenLoop):
         self.fail(failure, place_of(error, self.module))
 
     def stop_spinning(self) -> None:
-        """Park the run, which would else hold up its process for ever."""
+        """Park the run, which would else hold up the process for ever."""
         spinning = [each for each in self.ready[-PLACES_MAX:] if isinstance(each, LoopTask)]
         places = self.places_of([*spinning, *reversed(self.tasks.values())])
         what = f"the tasks of the run spin: they have woken each other {CALLBACKS_MAX:,} times without an event"
@@ -181,7 +181,7 @@ class RunLoop(DrivenLoop):
         self.fail(RuntimeError(f"{what}; {hint}"), places[0] if places else "")
 
     def check_caller(self) -> None:
-        """Park the run if a step, a thread or another run wakes one of its tasks."""
+        """Park the run if a step, a thread or another run wakes a task."""
         if self.thread != get_ident() and not (self.is_unloaded or self.execution.is_closed):
             hint = "make them in `run`, and let a step return its result"
             error = RuntimeError(f"only a run's own code may use its tasks, locks, events and queues: {hint}")
@@ -189,7 +189,7 @@ class RunLoop(DrivenLoop):
             raise RuntimeError(*error.args)
 
     def check_new_future(self, caller: FrameType) -> None:
-        """Park the run before it waits for a lock that runs share, or for futures without an order."""
+        """Park the run instead of waiting for a lock that runs share, or for futures without an order."""
         if caller.f_globals.get("__name__") in PRIMITIVE_MODULES:
             self._check_primitive(caller.f_locals["self"])
         elif asyncio_function(caller) == "_wait" and not has_fixed_order(caller.f_locals["fs"]):
@@ -197,7 +197,7 @@ class RunLoop(DrivenLoop):
             raise self._refuse(f"asyncio.wait takes only the tasks and futures of the run, which have an order: {hint}")
 
     def check_shared(self, primitive: object) -> None:
-        """Park a run with tasks that gives a step its queue or event. Without tasks, only steps may be using that."""
+        """Park a run with tasks that gives a step a queue or an event. Only warn without tasks, for older programs."""
         hint = "let the step return its result"
         because = f"a step gets the run's {type(primitive).__name__}, and a replay would miss what it does there"
         if self.uses_asyncio and self.execution.is_live:
@@ -214,12 +214,12 @@ class RunLoop(DrivenLoop):
         self._checked_primitive = id(primitive)
 
     def check_unknown_order(self) -> None:
-        """Park the run when its code awaits next. Until then `as_completed` gives each coroutine to a task."""
+        """Park the run at the next await. Until then `as_completed` gives each coroutine to a task."""
         hint = "make tasks first, by [asyncio.create_task(each) for each in ...], or give it a list of only coroutines"
         self._refuse(f"asyncio.as_completed would begin these coroutines in another order in a replay: {hint}")
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> LoopCallback:
-        """Queue a call, unless it begins a task that the loop has not made."""
+        """Queue a call. Refuse the start of a task that the loop has not made."""
         if not args and type(task := getattr(callback, "__self__", None)) is asyncio.Task:
             task.get_coro().close()  # type: ignore[union-attr]
             raise self._refuse("a run cannot call asyncio.Task(...) itself: use asyncio.create_task(...)")
@@ -227,12 +227,12 @@ class RunLoop(DrivenLoop):
 
     # --- errors and cancellations
     def warn(self, event: str, **fields: object) -> None:
-        """Have a warning logged with this turn, unless the turn is a replay or has enough of them."""
+        """Have a warning logged with this turn, unless the turn is a replay or has reached `WARNINGS_MAX`."""
         if self.execution.is_live and len(self.warnings) < WARNINGS_MAX:
             self.warnings = [*self.warnings, RunWarning(event, fields)]
 
     def note_error(self, future: Future[Any]) -> None:
-        """Keep a failed task or future until the end of the turn, which looks whether its error was read."""
+        """Keep a failed task or future until the end of the turn, which looks whether the error was read."""
         error = future._exception
         if isinstance(error, RuntimeError) and "is bound to a different event loop" in str(error):
             hint = "make locks, events and queues in `run`, and give none to a step"
@@ -243,7 +243,7 @@ class RunLoop(DrivenLoop):
             self.new_errors.append(future)
 
     def is_reader(self, task: LoopTask, caller: FrameType, /) -> bool:
-        """Return False where asyncio reads an error only in order to drop it, or to decide whether it waits on."""
+        """Return False where asyncio drops an error, or only decides by the error whether to wait on."""
         function = asyncio_function(caller).partition(".")[0]
         if function not in ("gather", "shield"):
             return function != "_wait"
@@ -263,7 +263,7 @@ class RunLoop(DrivenLoop):
         self.warn("task_failed", place=place, exc_info=error)
 
     def is_cancellation(self, task: LoopTask, error: BaseException, /) -> bool:
-        """Return whether a task counts as cancelled. `continue_as_new` goes on in `run`, so no task can swallow it."""
+        """Return whether a task counts as cancelled. `continue_as_new` goes on in `run`, past any `gather`."""
         main = self.execution.main
         if isinstance(error, ContinueAsNew) and task.on_end is None and not self.execution.has_returned:
             assert main is not None

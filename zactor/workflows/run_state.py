@@ -1,6 +1,6 @@
-"""`RunState` is a run as one transaction sees it: its header, its tables, its timer, and its execution.
+"""`RunState` holds the header, tables, timer and execution of a run during one transaction.
 
-An execution cannot be undone: a turn that has failed has moved its coroutines already. So the stored rows are the only
+An execution cannot be undone: a turn that has failed has moved the coroutines already. So the stored rows are the only
 truth, and the execution is a cache. Whoever doubts the execution calls `unload`, and the next `load` replays the rows.
 """
 
@@ -42,14 +42,14 @@ from zactor.workflows.queued_steps import awaited_limit, unqueue_all
 from zactor.workflows.run_values import RunValues
 
 DIFFERS = "the run "
-"""The beginning of the error of a run that is parked since it differs from its history."""
+"""The beginning of the error of a run that is parked for a difference between code and history."""
 
 ERROR_LENGTH_MAX = 1000
 """Characters of an error in a header or in the log."""
 
 
 class RunState:
-    """The state of one run during one transaction. `attributes` are those of its entity."""
+    """The state of one run during one transaction. `attributes` are the entity's stored attributes."""
 
     __slots__ = ("attributes", "context", "entity", "execution", "failure", "header", "now_ns", "sent", "values")
 
@@ -65,7 +65,7 @@ class RunState:
         self.sent: SentAmounts | None = None
 
     def load(self) -> Execution | None:
-        """Return the execution in memory, or replay it. None: the run differs, and is parked."""
+        """Return the execution in memory, or replay the history. None: the run differs, and is parked."""
         execution: Execution | None = self.context.memory
         if execution is None or execution.is_for_queries:
             self.unload()
@@ -92,7 +92,7 @@ class RunState:
         self.execution = None
 
     def renew(self) -> None:
-        """Begin a history. The time is a part of its nonce, since a state that was restored draws the same numbers."""
+        """Begin a history. The time is a part of the nonce, since a state that was restored draws the same numbers."""
         context = self.context
         lot = f"{context.name} {self.now_ns} {self.header.nonce} {context.rng().getrandbits(64)}"
         self.header.nonce = hashlib.blake2b(lot.encode(), digest_size=10).hexdigest()
@@ -110,7 +110,7 @@ class RunState:
         self.values.forget()
 
     def park(self, error: BaseException | None, because: str, place: str) -> None:
-        """Stop the run until a retry. Its status, the log, `zactor lost` and its callers all learn why."""
+        """Stop the run until a retry. The status, the log, `zactor lost` and waiting callers all get the reason."""
         header = self.header
         self.unload()
         self.failure = error
@@ -153,7 +153,7 @@ class RunState:
             raise NoSuchEntity(f"there is no run {self.context.name}: it was not started, or its retention is over")
 
     def table(self, name: str) -> Table[Any, Any]:
-        """Return a table of the entity. Each is made at its first use, since most runs need only their history."""
+        """Return a table of the entity. Tables are made on first use, since most runs need only a history."""
         if name not in self.attributes:
             self.attributes[name] = Table()
         table: Table[Any, Any] = self.attributes[name]
@@ -166,7 +166,7 @@ class RunState:
 
 
 def new_execution(entity: Any, address: str, nonce: str) -> Execution:
-    """Return an execution on a new object, with the settings and links of an entity and its own containers."""
+    """Return an execution on a new object, with the settings and links of an entity and fresh containers."""
     kind: Any = type(entity)
     workflow = kind.__new__(kind)
     about = describe(kind)
@@ -185,7 +185,7 @@ def new_execution(entity: Any, address: str, nonce: str) -> Execution:
 
 
 def status_of(header: RunHeader, last: RunTurn | None, limit: str = "") -> RunStatus:
-    """Return the status of a run by its header, the last row of its history, and the limit that holds it up."""
+    """Return the status of a run by the header, the last row of the history, and the limit that a step waits for."""
     place = header.place
     waits_for = ""
     error = header.error

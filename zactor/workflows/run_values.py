@@ -1,11 +1,11 @@
-"""The shapes of the values in a run: its messages, results, exceptions and signals, which are bytes in its tables.
+"""The shapes of the values in a run: messages, results, exceptions and signals, which are bytes in the run's tables.
 
-Rename a field while a run waits, and a plain replay would read the field's default without a word. So these values
-follow the rule of attributes (`zactor.values.changes`). The entry `RUN_SHAPES` says how their classes were, and runs
-with the same classes share that entry. While the code has those shapes, no value is looked at. Else all values are
+Rename a field while a run waits, and a plain replay would read the field's default without a word. So a run's values
+follow the rule of attributes (`zactor.values.changes`). The entry `RUN_SHAPES` says how the classes were, and runs
+with the same classes share that entry. While the code has the stored shapes, no value is looked at. Else all values are
 written again, in the same record as the new shapes. Invariant: a run never has values of two shapes of one class.
 
-`migrated` is pure, and the check of new code uses it, too. `RunValues` applies it in the handlers of a run.
+`migrated` is pure, and also serves the check of new code. `RunValues` stores the result in the handlers of a run.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _OBJECT_MARK = TAG
 
 
 class RunTables(NamedTuple):
-    """The rows of a run that have values. A signal is its number and its wire name, with its body."""
+    """The rows of a run that have values. A signal has a row key, of number and wire name, and a body."""
 
     history: list[bytes]
     signals: list[tuple[Any, bytes]]
@@ -56,7 +56,7 @@ class RunTables(NamedTuple):
 
 
 class UnreadableRun(RunDiffers):
-    """A change of a class would drop a value of a run, or give it another meaning."""
+    """A change of a class would drop a value of a run, or give the value another meaning."""
 
     def __init__(self, because: str) -> None:
         super().__init__("stored a value", "", f"cannot read it: {because}", "")
@@ -65,9 +65,9 @@ class UnreadableRun(RunDiffers):
 
 
 def migrated(tables: RunTables, shapes: bytes | None, status: str) -> tuple[RunTables, bytes]:
-    """Return the rows of a run with the present classes, and their shapes. Raises `UnreadableRun`.
+    """Return the rows of a run with the present classes, and the new shapes. Raises `UnreadableRun`.
 
-    Without `shapes`, the values are read as the version before read them. Of a run that has ended, only the outcome
+    Without `shapes`, the values are read as in the version before. Of a run that has ended, only the outcome
     has to fit: the other values serve queries alone.
     """
     rewriter = _Rewriter(shapes)
@@ -93,7 +93,7 @@ def readable_history(rows: list[bytes], shapes: bytes | None, *, is_current: boo
 
 
 def has_current_shapes(context: Any, shapes: bytes | None) -> bool:
-    """Return whether the classes of the code have these shapes."""
+    """Return whether the classes of the code have the given shapes."""
     if shapes is None:
         return False
     known = _current_by_runtime.setdefault(context.cell.durable, {})
@@ -103,7 +103,7 @@ def has_current_shapes(context: Any, shapes: bytes | None) -> bool:
 
 
 def _ended_history(rows: list[bytes], shapes: bytes | None, classes: set[type]) -> list[bytes]:
-    """Fit the rows of an ended run, and add their classes. Rows that do not fit lose their shapes, and get a mark."""
+    """Fit the rows of an ended run, and add to `classes`. A history that does not fit gets the mark `_OUTDATED`."""
     if _why_outdated(rows):
         return list(rows)
     rewriter = _Rewriter(shapes)
@@ -123,7 +123,7 @@ def _why_outdated(rows: list[bytes]) -> str:
 
 
 class _Rewriter:
-    """Writes values again. `classes` are those that they have then."""
+    """Writes values again. `classes` collects the classes in the new values."""
 
     def __init__(self, shapes: bytes | None) -> None:
         self._migration = Migration(None if shapes is None else _decoded(shapes), "", is_upgrade=False)
@@ -216,19 +216,19 @@ class RunValues:
             raise self._unreadable
 
     def forget(self) -> None:
-        """Forget the shapes of a run whose values are all gone, also if the code could not read these."""
+        """Forget the shapes of a run whose values are all gone, also if the values were unreadable."""
         self._unreadable = None
         self._put(with_shapes(None, frozenset()))
 
     def note_turn(self, turn: RunTurn, *, has_failed: bool) -> None:
-        """Keep the shapes of a turn that is stored. `has_failed` says that its outcome, if any, is an exception."""
+        """Keep the shapes of a turn that is stored. `has_failed` says that the outcome, if any, is an exception."""
         if turn.event == RAISED or _OBJECT_MARK in turn.body:
             self._note(turn.body, has_failed=turn.event == RAISED)
         if turn.outcome:
             self._note(turn.outcome, has_failed=has_failed)
 
     def note_signal(self, body: bytes) -> None:
-        """Keep the shapes of a signal. Raises `UnreadableRun` if the run has older shapes of its classes."""
+        """Keep the shapes of a signal. Raises `UnreadableRun` if the run has older shapes of the signal's classes."""
         self._note(body, has_failed=False)
 
     def note_arrivals(self, arrivals: Iterable[RunArrival]) -> None:

@@ -1,9 +1,9 @@
 """The `self` of a query: a view of a run through which nothing can change that run. Pure.
 
-A query is not in the history. If it took an item from a list of the run, the next replay would go another way. Copying
-all attributes would make each query as dear as the run is large. So the view copies an attribute when the query first
-reads it. Some objects have no copy, such as a generator or a closure. The query gets such an object itself, and the
-execution is dropped afterwards: the run's next turn replays it.
+A query is not in the history. If a query took an item from a list of the run, the next replay would go another way.
+Copying all attributes would make each query as dear as the run is large. So the view copies an attribute when the query
+first reads that attribute. Some objects have no copy, such as a generator or a closure. The query gets such an object
+itself, and the execution is dropped afterwards: the run's next turn begins with a replay.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class ViewMaker(msgspec.Struct):
         self._copies.clear()
 
     def copy_attribute(self, name: str, value: Any) -> Any:
-        """Return what the view has for an attribute of the run."""
+        """Return the view's value for an attribute of the run."""
         if name == "_execution":
             return _ReadOnlyExecution(self.execution)
         about = describe(self.execution.workflow.__class__)
@@ -114,7 +114,7 @@ def _view_class(kind: type) -> type:
 
 
 class _ReadOnlyExecution:
-    """Stands for the execution in a view. It has what `self.key`, `self.wall_ns` and `self.log` need."""
+    """Stands for the execution in a view, and serves only reads such as `self.key`, `self.wall_ns` and `self.log`."""
 
     is_silent = False
 
@@ -129,7 +129,7 @@ class _ReadOnlyExecution:
 
 
 class _FutureView:
-    """Stands for a task or a future in a view. Reading its error does not count as the run's handling of that."""
+    """Stands for a task or a future in a view. An error that a query reads still counts as unread by the run."""
 
     def __init__(self, future: Any, maker: ViewMaker) -> None:
         self._future = future

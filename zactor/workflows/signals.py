@@ -1,7 +1,7 @@
-"""Finds the signals of a workflow: the classes that its code gives to `receive`.
+"""Finds the signals of a workflow: the classes that the code gives to `receive`.
 
-A kernel decodes only the messages that a class declares, and commands and gateways list them. So the bytecode of the
-methods is read when the class is made, and that of the functions and classes which they name.
+A kernel decodes only the messages that a class declares, and commands and gateways list the same messages. So the
+bytecode of the methods is read when the class is made, and so is the bytecode of the helpers that the methods name.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
 
 
 def _code_of(value: Any) -> Iterator[tuple[CodeType, dict[str, Any]]]:
-    """Yield the code of a function or of the methods of a class, each with the names that it sees."""
+    """Yield the code of a function or of the methods of a class, each with the names in scope."""
     if isinstance(value, type) and value.__module__.partition(".")[0] not in _LIBRARIES:
         for member in vars(value).values():
             if not isinstance(member, type):
@@ -58,7 +58,7 @@ def _code_of(value: Any) -> Iterator[tuple[CodeType, dict[str, Any]]]:
 
 
 def _may_wait(code: CodeType) -> bool:
-    """Return whether code can lead to a `receive`. Other functions are left out, and with them most libraries."""
+    """Return whether code can lead to a `receive`. Other functions are left out, and so are most libraries."""
     return bool(code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR)) or "receive" in code.co_names
 
 
@@ -74,7 +74,7 @@ def _named(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[CodeType, di
 
 
 def _later_code(names: dict[str, Any]) -> Iterator[CodeType]:
-    """Yield the functions and classes of a module that is being imported, also those that are not made yet."""
+    """Yield the functions and classes of a module that is being imported, also from below the current line."""
     frame: Any = sys._getframe()
     while frame is not None:
         if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") == names.get("__name__"):
@@ -83,7 +83,7 @@ def _later_code(names: dict[str, Any]) -> Iterator[CodeType]:
 
 
 def _received(code: CodeType, names: dict[str, Any]) -> Iterator[Any]:
-    """Yield what the names at the beginning of the arguments of each `receive` mean."""
+    """Yield the objects that the first argument of each `receive` names."""
     values: list[Any] | None = None
     for each in dis.get_instructions(code):
         is_attribute = each.opname in ("LOAD_ATTR", "LOAD_METHOD")

@@ -1,4 +1,4 @@
-"""Runs as commands read them from their shards: to count them, to show one, and to try new code on them. Pure.
+"""Reads runs from the rows of shards, so that commands can count, show and check runs. Pure.
 
 None of this needs the users' code.
 """
@@ -49,9 +49,9 @@ _read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
 
 
 class StoredRun(msgspec.Struct):
-    """A run with the rows of its history, which are still encoded. `signals` are those that wait.
+    """A run with the encoded rows of the history, and the `signals` that wait.
 
-    `shapes` are those of the classes in its values; a run of the version before has none.
+    `shapes` describes the classes in the run's values; a run of the version before has none.
     """
 
     key: str
@@ -63,12 +63,12 @@ class StoredRun(msgspec.Struct):
     limit: str = ""  # the node of a limit at which a step is queued
 
     def status(self) -> RunStatus:
-        """Return what `GetStatus` would."""
+        """Return the same status as `GetStatus`."""
         return status_of(self.header, read_turn(self.history[-1]) if self.history else None, self.limit)
 
 
 def runs_in(page: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> Iterator[StoredRun]:
-    """Yield the runs in rows of a shard. `shared` has the entries that they share, as a `RowPage` has them."""
+    """Yield the runs in rows of a shard. `shared` has the entries that runs share, as in a `RowPage`."""
     shapes = {bytes.fromhex(name[1:]): decode_any(content).get(RUN_SHAPES) for name, content in shared.items()}
     for head, own in itertools.groupby(page, lambda row: row[0][: row[0].index(b"\0\0") + 2]):
         (first, value), *others = own
@@ -104,7 +104,7 @@ def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: byte
 
 
 def described(run: StoredRun) -> dict[str, Any]:
-    """Return a run for people: its status, the line where it waits, its history, and the signals that wait."""
+    """Return a run for people: the status, the current line, the history, and the signals that wait."""
     status = run.status()
     turns = [read_turn(row) for row in run.history]
     shown: dict[str, Any] = {"status": status.status or "not started"}
@@ -119,7 +119,7 @@ def described(run: StoredRun) -> dict[str, Any]:
 
 
 def _history(turns: list[RunTurn]) -> list[dict[str, Any]]:
-    """Return an entry for each command, with what came of it."""
+    """Return an entry for each command, with the result or the error."""
     entries: list[dict[str, Any]] = []
     numbered: list[dict[str, Any]] = []
     for turn in turns:

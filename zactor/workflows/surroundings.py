@@ -1,4 +1,4 @@
-"""The secrets and variables of a run. A fingerprint leaves out secrets, and knows a client by its variable. Pure."""
+"""The secrets and variables of a run. A fingerprint leaves out secrets, and knows a client by variable name. Pure."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ PLACE_ITEMS_MAX = 100
 
 
 class RunSurroundings:
-    """The `Surroundings` of one execution. Its methods look at the code that is calling a method of `Workflow` now.
+    """The `Surroundings` of one execution. The methods look at the code that is calling a method of `Workflow` now.
 
-    `secrets` are those of the settings and of the history so far. So each replay has the same ones.
+    `secrets` come from the settings and the history so far. So each replay has the same secrets.
     """
 
     __slots__ = ("_kind", "secrets")
@@ -37,7 +37,7 @@ class RunSurroundings:
             self.secrets += texts_of_secrets(dumps(getattr(workflow, name, None), repr))
 
     def parts_of_function(self, function: Any) -> tuple[tuple[str, ...], list[Any]]:
-        """Return the path of a function with its former ones, and the values that it brings along."""
+        """Return the present and former paths of a function, and the function's captured values."""
         real = RealCall(function, (), {})
         return (real.path, *real.functions[0].former_paths), [real.values, real.named, real.captured]
 
@@ -73,7 +73,7 @@ class RunSurroundings:
 
 
 def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
-    """Return the items of a container, or the attributes that the code names, each with the suffix that selects it."""
+    """Return the items of a container, or the attributes that the code names, each with a selecting suffix."""
     if isinstance(holder, dict | list | tuple) and len(holder) > PLACE_ITEMS_MAX:
         return []
     if isinstance(holder, dict):
@@ -86,7 +86,7 @@ def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
 
 @functools.lru_cache(maxsize=1024)
 def _names_in(code: CodeType) -> tuple[str, ...]:
-    """Return the globals and attributes that some code names, also in its lambdas."""
+    """Return the globals and attributes that some code names, also in inner lambdas."""
     inner = (name for each in code.co_consts if isinstance(each, CodeType) for name in _names_in(each))
     return tuple(dict.fromkeys((*code.co_names, *inner)))
 

@@ -66,7 +66,7 @@ def time_turn(promise: CommandPromise, now_ns: int) -> RunTurn:
 
 
 def outcome_of(workflow: Any, value: Any, error: BaseException | None) -> bytes:
-    """Encode the end of a run. Raises an error that parks it."""
+    """Encode the end of a run. Raises an error that parks the run instead."""
     if error is None:
         for kind in workflow._first:
             if kind.answer not in (None, type(None)) and len(workflow._first) == 1:

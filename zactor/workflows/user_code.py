@@ -1,4 +1,4 @@
-"""Tells the code of users from that of libraries, and says where in it a run stands. Pure."""
+"""Tells the code of users from that of libraries, and says at which line of the user a run stands. Pure."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from zactor.durability.step_functions import WRAPPERS_MAX
 _OWN_FOLDER = __file__.rsplit("/", 2)[0] + "/"
 
 _LOOP_FUNCTION = "DrivenLoop.run_ready"
-"""The caller of all code of a run. The frames beyond it belong to the process."""
+"""The caller of all code of a run. Frames further out belong to the process."""
 
 
 def is_of_user(module: str, workflow_module: str) -> bool:
-    """Return whether a module is no library. The package of the workflow is none, also if it is installed."""
+    """Return whether a module is no library. The package of the workflow counts as the user's, also when installed."""
     package = module.partition(".")[0]
     if package == "zactor":
         return False
@@ -50,7 +50,7 @@ def place_of_caller(frame: FrameType | None, workflow_module: str) -> str:
 
 
 def first_place(frames: Iterable[FrameType], workflow_module: str) -> str:
-    """Return the line of the first of these frames that has users' code; or ""."""
+    """Return the line of the first frame that has users' code; or ""."""
     for frame in frames:
         if file := file_of_user(frame.f_code.co_filename, frame.f_globals.get("__name__", ""), workflow_module):
             return f"{file}:{frame.f_lineno}"
@@ -59,7 +59,7 @@ def first_place(frames: Iterable[FrameType], workflow_module: str) -> str:
 
 @functools.lru_cache(maxsize=4096)
 def file_of_user(path: str, module: str, workflow_module: str) -> str:
-    """Return the name of a file without its folder, if the file has users' code; or ""."""
+    """Return the name of a file without the folder, if the file has users' code; or ""."""
     is_generated = path.startswith("<")  # such as the `__init__` of a dataclass
     return path.rpartition("/")[2] if not is_generated and is_of_user(module, workflow_module) else ""
 
@@ -87,9 +87,9 @@ def frames_of_run() -> Iterator[FrameType]:
 
 
 def is_cleaning_up() -> bool:
-    """Return whether an exception passes through the caller: it is in a `finally` or leaves a `with`.
+    """Return whether an exception passes through the caller, in a `finally` or at the exit of a `with`.
 
-    Code in an `except` has caught its exception instead.
+    Code in an `except` has caught the exception instead.
     """
     return sys.exception() is not None and not any(_is_in_except(each.f_code, each.f_lasti) for each in frames_of_run())
 

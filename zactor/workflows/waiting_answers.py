@@ -1,7 +1,7 @@
 """The answers that wait among the arrivals of a run, as for a parked one. Pure.
 
-An answer comes in the form in which it is sent, with members by their values. While it waits it has the form of a
-stored value instead, within an extension that each reader of answers takes. So it follows the changes of its classes.
+An answer comes in the form of the wire, with enum members by value. A waiting answer has the form of a
+stored value instead, within an extension that each reader of answers takes. So the answer follows changes of classes.
 """
 
 from __future__ import annotations

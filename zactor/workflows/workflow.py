@@ -1,7 +1,7 @@
-"""`Workflow` is the base class of workflows. Its methods give commands to the execution of one run.
+"""`Workflow` is the base class of workflows. The methods give commands to the execution of one run.
 
-The class has two sorts of objects. The entity is one: it has the stored attributes, and the handlers of `handlers.py`.
-The `self` of `run` is another one, with the same settings and links. Its attributes are never stored.
+The class has two sorts of objects. The entity has the stored attributes, and the handlers of `handlers.py`.
+The `self` of `run` has the same settings and links, and attributes that are never stored.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class _OwnLog:
 
 
 class _ShouldContinue:
-    """Whether the history is half full. Unlike a property, this yields to an attribute of its name."""
+    """Whether the history is half full. Unlike a property, this yields to an attribute of the same name."""
 
     def __get__(self, workflow: Any, kind: type | None = None) -> Any:
         return self if workflow is None else workflow._execution.should_continue_as_new
@@ -137,7 +137,7 @@ class Workflow(Actor):
 
     @classmethod
     def _declare_handlers(cls) -> dict[type, Handler]:
-        """Check the class, and return its handlers. `make_durable` calls this in the place of its own checks."""
+        """Check the class, and return the handlers. `make_durable` calls this in the place of the usual checks."""
         own = [base for base in cls.__mro__ if base not in Workflow.__mro__]
         _check_members(cls, own)
         cls._first = _first_messages(cls) if hasattr(cls, "run") else ()
@@ -402,7 +402,7 @@ def _check_members(kind: type, own: list[type]) -> None:
 
 
 def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
-    """Raise TypeError unless a handler is a query: a plain `def` that answers a message of its own."""
+    """Raise TypeError unless a handler is a query: a plain `def` that answers a message which `run` does not take."""
     message = handler.message.__name__
     signal = "take a message that changes the run in `run`, with await self.receive(...)"
     if handler.message.answer in (None, type(None)):

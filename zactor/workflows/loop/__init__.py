@@ -1,1 +1,1 @@
-"""An event loop of asyncio without clock, sockets or threads. Runs use it, and so do the steps of simulations."""
+"""An event loop of asyncio without clock, sockets or threads, for runs and for the steps of simulations."""

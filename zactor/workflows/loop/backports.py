@@ -1,8 +1,8 @@
-"""Lets `TaskGroup` and `timeout` of Python 3.11 and 3.12 treat the tasks of a run as those of 3.13 do.
+"""Lets `TaskGroup` and `timeout` of Python 3.11 and 3.12 treat the tasks of a run as Python 3.13 does.
 
 Both test `is CancelledError`. So a group would wrap a `TaskCancelled`, and a timeout would not raise `TimeoutError`.
-Throwing the exact class is no way out, since it would skip each `except Cancelled` within the block. `async with` takes
-its methods from the class before any hook of the loop is called. So the methods are wrapped in their classes.
+Throwing the exact class instead would skip each `except Cancelled` within the block. `async with` takes
+the methods from the class before any hook of the loop is called. So the methods are wrapped in the classes.
 
 For any other task than a `LoopTask` the wrappers only call the original.
 """
@@ -44,7 +44,7 @@ def _exit_of_group(original: _Exit) -> _Exit:
 
 
 async def _keep_cancellation(task: Any, leaving: Awaitable[Any]) -> Any:
-    """Raise a `CancelRun` again at the next await, if the errors of a group have taken its place."""
+    """Raise a `CancelRun` again at the next await, if the errors of a group have replaced the cancellation."""
     was_cancelled = task.get_loop().is_cancelled
     try:
         return await leaving
@@ -68,7 +68,7 @@ def _exit_of_timeout(original: _Exit) -> _Exit:
 
 
 def _entry_of_timeout(original: _Exit) -> _Exit:
-    """Let a timeout work within a compensation, where it would take itself for the cancellation that came before."""
+    """Let a timeout work within a compensation. The earlier cancellation would else hide the `TimeoutError`."""
 
     @functools.wraps(original)
     def enter(timeout: Any) -> Awaitable[Any]:

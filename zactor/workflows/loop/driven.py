@@ -1,7 +1,7 @@
-"""`DrivenLoop` is an event loop that never waits: its owner wakes something, and calls `run_ready`. Pure.
+"""`DrivenLoop` is an event loop that never waits: the owner wakes something, and calls `run_ready`. Pure.
 
-A loop of asyncio orders its work by a clock and by sockets, so no two executions are alike. This loop has one queue,
-first in and first out, and no input but its owner. A subclass says what a time is, and what becomes of a refusal.
+A loop of asyncio orders work by a clock and by sockets, so no two executions are alike. This loop has one queue,
+first in and first out, and no input but the owner. A subclass supplies the timers, and handles refusals.
 
 The loop runs inside a callback of the process's own loop. So `_enter` hides that loop from the code: else a task, or
 the end of an async generator, would land there, outside of any turn. Read `run_ready`, then `unload`.
@@ -43,13 +43,13 @@ from zactor.workflows.loop.set_order import (
 from zactor.workflows.loop.tasks import DirectWait, LoopCallback, LoopFuture, LoopTask
 
 CALLBACKS_MAX = 250_000
-"""Callbacks of one `run_ready`, beyond which the tasks spin. A full history of tasks needs a fifth of these."""
+"""Callbacks of one `run_ready`, beyond which the tasks spin. A full history of tasks needs a fifth as many."""
 
 EXITS_MAX = 100
 """Exceptions that are to end a task. A task that swallows so many stays suspended."""
 
 _TASK_IS_OF_THREAD = sys.version_info >= (3, 14)
-"""Whether a thread has one current task. Before, each loop had its own."""
+"""Whether a thread has one current task. Before, each loop had a current task."""
 
 _GATHERING_INIT = Gathering.__init__.__code__
 
@@ -68,7 +68,7 @@ _OUTSIDE = {
         " sock_sendfile"
     ),
 }
-"""The methods of a loop that are refused, by what they would use."""
+"""The methods of a loop that are refused, by the resource to name in the error."""
 
 if TYPE_CHECKING:
     _AbstractLoop: Any = object  # its stubs demand each method of `_OUTSIDE`
@@ -77,11 +77,11 @@ else:
 
 
 class Unloaded(BaseException):
-    """Ends the tasks of a loop that is dropped. After a `GeneratorExit` no `TaskGroup` could await its tasks."""
+    """Ends the tasks of a loop that is dropped. After a `GeneratorExit` no `TaskGroup` could await any more."""
 
 
 class _Outer(msgspec.Struct, gc=False):
-    """The loop of the thread before `_enter`, with its task and its hooks for async generators."""
+    """The loop of the thread before `_enter`, with the current task and the hooks for async generators."""
 
     loop: Any
     task: Any
@@ -89,7 +89,7 @@ class _Outer(msgspec.Struct, gc=False):
 
 
 class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
-    """The queue and the tasks of a loop. After a `failure` it runs nothing more."""
+    """The queue and the tasks of a loop. After a `failure` no more code runs."""
 
     cancellation: ClassVar[type[CancelledError]] = CancelledError
 
@@ -115,7 +115,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
 
     # --- for the owner
     def run_ready(self) -> None:
-        """Run tasks and callbacks in their order, until all of them wait."""
+        """Run tasks and callbacks first in, first out, until the queue is empty."""
         ready = self.ready
         if self._cancel_repeats is not None:
             ready += self._cancel_repeats.resting
@@ -163,14 +163,14 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             _enter_task(outer.loop, outer.task)
 
     def _keep_generator(self, generator: Any) -> None:
-        """Hold an async generator. The garbage collector would run its `finally` at another moment in each replay."""
+        """Hold an async generator. The garbage collector would run a `finally` at another moment in each replay."""
         if not isinstance(self.generators, list) or len(self.generators) >= self._generators_max:
             self.generators = [each for each in self.generators if each.ag_frame is not None]
             self._generators_max = 2 * len(self.generators) + DrivenLoop._generators_max
         self.generators.append(generator)
 
     def unload(self, attributes: dict[str, Any] | None = None) -> None:
-        """End all tasks where they wait. Their `finally` blocks run, and nothing that these queue or await does."""
+        """End all tasks at once. `finally` blocks run, but each await raises, and no callback is called."""
         self.is_unloaded = True
         if not (self.tasks or self.generators):
             return
@@ -222,7 +222,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         """Raise if the caller must not wait."""
 
     def check_unknown_order(self) -> None:
-        """Raise if `as_completed` must not begin its coroutines in any order."""
+        """Raise if `as_completed` must not begin coroutines in an arbitrary order."""
 
     def note_task(self, task: LoopTask, maker: FrameType) -> None:
         """Hear of a task of `create_task`."""
@@ -308,7 +308,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         return given if asyncio.iscoroutine(given) else as_coroutine(given)
 
     def create_future(self) -> LoopFuture:
-        """Make a future that hashes by its number."""
+        """Make a future that hashes by number."""
         caller = sys._getframe(1)
         if caller.f_code.co_name in _WAITS_FOR_THREAD:
             raise self.refusal("a thread")
@@ -324,7 +324,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         return self.first_number + self._futures
 
     def get_debug(self) -> bool:
-        """Return False. Each new future asks this, so the loop sees here those that pass by `create_future`."""
+        """Return False. Each new future asks this, so the loop sees the futures that pass by `create_future`."""
         caller = sys._getframe(1)
         if caller.f_code is _GATHERING_INIT:
             gathering = caller.f_locals["self"]
@@ -350,7 +350,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     call_soon_threadsafe = call_soon
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Take an error that asyncio cannot raise. Those of the garbage collector have come by `note_error` before."""
+        """Take an error that asyncio cannot raise. An unread error has come by `note_error` before."""
         if "exception" in context and "future" not in context:
             self.callback_failed(context["exception"])
 

@@ -1,4 +1,4 @@
-"""Looks into coroutines and call stacks, where asyncio has no hook for what a loop needs to know. Pure."""
+"""Looks into coroutines and call stacks, where asyncio has no hook that tells a loop enough. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 """The modules of asyncio's locks, semaphores, events, conditions and queues."""
 
 _HOLDERS = frozenset((CoroutineType, AsyncGeneratorType, CellType, list, tuple, dict, set, deque, asyncio.Queue))
-"""The classes in which a run usually keeps coroutines that it has not begun."""
+"""The classes in which a run usually keeps coroutines that have not begun."""
 
 _MAKERS_OF_TASKS = frozenset(("ensure_future", "_ensure_future", "<setcomp>"))
 
@@ -27,7 +27,7 @@ async def _wrap_awaitable(awaitable: Awaitable[Any]) -> Any:
 
 
 as_coroutine = _wrap_awaitable
-"""Returns a coroutine that only awaits its argument. It has the name `WRAPPER_NAME`, too."""
+"""Returns a coroutine that only awaits the argument, and has the name `WRAPPER_NAME`."""
 
 
 def asyncio_function(frame: FrameType) -> str:
@@ -37,23 +37,24 @@ def asyncio_function(frame: FrameType) -> str:
 
 
 def maker_of_task(caller: FrameType) -> FrameType:
-    """Return the frame that wants a task, such as that of `shield`. `caller` has called `create_task` for it."""
+    """Return the frame that wants a task, such as `shield`, above the direct `caller` of `create_task`."""
     while caller.f_code.co_name in _MAKERS_OF_TASKS and caller.f_back is not None:
         caller = caller.f_back
     return caller
 
 
 def waiting_frames(coroutine: Any) -> Iterator[FrameType]:
-    """Yield the frames of a suspended coroutine and of the coroutines that it awaits, the outermost first."""
+    """Yield the frames of a suspended coroutine along the chain of awaits, the outermost first."""
     while (frame := getattr(coroutine, "cr_frame", None)) is not None:
         yield frame
         coroutine = coroutine.cr_await
 
 
 def unstarted_coroutines(holders: Iterable[object]) -> list[Any]:
-    """Return the coroutines that these coroutines or containers hold, and that nobody has begun.
+    """Return the coroutines within `holders` that nobody has begun.
 
-    `async with semaphore: await work` has such a `work`. Python would warn of it when the waiting run is unloaded.
+    `async with semaphore: await work` has such a `work`. Python would warn "never awaited" when the waiting run is
+    unloaded.
     """
     seen: dict[int, object] = {}
     level = list(holders)

@@ -1,14 +1,14 @@
 """Gives a fixed order to the places where asyncio and anyio go through a set of objects that have no number. Pure.
 
 The order of such a set follows memory addresses. A replay in another process would then begin two steps of one function
-in the other order, and each would get the result of the other. Numbered tasks and futures leave these places:
+in the other order, and each would get the result of the other. Numbered tasks and futures leave four places:
 
 | place | set of | here |
 | --- | --- | --- |
-| `as_completed` | bare coroutines | `GivenOrder` begins them in the order of their list. |
-| `wait`, `as_completed` | the futures of `gather` | They become a `NumberedGathering`. |
-| `wait`, `as_completed` | `asyncio.Future()` | `has_fixed_order` lets a run refuse them. |
-| a cancel scope of anyio | inner scopes | `CancelOrder` sorts the tasks that it wakes. |
+| `as_completed` | bare coroutines | `GivenOrder` follows the given list. |
+| `wait`, `as_completed` | the futures of `gather` | Each becomes a `NumberedGathering`. |
+| `wait`, `as_completed` | `asyncio.Future()` | `has_fixed_order` lets a run refuse the `wait`. |
+| a cancel scope of anyio | inner scopes | `CancelOrder` sorts the woken tasks. |
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ AS_COMPLETED = ("as_completed", "_AsCompletedIterator.__init__")
 ANYIO_CANCELS = "CancelScope._deliver_cancellation"
 
 REPEATS_MAX = 100
-"""Rounds in which one scope of anyio cancels its tasks between two events."""
+"""Rounds in which one scope of anyio cancels tasks between two events."""
 
 Gathering: Any = vars(asyncio.tasks)["_GatheringFuture"]
 
 
 class NumberedGathering(Gathering):  # type: ignore[misc]
-    """The future of `asyncio.gather`, which makes it without `create_future`. A second base would change its layout."""
+    """The future of `asyncio.gather`, which bypasses `create_future`. A second base would change the layout."""
 
     __hash__ = NumberedFuture.__hash__
     set_exception = NumberedFuture.set_exception
@@ -45,10 +45,10 @@ def has_fixed_order(futures: Collection[object]) -> bool:
 
 
 class GivenOrder:
-    """The bare awaitables of one call of `as_completed`, in the order in which the caller gave them.
+    """The bare awaitables of one call of `as_completed`, in the caller's order.
 
-    That function asks for a task for each, and puts the tasks into a set. It never learns which task has which
-    awaitable. So its first task may get the first awaitable, whichever one it has asked for.
+    `as_completed` asks for a task for each, and puts the tasks into a set. The set does not say which task has which
+    awaitable. So the first task may get the first awaitable, whichever awaitable was passed.
     """
 
     def __init__(self, frame: FrameType) -> None:
@@ -62,7 +62,7 @@ class GivenOrder:
 class CancelRepeats:
     """Lets the cancel scopes of anyio rest until the next event.
 
-    A scope cancels its tasks again in each round until they have left it. A task that first waits for a compensation
+    A scope cancels again in each round, until no task is left inside. A task that first waits for a compensation
     needs an event for that, and no event comes while the loop has work.
     """
 
@@ -71,7 +71,7 @@ class CancelRepeats:
         self.resting: list[LoopCallback] = []
 
     def lets_rest(self, scope: object, entry: LoopCallback) -> bool:
-        """Count a round of a scope. Return True if its callback is kept for the next event."""
+        """Count a round of a scope. Return True if the callback is kept for the next event."""
         self._counts[scope] += 1
         if self._counts[scope] <= REPEATS_MAX:
             return False
@@ -80,7 +80,7 @@ class CancelRepeats:
 
 
 class CancelOrder:
-    """The entries that one cancel scope adds to the queue of a loop, by the numbers of the tasks that it cancels."""
+    """The entries that one cancel scope adds to the queue of a loop, by the numbers of the cancelled tasks."""
 
     def __init__(self, start: int) -> None:
         self._start = start

@@ -2,11 +2,11 @@
 
 The tasks of asyncio would not do, for three reasons:
 
-- They hash by their addresses, and asyncio keeps them in sets. A `TaskGroup` would cancel its tasks in another order in
-  each process. So tasks and futures here hash by their numbers.
-- They throw `CancelledError`, which would pass by each `except Cancelled` without a word. See `TaskCancelled`.
-- They wait only for futures, whose callbacks take a round of the loop. Stored histories have the order of a
-  `DirectWait`, which queues its task at once.
+- Tasks hash by address, and asyncio keeps tasks in sets. A `TaskGroup` would cancel in another order in
+  each process. So tasks and futures here hash by number.
+- Tasks throw `CancelledError`, which would pass by each `except Cancelled` without a word. See `TaskCancelled`.
+- Tasks wait only for futures, whose callbacks take a round of the loop. Stored histories have the order of a
+  `DirectWait`, which queues the waiting task at once.
 
 In all else `LoopTask` follows `asyncio.Task`, also in the private attributes that anyio reads. Read `LoopTask.advance`.
 """
@@ -30,21 +30,21 @@ if TYPE_CHECKING:
 
 
 class TaskCancelled(Cancelled, CancelledError):
-    """The one class of all cancellations in a run: `except Cancelled` and `except CancelledError` both catch it."""
+    """The one class of all cancellations in a run, caught by `except Cancelled` and by `except CancelledError`."""
 
 
 TaskCancelled.__name__ = Cancelled.__name__  # a stored run may have given this name to a step
 
 
 class Waiter(Protocol):
-    """A task, a timer or a `Join`, while it waits for a `DirectWait`."""
+    """A task, a timer or a `Join` that waits for a `DirectWait`."""
 
     def wake(self, part: Any, /) -> None:
-        """Go on, since `part` has its result."""
+        """Go on, since `part` has a result."""
 
 
 class DirectWait:
-    """An awaitable that is no future. The cancellation of a task only takes that task from its `waiters`."""
+    """An awaitable that is no future. The cancellation of a task only takes that task from the `waiters`."""
 
     __slots__ = ("loop", "waiters")
 
@@ -71,7 +71,7 @@ class LoopCallback:
         self.context = copy_context() if context is None else context
 
     def advance(self) -> None:
-        """Make the call, unless it was cancelled."""
+        """Make the call, unless `cancel` came first."""
         if self._function is not None:
             self._function(*self._values)
 
@@ -98,7 +98,7 @@ class LoopTimer(LoopCallback):
 
 
 class NumberedFuture:
-    """A mixin for the futures of a loop: they hash by their numbers, and show the loop their errors."""
+    """A mixin for the futures of a loop, which hash by number and report errors to the loop."""
 
     __slots__ = ()
 
@@ -132,9 +132,9 @@ class LoopFuture(NumberedFuture, Future[Any]):
 
 
 class LoopTask(NumberedFuture, asyncio.Task[Any]):
-    """A coroutine on a loop. It derives from `asyncio.Task` only for `isinstance`, and uses just its part `Future`.
+    """A coroutine on a loop. The base `asyncio.Task` serves `isinstance`; only the part `Future` is used.
 
-    `parent` is the number of the task that made it, at the line `place`. `on_end` hears of its end before callbacks.
+    `parent` is the number of the task's maker, at the line `place`. `on_end` hears of the end before callbacks.
     """
 
     __slots__ = (
@@ -165,7 +165,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
 
     # --- for the loop
     def advance(self) -> None:
-        """Run the coroutine until it waits or ends."""
+        """Run the coroutine up to the next wait, or to the end."""
         loop = self._loop
         thrown = self._thrown
         self._thrown = None
@@ -245,12 +245,12 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
             self.on_end = None
 
     def wake(self, _part: DirectWait, /) -> None:
-        """Queue the task, since its `DirectWait` has a result."""
+        """Queue the task, since the awaited `DirectWait` has a result."""
         self.awaited = None
         self._loop.ready.append(self)
 
     def interrupt(self, error: BaseException, *, is_queued: bool = True) -> None:
-        """Raise an error at the await of the task. A task that awaits nothing `is_queued` already, unless it runs."""
+        """Raise an error at the await of the task. A task that awaits nothing `is_queued` already, or is running."""
         self._thrown = error
         if self.awaited is not None:
             self.awaited.remove_waiter(self)
@@ -260,7 +260,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         self._fut_waiter = None
 
     def forget(self) -> None:
-        """Drop all links of an unloaded task, so that no cycle keeps its run in memory."""
+        """Drop all links of an unloaded task, so that no cycle keeps the run in memory."""
         self.awaited = None
         self.on_end = None
         self._fut_waiter = None
@@ -268,7 +268,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
 
     # --- cancellation
     def cancel(self, msg: Any = None) -> bool:
-        """Cancel what the task awaits, and so the task."""
+        """Cancel the task, by cancelling the awaited future or command."""
         loop = self._loop
         if self.done() or loop.is_unloaded:
             return False
@@ -295,7 +295,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         return self._cancellations
 
     def uncancel(self) -> int:
-        """Take one `cancel` back, as a `timeout` does when it raises `TimeoutError` instead."""
+        """Take one `cancel` back, as a `timeout` does before raising `TimeoutError` instead."""
         if self._cancellations:
             self._cancellations -= 1
             if not self._cancellations and sys.version_info >= (3, 13):
@@ -304,7 +304,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
 
     # --- the rest of `asyncio.Task`
     def exception(self) -> BaseException | None:
-        """Return the task's error. It does not count as read if asyncio only looks at the error, or drops it."""
+        """Return the task's error. An error that asyncio only inspects or drops does not count as read."""
         if self._log_traceback and not self._loop.is_reader(self, sys._getframe(1)):
             return self._exception
         return Future.exception(self)
