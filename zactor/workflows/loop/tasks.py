@@ -51,6 +51,9 @@ class DirectWait:
     loop: DrivenLoop
     waiters: list[Waiter]
 
+    def __await__(self) -> Generator[Any, None, Any]:
+        raise NotImplementedError
+
     def add_waiter(self, waiter: Waiter) -> None:
         """Have a waiter woken by the result."""
         self.waiters.append(waiter)
