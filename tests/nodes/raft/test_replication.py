@@ -136,8 +136,8 @@ def test_a_majority_need_not_have_the_leader_in_it() -> None:
 
 
 # --- paper 5.4.2
-def test_entries_of_earlier_terms_are_not_committed_by_counting() -> None:
-    """Figure 8: an entry that a majority has may still be replaced, until one of the leader's term is there, too."""
+def test_a_new_leader_commits_old_entries_with_one_of_its_own_term() -> None:
+    """No client has to propose anything. `test_paper.py` holds that old entries alone commit nothing (5.4.2)."""
     group = Group(3)
     for name in group.peers:
         group.kill(name)
