@@ -190,6 +190,24 @@ def test_beside_an_older_process_idempotency_keys_keep_the_names_that_it_looks_f
     simulated.until(lambda: not traces(simulated), 3)
 
 
+def test_in_an_upgrade_a_process_that_is_away_counts_as_older(simulated, monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr(erasures.ShardErasures, "load", lambda self: None)
+        registered(simulated, 3, erase_within="2s")
+    simulated.kill(NAMES[2], stay=True)
+    for name in NAMES[:2]:
+        simulated.kill(name)
+    simulated.ask(ADA, Leave(), 20)
+    simulated.run(3)
+    leader = simulated.leader(ADA)
+    entries = runtime_in(simulated.kernel(leader).cells[leader]).shards[0].entries
+    assert sum(name.endswith(" lovelace") for name, _ in entries.of(rows.IDEMPOTENT)) == 2
+
+    simulated.start(NAMES[2])
+
+    simulated.until(lambda: not traces(simulated), 15)
+
+
 @pytest.mark.parametrize("copies", [1, 3])
 def test_erasing_frees_a_disk_that_is_full_to_the_last_byte(simulated, copies):
     registered(simulated, copies, erase_within="20s")

@@ -120,6 +120,20 @@ class ShardErasures:
         links = {name: peers.links.get(peers.nodes.get(name, "")) for name in self._shard.runtime.instances()}
         return [name for name, link in links.items() if link is not None and link.key_format == FIRST_KEY_FORMAT]
 
+    def _may_have_older(self) -> bool:
+        """Return whether an older version may yet lead this shard.
+
+        A process that is away does not tell its version. In a shard that an older version has led, such a process
+        counts as older until one sweep has seen all processes upgraded.
+        """
+        if self.older_processes():
+            return True
+        if rows.ALL_MARKED in self._entries.values:
+            return False
+        peers = self._kernel.peers
+        links = [peers.links.get(peers.nodes.get(name, "")) for name in self._shard.runtime.instances()]
+        return any(link is not None and not link.has_greeted for link in links)
+
     def _mark_answers(self, key: str) -> list[str]:
         """Mark the idempotency keys of an entity, and return the names.
 
@@ -134,7 +148,7 @@ class ShardErasures:
     def _set_timer(self, span_ns: int) -> None:
         self._has_timer = True
         span_ns = min(span_ns, self._part_ns)
-        if span_ns > AFTER_START_NS and self.older_processes():
+        if span_ns > AFTER_START_NS and self._may_have_older():
             look = partial(self._look_for_upgrade, span_ns - AFTER_START_NS)
             self._kernel.waits.sleep(self._shard.cell, AFTER_START_NS).notify = look
         else:
@@ -144,7 +158,7 @@ class ShardErasures:
         """Sweep soon after the last older process was restarted: only that completes the start of the node."""
         if not self._shard.is_running:
             return
-        if self.older_processes():
+        if self._may_have_older():
             self._set_timer(left_ns)
         else:
             self._next = self._collect(Residue.OVERDUE)
@@ -153,7 +167,7 @@ class ShardErasures:
     def _on_timer(self, _wait: object) -> None:
         if not self._shard.is_running:
             return
-        if self._next is not None and rows.ALL_MARKED not in self._entries.values and not self.older_processes():
+        if self._next is not None and rows.ALL_MARKED not in self._entries.values and not self._may_have_older():
             self._unsearched = self._answers.entities()
             self._search()
         else:
@@ -212,7 +226,7 @@ class ShardErasures:
         """Remove the answers, and ask for a merge. Return False if something is left for a later sweep."""
         shard = self._shard
         # An older process would not find an idempotency key under a hashed name, and would run its handler again.
-        may_rename = not self.older_processes()
+        may_rename = not self._may_have_older()
         for name in sweep.idempotency_keys:
             marked_expiry_ns = self._entries.values.get(rows.ERASED_ANSWER + name)
             if marked_expiry_ns is None:
