@@ -1,7 +1,13 @@
-"""The attributes of a durable actor: finding what a handler has changed, undoing it, and setting them from entries.
+"""The attributes of a durable actor: finds a handler's changes, undoes changes, and loads attributes from entries.
 
-Settings and links come from the topology at each start. One that the actor changes is a part of its state from then on.
-A start sets the defaults again, so the entry `DELETED` names those that a handler has deleted.
+A hook on assignments would miss a change in place, such as `self.items.append(item)`. So the attributes are encoded
+after each handler, and compared with the stored bytes. The same bytes serve for an undo. The cost grows with the state,
+so attributes are limited in size, and a `Table` encodes only the rows that the handler has used.
+
+Settings and links come from the topology at each start. A setting that the actor changes is a part of the state from
+then on. A start sets the defaults again, so the entry `DELETED` names the defaults that a handler has deleted.
+
+Read `commit`, then `undo`.
 """
 
 from __future__ import annotations
@@ -25,7 +31,7 @@ from zactor.values.shapes import is_array
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 
 STATE_SIZE_MAX = 64 << 10
-"""Bytes of all attributes without the rows of tables. They are encoded after each message, and written whole."""
+"""The most bytes of all attributes, without the rows of tables. Each change writes all these bytes again."""
 
 _FLAT = PLAIN | {Table}
 _NOT_FLAT: tuple[tuple[str, ...], tuple[Any, ...], bytes] = (), (), b"no entry"
@@ -58,7 +64,7 @@ def _own(value: Any) -> Any:
 
 
 class Attributes:
-    """Keeps the attributes of one object in entries. `given` are its settings, links and topics."""
+    """Keeps the attributes of one object in entries. `given` are the object's settings, links and topics."""
 
     __slots__ = (
         "_actor",
@@ -79,7 +85,7 @@ class Attributes:
     def __init__(self, actor: Actor, given: dict[str, Any], entries: Entries) -> None:
         self._actor = actor
         self.entries = entries
-        self._fixed = dict(given)  # those that the actor has never changed
+        self._fixed = dict(given)  # the settings and links that the actor has never changed
         self._defaults: frozenset[str] = _NO_NAMES  # the names that each start sets
         self._tables: dict[int, Table[Any, Any]] = {}  # as the entries have them, by number
         self._found: dict[int, Table[Any, Any]] = {}  # as the attributes have them now
@@ -93,13 +99,13 @@ class Attributes:
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 
     def reset(self, defaults: dict[str, Any]) -> None:
-        """Leave the object only what it was given, and these defaults."""
+        """Replace all attributes of the object by these defaults and the unchanged settings and links."""
         self._actor.__dict__ = {
             name: value if value.__class__ in PLAIN else _own(value) for name, value in (defaults | self._fixed).items()
         }
 
     def note_defaults(self) -> None:
-        """Take the attributes that the object has now for those that each start gives it."""
+        """Note the object's present attributes as the defaults that each start sets."""
         self._defaults = _names(tuple(self._actor.__dict__))
 
     def _delete_again(self, source: Entries) -> None:
@@ -109,7 +115,7 @@ class Attributes:
                 self._actor.__dict__.pop(name, None)
 
     def _commit_deleted(self) -> bool:
-        """Put the names of deleted defaults into the entries, and return whether they have changed."""
+        """Store the names of the deleted defaults, and return whether that list has changed."""
         entries = self.entries
         before = decode_any(entries.values[DELETED]) if DELETED in entries.values else []
         deleted = sorted(self._defaults.union(before).difference(self._actor.__dict__))
@@ -122,11 +128,11 @@ class Attributes:
         return True
 
     def close(self) -> None:
-        """End its use. No cycle is left, so the object is freed at once, and not by the garbage collector."""
+        """Break the reference cycle through the writer, so the object is freed without the garbage collector."""
         self._writer = self._row_writer
 
     def give(self, name: str, value: Any) -> None:
-        """Replace a link by what the topology says now, unless the actor has made it a part of its state."""
+        """Give a link the topology's new value, unless the actor has changed that link."""
         if name in self._fixed:
             self._fixed[name] = value
             if name in vars(self._actor):  # else a handler has deleted it
@@ -134,14 +140,14 @@ class Attributes:
             self._flat = _NOT_FLAT
 
     def load(self, source: Entries) -> None:
-        """Set the attributes that `source` has; the others stay. Raises `UserError` for classes that do not fit them.
+        """Set the attributes that `source` has; the others stay. Raises `UserError` if the classes do not fit.
 
-        Values that a new name of a class, a field or a member concerns are written into `source` again.
+        Values with a renamed class, field or member are written into `source` again.
         """
         self._load(source, is_upgrade=False)
 
     def load_current(self) -> bool:
-        """Do a `load` of entries whose shapes are current. Return whether they lack nothing, so no `commit` is due."""
+        """Load entries whose shapes are current. Return whether every attribute was stored, so no `commit` is due."""
         try:
             stored, tables = read_current(self.entries)
         except ValueError as problem:
@@ -154,7 +160,7 @@ class Attributes:
 
     @contextlib.contextmanager
     def upgrading(self, source: Entries) -> Iterator[None]:
-        """Do a `load` for an upgrade, which runs within this. Objects have their old fields meanwhile."""
+        """Load a state for the `upgrade` that runs in the `with` block. Objects have the old fields meanwhile."""
         opened = self._load(source, is_upgrade=True)
         with opened.migration.old_fields():
             yield
@@ -168,7 +174,8 @@ class Attributes:
 
     def _load(self, source: Entries, *, is_upgrade: bool) -> OpenedState:
         kind = type(self._actor)
-        how = f"give {kind.__name__} version={source.values[CLASS][1] + 1} and an `upgrade`"
+        _, stored_version = source.values[CLASS]
+        how = f"give {kind.__name__} version={stored_version + 1} and an `upgrade`"
         try:
             opened = OpenedState(source, kind._wires, how, is_upgrade=is_upgrade)
         except ValueError as problem:
@@ -194,14 +201,14 @@ class Attributes:
     def check_rows(self) -> None:
         """Raise ValueError for a row that this code cannot read."""
         for table in self._tables.values():
-            for row in rows_of(table):
-                loads(row[2])
+            for _, _, content in rows_of(table):
+                loads(content)
 
     def commit(self) -> bool:
         """Put the changes into the entries, and return whether there are any. Raises `Unkeepable` and `TooLarge`."""
         entries = self.entries
         own = self._actor.__dict__
-        (names, values, content) = self._flat
+        names, values, content = self._flat
         if content is entries.values.get(ATTRIBUTES) and tuple(own) == names and all(map(is_, own.values(), values)):
             return self._commit_only_rows()
         state = self._state()
@@ -236,7 +243,7 @@ class Attributes:
         return has_changed
 
     def only_entry(self) -> bytes | None:
-        """Return the entry `ATTRIBUTES` as a `commit` would put it, if that would change no other entry.
+        """Return the new content of the entry `ATTRIBUTES`, if a `commit` would change no other entry.
 
         Returns None after a new name, table or class, after a changed setting, and for a value that cannot be kept.
         """
@@ -265,7 +272,7 @@ class Attributes:
                 yield name, dumps(value, self._number)
 
     def _state(self) -> dict[str, Any]:
-        """Return the attributes without the settings and links that are as they were given."""
+        """Return the attributes without the unchanged settings and links."""
         fixed = self._fixed
         return {
             name: value
@@ -274,7 +281,7 @@ class Attributes:
         }
 
     def _note_flat(self, state: dict[str, Any]) -> None:
-        """Note attributes that agree with their entry. If none can change in place, the same objects mean no change."""
+        """Note the values just stored. If none can change in place, `commit` can compare identities, and not encode."""
         own = self._actor.__dict__
         fixed = self._fixed
         for name, value in own.items():
@@ -311,11 +318,11 @@ class Attributes:
     def _commit_table(self, number: int, table: Table[Any, Any], changed: dict[Any, Row]) -> bool:
         entries = self.entries
         has_changed = bool(changed)
-        for row in settle(table, changed):
-            entries.drop(f"{ROW}{number}.{row[0]}")
+        for row_number, _, _ in settle(table, changed):
+            entries.drop(f"{ROW}{number}.{row_number}")
             has_changed = True
-        for row in changed.values() if number in self._tables else rows_of(table):
-            entries.put(f"{ROW}{number}.{row[0]}", row[1:])
+        for row_number, row_key, content in changed.values() if number in self._tables else rows_of(table):
+            entries.put(f"{ROW}{number}.{row_number}", (row_key, content))
         return has_changed
 
     def _commit_rows(self, changes: list[dict[Any, Row]]) -> bool:
@@ -326,13 +333,13 @@ class Attributes:
         if self._found.keys() != self._tables.keys():
             for number in sorted(self._tables.keys() - self._found.keys()):
                 undo(self._tables[number])
-                for row in rows_of(self._tables[number]):
-                    entries.drop(f"{ROW}{number}.{row[0]}")
+                for row_number, _, _ in rows_of(self._tables[number]):
+                    entries.drop(f"{ROW}{number}.{row_number}")
             self._use(self._found)
         return has_changed
 
     def undo(self) -> None:
-        """Make the attributes what the entries say."""
+        """Set attributes and tables back to the end of the last transaction that counted."""
         for table in self._tables.values():
             undo(table)
         self._use(self._tables)
@@ -351,12 +358,14 @@ class Attributes:
             refuse(value)
         number = self._numbers.get(id(value))
         if number is None:
-            number = self._numbers[id(value)] = self._last = self._last + 1
+            self._last += 1
+            number = self._last
+            self._numbers[id(value)] = number
         self._found[number] = value
         return number
 
     def _name_the_attribute(self, state: dict[str, Any]) -> None:
-        """Raise the error of the attribute that cannot be kept, with its name."""
+        """Encode the attributes one by one, to raise an error that names the faulty attribute."""
         for name, value in state.items():
             self._found = {}
             try:

@@ -12,11 +12,11 @@ higher ids; no promise depends on the clock.
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
-from zactor.durability.entries import ANSWER, FORGOTTEN, SESSION, Entries
+from zactor.durability.entries import ANSWER, FORGOTTEN, SESSION, Entries, KeptAnswer
 
 SESSIONS_MAX = 4096
 ANSWERS_SIZE_MAX = 32 << 20
@@ -73,18 +73,19 @@ class ClientSessions:
             return "unknown"
         return "done" if number in session.sizes else "new"
 
-    def answer(self, name: str, number: int) -> Any:
+    def answer(self, name: str, number: int) -> KeptAnswer:
         """Return the answer of an ask that is done."""
-        return self._entries.values[f"{ANSWER}{number} {name}"]
+        answer: KeptAnswer = self._entries.values[f"{ANSWER}{number} {name}"]
+        return answer
 
-    def answered(self, name: str, number: int, answer: Any) -> None:
-        """Keep the answer of a new ask: kind and body, or the wire name, text and detail of a failure."""
+    def answered(self, name: str, number: int, answer: KeptAnswer) -> None:
+        """Keep the answer of a new ask, and drop the oldest sessions if the answers take too much memory."""
         self._entries.put(f"{ANSWER}{number} {name}", answer)
         self._count(name, number, answer)
         while self._size > ANSWERS_SIZE_MAX:
             self._drop_oldest()
 
-    def _count(self, name: str, number: int, answer: Any) -> None:
+    def _count(self, name: str, number: int, answer: KeptAnswer) -> None:
         self._sessions[name].sizes[number] = size = sum(map(len, answer)) + ANSWER_SIZE
         self._size += size
 

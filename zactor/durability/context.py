@@ -19,7 +19,7 @@ from typing import Any, Protocol, Self, TypeAlias
 from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.durability.attributes import Attributes
 from zactor.durability.durable_asks import DurableAsk, serve_ask
-from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, name_of
+from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
 from zactor.durability.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.step_jobs import step_options
@@ -349,7 +349,7 @@ def kept_failure(error: Failure) -> tuple[str, str, str]:
     return error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
 
 
-def kept_outcome(entries: Entries, kept: Any) -> tuple[Any, Failure | None]:
+def kept_outcome(entries: Entries, kept: KeptAnswer) -> tuple[Any, Failure | None]:
     """Return the value and the failure of an answer that was kept."""
     return (entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
 

@@ -1,7 +1,8 @@
-"""A workflow's ask travels as a told message with a return address, and its answer comes back as another one.
+"""A workflow's ask travels as a told message with a return address, and the answer comes back as a told message.
 
-So both directions have the guarantees of a durable tell: exactly once, and in order with all other messages between the
-two. The receiver's own handler runs as for any ask.
+An ordinary ask ends with the asker's process, but a run outlives processes. Told messages are stored, so both
+directions have the guarantees of a durable tell: exactly once, and in order with all other messages between the two
+actors. The receiver's own handler runs as for any ask.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from zactor.durability.kept_shapes import SHAPES_MARK, Form, KeptType, kept_type
 from zactor.durability.stored_errors import error_from, stored_error
 from zactor.errors import Failure, Refused, Unhandled
 from zactor.kernel.addresses import NotYet
+from zactor.kernel.cell import Cell
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
@@ -27,9 +29,9 @@ TEXT_LENGTH_MAX = 10_000
 
 
 class WrappedValue(msgspec.Struct, frozen=True, array_like=True, dict=True):
-    """An encoded message or answer with its layout, so that any version of its class can read it.
+    """An encoded message or answer with the layout, readable by any version of the class.
 
-    In the process that has made it, it also knows its type. An outbox keeps the shapes of that.
+    In the process of origin, the value also has a `KeptType`, so that an outbox can store the shapes.
     """
 
     wire: str
@@ -38,12 +40,12 @@ class WrappedValue(msgspec.Struct, frozen=True, array_like=True, dict=True):
     layout: bytes = b""
 
     def opaque(self) -> Opaque:
-        """Return it for the kernel's readers."""
+        """Return the value in the form that the kernel's readers take."""
         layout = Layout(self.mark, self.layout) if self.mark else None
         return Opaque(name=self.wire, body=msgspec.Raw(self.body), layout=layout)
 
     def kept_type(self, position: int) -> KeptType | None:
-        """Return its type for the message that has it at a position among its fields."""
+        """Return the `KeptType` for an outer message that has this value in the field at `position`."""
         own: KeptType | None = self.__dict__.get("own_type")
         return own and kept_type(own.form, own.message, own.classes, position)
 
@@ -64,7 +66,7 @@ class DurableAsk(Message[None], wire=f"{BUILT_IN}DurableAsk"):
 
 
 class AskAnswered(Message[None], wire=f"{BUILT_IN}AskAnswered"):
-    """Has the answer to a `DurableAsk`, or else the wire name, the text and the detail of its failure.
+    """Has the answer to a `DurableAsk`, or else the wire name, the text and the detail of the failure.
 
     A `Refused` with attributes or a cause is also there as a stored `error`.
     """
@@ -95,7 +97,7 @@ class AskProbe(Message[None], wire=f"{BUILT_IN}AskProbe"):
 
 
 def wrapped(message: Message[Any]) -> WrappedValue:
-    """Encode a message, or take what an `Opaque` holds. Raises TypeError and `TooLarge`."""
+    """Encode a message; an `Opaque` is encoded already. Raises TypeError and `TooLarge`."""
     if isinstance(message, Opaque):
         return WrappedValue(message.name, bytes(message.body), *(message.layout or ()))
     entries = Entries({})
@@ -103,16 +105,17 @@ def wrapped(message: Message[Any]) -> WrappedValue:
 
 
 def _wrapped_kept(entries: Entries, kept: Kept, form: Form, kind: type) -> WrappedValue:
-    """Wrap a message of a class, or the answer to it, that was just encoded."""
+    """Wrap a message or an answer that was just encoded. `kind` is the class of the message."""
     value = wrapped(entries.as_written(kept))
-    if SHAPES_MARK in kept[0]:
-        value.__dict__["own_type"] = type_of_kept(form, kind, kept[1])
+    kept_kind, body = kept
+    if SHAPES_MARK in kept_kind:
+        value.__dict__["own_type"] = type_of_kept(form, kind, body)
     return value
 
 
-def unwrapped(cell: Any, value: WrappedValue) -> Message[Any]:
+def unwrapped(cell: Cell, value: WrappedValue) -> Message[Any]:
     """Decode a message for an actor. Raises `Unhandled`."""
-    name = value.wire.rpartition(".")[2]
+    _, _, name = value.wire.rpartition(".")
     if value.wire not in cell.wires or value.wire.startswith(BUILT_IN):
         known = ", ".join(sorted({each.__name__ for each in cell.handlers if not each.wire.startswith(BUILT_IN)}))
         raise Unhandled(f"{cell.kind.__name__} handles {known or 'nothing'}, not {name}")
@@ -138,7 +141,7 @@ def failure_of(key: str, error: Failure) -> AskAnswered:
 
 
 def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure | None:
-    """Run the handler of an ask, and tell the asker its outcome. Return a `passing` error: the ask comes again then.
+    """Run the handler of an ask, and tell the asker the outcome. Return a `passing` error: the ask comes again then.
 
     A handler that raises `NotYet` has noted `context.asker`, and answers later.
     """

@@ -1,6 +1,8 @@
-"""Entries are all that is kept of one durable actor: plain values by keys. A record has those that a turn changed.
+"""Entries are the whole stored state of one durable actor: plain values, by name. Pure.
 
-The first letter of a key says what it is. Pure.
+Attributes, timers, inbox and outboxes must agree after any crash. With a file or a format for each, a crash between two
+writes could keep a change and lose the message that reports the change. So all of these are entries, and one record has
+all entries that a turn has changed. The first letter of a name gives the sort of the entry.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from zactor.values.shapes import byte_fields
 
 CLASS = "c"  # the name of the class, and its version
 ATTRIBUTES = "a"
-ROW = "r"  # with table and row: key and value
+ROW = "r"  # with table and row: row key and value
 RNG = "z"  # a seed, and the number of messages that have drawn from it
 TIMER = "t"  # with its number: when it is due, its span, its message
 LAYOUT = "l"  # with the kind of a message; or with the mark of its shapes, see `kept_shapes.py`
@@ -38,7 +40,7 @@ SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1
 DELETED = LAYOUT + "$deleted"  # the defaults that a handler has deleted; older versions keep it as a layout
 RUN_SHAPES = LAYOUT + "$run"  # of the classes in the values of a run, see `zactor.workflows.run_values`
 OWN = CLASS + ATTRIBUTES + ROW + RNG + TIMER + LAYOUT
-"""The entries of a copy. All others are about the exchange with others, and never go back in time."""
+"""The sorts of entries in an export. All other sorts concern the exchange with peers, and never go back in time."""
 
 EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages again
 NUMBER = "n"  # with what is counted: the last number
@@ -61,23 +63,26 @@ BODY_SIZE_MAX = MESSAGE_SIZE_MAX - (64 << 10)
 _SMALL = frozenset((int, float, bool, type(None)))
 
 Changes: TypeAlias = dict[str, Any]
-"""New values by their keys. None removes an entry."""
+"""New values, by the names of the entries. None removes an entry."""
 
 Kept: TypeAlias = tuple[str, bytes]
-"""A message or an answer: its wire name with the marks of its layout and of its shapes, and its body."""
+"""A message or an answer as (kind, body). The kind is the wire name with the marks of the layout and of the shapes."""
+
+KeptAnswer: TypeAlias = Kept | tuple[str, str, str]
+"""The stored result of an ask: a value, or the wire name, text and detail of a failure."""
 
 
 def apply(values: dict[str, Any], changes: Changes) -> None:
-    """Make changes. To make them again does no harm."""
-    for key, value in changes.items():
+    """Apply changes to the entries. Applying the same changes twice does no harm."""
+    for name, value in changes.items():
         if value is None:
-            values.pop(key, None)
+            values.pop(name, None)
         else:
-            values[key] = value
+            values[name] = value
 
 
 class Entries:
-    """The entries of an actor, and their changes since the last record."""
+    """The entries of an actor, and the changes since the last record."""
 
     __slots__ = ("changes", "timer_classes", "values")
 
@@ -86,29 +91,30 @@ class Entries:
         self.changes: Changes = {}
         self.timer_classes: set[type] = set()  # in the messages of new timers, until `SHAPES` has them
 
-    def put(self, key: str, value: Any) -> None:
-        """Set an entry."""
-        self.values[key] = self.changes[key] = value
+    def put(self, name: str, value: Any) -> None:
+        """Set an entry, now in memory and with the next record on disk."""
+        self.values[name] = value
+        self.changes[name] = value
 
-    def drop(self, key: str) -> None:
-        """Remove an entry."""
-        del self.values[key]
-        self.changes[key] = None
+    def drop(self, name: str) -> None:
+        """Remove an entry, now from memory and with the next record from disk."""
+        del self.values[name]
+        self.changes[name] = None
 
     def record(self) -> Changes:
-        """Return the changes, and begin again."""
+        """Return the changes for one record, and begin to collect the next record."""
         changes = self.changes
         self.changes = {}
         return changes
 
     def of(self, letter: str) -> Iterator[tuple[str, Any]]:
-        """Yield the entries of one sort, with the rest of their keys."""
-        return ((key[1:], value) for key, value in self.values.items() if key[0] == letter)
+        """Yield name and value of the entries of one sort. The names come without the first letter."""
+        return ((name[1:], value) for name, value in self.values.items() if name[0] == letter)
 
-    def next_number(self, what: str) -> int:
-        """Count on, from 1."""
-        number: int = self.values.get(NUMBER + what, 0) + 1
-        self.put(NUMBER + what, number)
+    def next_number(self, counter: str) -> int:
+        """Return the next number of a stored counter, which begins at 1."""
+        number: int = self.values.get(NUMBER + counter, 0) + 1
+        self.put(NUMBER + counter, number)
         return number
 
     def message(self, message: Message[Any]) -> Kept:
@@ -124,9 +130,10 @@ class Entries:
         return self._kind(message.wire, layout_of(kind), kept_type), body
 
     def timer_message(self, message: Message[Any]) -> Kept:
-        """Encode the message of a timer. A start looks at the timers when one of its classes has changed."""
+        """Encode the message of a timer, and note the classes: a start reads the timers only if a class has changed."""
         kept = self.message(message)
-        if SHAPES_MARK in kept[0] and (kept_type := type_of_kept("message", message.__class__, kept[1])) is not None:
+        kind, body = kept
+        if SHAPES_MARK in kind and (kept_type := type_of_kept("message", message.__class__, body)) is not None:
             self.timer_classes |= kept_type.classes
         return kept
 
@@ -145,7 +152,7 @@ class Entries:
         return self._kind("", layout, kept_type), body
 
     def shapes(self) -> Shapes | None:
-        """Return the shapes of the classes in the entries. Those of zactor 0.1.0 have none."""
+        """Return the shapes of the classes in the entries; None for a state of zactor 0.1.0."""
         return decode_shapes(self.values[SHAPES]) if SHAPES in self.values else None
 
     def add_shapes(self, classes: Iterable[type]) -> None:
@@ -155,7 +162,7 @@ class Entries:
             self.put(SHAPES, shapes)
 
     def _kind(self, wire: str, layout: Layout | None, kept_type: KeptType | None) -> str:
-        """Return the kind of a value that is kept, and put the entries that this names."""
+        """Return the kind of a value to be kept, and store the layout and shapes that the kind names."""
         if layout is None:
             return wire
         kind = wire + layout.mark if kept_type is None else wire + layout.mark + kept_type.mark
@@ -166,26 +173,28 @@ class Entries:
         return kind
 
     def shapes_of_kept(self, kept: Kept) -> bytes | None:
-        """Return the entry with the shapes of what was kept, if it has any."""
-        _, sign, checksum = kept[0].partition(MARK)[2].partition(SHAPES_MARK)
+        """Return the encoded shapes of a kept value, or None if the value has no classes of the user."""
+        _, _, marks = kept[0].partition(MARK)
+        _, sign, checksum = marks.partition(SHAPES_MARK)
         return self.values.get(LAYOUT + sign + checksum) if sign else None
 
     def as_written(self, kept: Kept) -> Opaque:
-        """Return what was kept, with the layout that it had then."""
+        """Return a kept value unchanged, with the layout of the code that wrote the value."""
         kind, body = kept
         wire, sign, marks = kind.partition(MARK)
-        mark = marks.partition(SHAPES_MARK)[0]
+        mark, _, _ = marks.partition(SHAPES_MARK)
         layout = Layout(sign + mark, self.values[LAYOUT + kind]) if mark else None
         return Opaque(name=wire, body=Raw(body), layout=layout)
 
     def opaque(self, kept: Kept) -> Opaque:
-        """Return what was kept as the present code would send it. If that cannot be, each reader refuses it."""
+        """Return a kept value, fitted to the present classes. A misfit gets a layout that each reader refuses."""
         written = self.as_written(kept)
-        shapes = self.shapes_of_kept(kept) if SHAPES_MARK in kept[0] else None
+        kind, body = kept
+        shapes = self.shapes_of_kept(kept) if SHAPES_MARK in kind else None
         if shapes is None or not has_changed(shapes):
             return written
         try:
-            new = converted(written.name, kept[1], shapes)
+            new = converted(written.name, body, shapes)
         except MessageIsGone:
             return written
         except ValueError as problem:
@@ -204,18 +213,19 @@ def _body_of(what: str, value: Any) -> bytes:
 
 def entries_of_kind(kind: str) -> list[str]:
     """Return the names of the entries that the kind of a kept value needs."""
-    _, sign, checksum = kind.partition(MARK)[2].partition(SHAPES_MARK)
+    _, _, marks = kind.partition(MARK)
+    _, sign, checksum = marks.partition(SHAPES_MARK)
     return [LAYOUT + kind, LAYOUT + sign + checksum] if sign else [LAYOUT + kind]
 
 
 @functools.lru_cache(maxsize=1024)
 def with_shapes(content: bytes | None, classes: frozenset[type]) -> bytes:
-    """Return the entry of shapes, with those of further classes. Most entities of a node have the same."""
+    """Return the entry `SHAPES` with further classes. Cached, since most entities of a node have the same entry."""
     known = {} if content is None else decode_shapes(content)
     shapes = known | shapes_of(classes)
     return content if content is not None and shapes == known else encoded(shapes)
 
 
 def name_of(kept: Kept) -> str:
-    """Return the name of a message's class; for the ask of a workflow, that of the message in it."""
+    """Return the name of a message's class; for the ask of a workflow, the name of the wrapped message."""
     return shown_name_of_encoded(*kept[:2])

@@ -1,7 +1,8 @@
-"""Fits a stored exception to the classes that the code has now. `stored_errors.py` has its form. Pure.
+"""Fits a stored exception to the present classes. `stored_errors.py` describes the stored form. Pure.
 
-The class of an exception is found by its name, and the values in it follow the rule of `zactor.values.changes`. Only a
-class that has a shape was found when the exception was stored. Any other one stands for its nearest base, as before.
+If a renamed class came back as a base class, a replay would take another `except` branch. So a class with a stored
+shape must still be found by name, or the new code is refused. A class without a shape was not found at the time of
+storing either, and still becomes the nearest base. The values in an exception follow `zactor.values.changes`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class _InnerError:
 
 
 def classes_of_error(content: bytes) -> set[type]:
-    """Return the classes that a stored exception needs: its own, those of the exceptions in it, and of its values."""
+    """Return the classes that a stored exception needs, also for inner exceptions and for values."""
     classes, _, parts, attributes, _ = loads(content)
     found = classes_named_in(content)
     with without_imports():
@@ -36,7 +37,7 @@ def classes_of_error(content: bytes) -> set[type]:
 
 
 def migrated_error(content: bytes, migration: Migration) -> bytes:
-    """Return a stored exception with the present names. Raises ValueError if its class is gone, or a value is lost."""
+    """Return a stored exception with the present names. Raises ValueError if the class is gone, or a value is lost."""
     classes, text, parts, attributes, wire = loads(content)
     module, name = classes[0]
     kind = _present_class(module, name, wire)
@@ -51,7 +52,7 @@ def migrated_error(content: bytes, migration: Migration) -> bytes:
 
 
 def classes_of_failure(wire: str, error: bytes) -> set[type]:
-    """Return the classes that the failure of an ask needs. It has a wire name, and may be a stored `error`, too."""
+    """Return the classes that the failure of an ask needs. `error` is the whole stored exception, or b""."""
     found = classes_of_error(error) if error else set()
     kind = Failure.by_wire.get(wire)
     if kind is not None and not is_shipped(kind) and class_named(kind.__module__, kind.__qualname__) is kind:
@@ -60,9 +61,10 @@ def classes_of_failure(wire: str, error: bytes) -> set[type]:
 
 
 def migrated_wire(wire: str, migration: Migration) -> str:
-    """Return the present wire name of a failure. Raises ValueError if its class is gone."""
+    """Return the present wire name of a failure. Raises ValueError if the class is gone."""
     for module, name in migration.old_classes():
-        if wire in (f"{plugin_name(module)}.{name}", f"{module.rpartition('.')[2]}.{name}"):
+        _, _, stem = module.rpartition(".")
+        if wire in (f"{plugin_name(module)}.{name}", f"{stem}.{name}"):
             kind = _present_class(module, name, wire)
             if kind is None or not issubclass(kind, Failure):
                 raise _lost(module, name)
@@ -76,7 +78,7 @@ def _lost(module: str, name: str) -> ShapeMismatch:
 
 
 def _present_class(module: str, name: str, wire: str) -> type[BaseException] | None:
-    """Return the class of an exception. A failure that has moved within its package is found by its wire name."""
+    """Return the class of an exception. A failure that has moved within a package is found by wire name."""
     kind: type | None = None
     with contextlib.suppress(Exception):  # the module does not import
         kind = class_named(module, name)

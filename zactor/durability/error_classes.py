@@ -1,8 +1,8 @@
-"""Finds the classes of exceptions that have no name in their module, since a library or a factory has made them.
+"""Finds the exception classes that a library or a factory has made, and that no module has by name.
 
-A stored exception names its class by module and name. boto3 makes its classes for each session and service, and
-programs keep theirs in tables such as `ERRORS[404]`. `path_to` says where such a class is held, and `class_at` finds it
-there again, also in another process.
+A stored exception names the class by module and name. But boto3 makes classes for each session and service, and
+programs keep classes in tables such as `ERRORS[404]`. A new class of the same name would not match the user's `except`.
+So `path_to` says where the class is held, and `class_at` follows that path, also in another process.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _of_botocore: weakref.WeakKeyDictionary[type, ClassPath] = weakref.WeakKeyDictio
 
 
 def path_to(error: BaseException) -> ClassPath:
-    """Return where the class of an exception is held, or () if no module that has raised it holds the class."""
+    """Return where the class of an exception is held, or () if no module in the traceback holds the class."""
     kind = type(error)
     if kind in _of_botocore:
         return _of_botocore[kind]
@@ -42,7 +42,7 @@ def path_to(error: BaseException) -> ClassPath:
 
 
 def class_at(path: ClassPath) -> type | None:
-    """Return the class at the end of a path, or None if it is not there."""
+    """Return the class at the end of a path, or None if the path leads to no exception class."""
     with contextlib.suppress(Exception):  # the code has changed, or has not made the class yet
         if path[0] == _BOTOCORE:
             return _botocore_class(path)
@@ -55,7 +55,7 @@ def class_at(path: ClassPath) -> type | None:
 
 
 def _search(error: BaseException) -> ClassPath:
-    """Look for the class in its own module and in those of its traceback, the shortest paths first."""
+    """Look for the class in the defining module and in the modules of the traceback, the shortest paths first."""
     kind = type(error)
     names = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)]
     holders: list[tuple[ClassPath, Any]] = [
@@ -75,7 +75,7 @@ def _search(error: BaseException) -> ClassPath:
 
 
 def _held_by(holder: Any) -> Iterator[tuple[str | int, Any]]:
-    """Yield the items or the attributes of an object. None of its code runs."""
+    """Yield the items or the attributes of an object, without running the object's code."""
     if isinstance(holder, list | tuple):
         yield from enumerate(holder[:HOLDERS_MAX])
         return
@@ -105,7 +105,7 @@ def _botocore_path(kind: type) -> ClassPath:
 
 
 def _botocore_class(path: ClassPath) -> type:
-    """Return a class that the `except` of any session catches: it derives from the class of each of them."""
+    """Return a class that derives from the class of each session, so that the `except` of any session matches."""
     _, service, name = path
     _follow_new_sessions()
     twins = tuple(vars(each)[name] for each in _services() if each.__name__ == service and name in vars(each))
@@ -116,9 +116,9 @@ def _botocore_class(path: ClassPath) -> type:
 
 @functools.cache
 def _follow_new_sessions() -> None:
-    """Let the classes of `_botocore_class` also derive from those that botocore makes later.
+    """Let the classes of `_botocore_class` also derive from the classes that botocore makes later.
 
-    After a restart, `except s3.exceptions.NoSuchKey` makes its class only when the exception is there already.
+    After a restart, `except s3.exceptions.NoSuchKey` makes that class only when the exception is there already.
     """
 
     def adopt(service: type) -> None:

@@ -1,6 +1,8 @@
-"""A copy is the state of one durable actor in one piece, as `zactor state save` writes it. Pure.
+"""An export is the state of one durable actor in one piece: the file of `zactor state save`. Pure.
 
-It is a first line for people, a CRC32C, and then the format, the version of zactor and the entries as msgpack.
+An export has no inbox and no outbox. If a restore set these back, too, messages would be handled or sent twice.
+
+The file has a first line for people, a CRC32C, and then the format, the version of zactor and the entries as msgpack.
 """
 
 from __future__ import annotations
@@ -23,15 +25,17 @@ from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
 FORMAT = 3
-"""Format 2 has longer timers, and more forms of objects. Format 3 has timers with a `Cron`. An export gets the lowest
-format that holds it, so that older versions refuse only what they would misread."""
+"""The newest format. Format 2 has longer timers, and more forms of objects. Format 3 has timers with a `Cron`.
+
+An export gets the lowest format that suffices, so older versions refuse only an export that they would misread.
+"""
 
 PIECE_SIZE = 512 << 10
-"""Bytes of a copy in one message, unless one entry has more."""
+"""Bytes of an export in one message, unless one entry has more."""
 
 
 class _Timer(msgspec.Struct, array_like=True):
-    """The entry of a timer. zactor 0.1.0 wrote only its first three values."""
+    """The entry of a timer. zactor 0.1.0 wrote only the first three values."""
 
     due_ns: int
     span_ns: int
@@ -55,8 +59,8 @@ _TYPES: dict[str, Any] = {
 _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _TYPES.items()}
 
 
-def _entry(key: str, content: msgspec.Raw) -> Any:
-    value = _DECODERS[key[0]](content)
+def _entry(name: str, content: msgspec.Raw) -> Any:
+    value = _DECODERS[name[0]](content)
     return Timer(*msgspec.structs.astuple(value)).entry() if isinstance(value, _Timer) else value
 
 
@@ -68,22 +72,21 @@ def _format_of(entries: Entries) -> int:
 
 
 def write_copy(entries: Entries) -> bytes:
-    """Return a copy of attributes, tables, timers and rng."""
+    """Return an export of attributes, tables, timers and rng."""
     values = entries.values
     number = _format_of(entries)
-    body = encode(
-        (number, VERSION, {key: values[key] for key in sorted(values) if key[0] in OWN or key == NUMBER + TIMER})
-    )
+    exported = {name: values[name] for name in sorted(values) if name[0] in OWN or name == NUMBER + TIMER}
+    body = encode((number, VERSION, exported))
     return FIRST_LINE + crc32c(body).to_bytes(4, "little") + body
 
 
 def read_copy(content: bytes) -> Entries:
-    """Return the entries of a copy. Raises `Corrupt`."""
+    """Return the entries of an export. Raises `Corrupt`."""
     if not content.startswith(FIRST_LINE):
         raise Corrupt("it is no state of a durable actor; expected a file that `zactor state save` wrote")
     checksum = content[len(FIRST_LINE) : len(FIRST_LINE) + 4]
     body = content[len(FIRST_LINE) + 4 :]
-    damaged = Corrupt("it is damaged or cut off; use another copy")
+    damaged = Corrupt("it is damaged or cut off; use another export")
     if crc32c(body).to_bytes(4, "little") != checksum:
         raise damaged
     try:
@@ -91,18 +94,18 @@ def read_copy(content: bytes) -> Entries:
         if number > FORMAT:
             raise Corrupt(f"zactor {version} wrote it in format {number}, and this one reads {FORMAT}; use that one")
         values = msgspec.msgpack.decode(rest, type=dict[str, msgspec.Raw])
-        entries = Entries({key: _entry(key, value) for key, value in values.items()})
+        entries = Entries({name: _entry(name, value) for name, value in values.items()})
     except (*UNDECODABLE, LookupError):
         raise damaged from None
-    if {CLASS, ATTRIBUTES, RNG} - values.keys() or not all(key.isdecimal() for key, _ in entries.of(TIMER)):
+    if {CLASS, ATTRIBUTES, RNG} - values.keys() or not all(name.isdecimal() for name, _ in entries.of(TIMER)):
         raise damaged
     return entries
 
 
 def pieces_of(content: bytes) -> Iterator[PutCopy]:
-    """Yield the messages that restore a whole copy. No entry is cut: a recording has to see a secret to blank it."""
-    values = msgspec.msgpack.decode(content[len(FIRST_LINE) + 4 :], type=tuple[int, str, dict[str, msgspec.Raw]])[2]
-    sizes = [len(encode(key)) + len(memoryview(value)) for key, value in values.items()]
+    """Yield the messages that restore an export. No entry is cut: a recording can blank only a whole secret."""
+    _, _, values = msgspec.msgpack.decode(content[len(FIRST_LINE) + 4 :], type=tuple[int, str, dict[str, msgspec.Raw]])
+    sizes = [len(encode(name)) + len(memoryview(value)) for name, value in values.items()]
     offset = 0
     end = len(content) - sum(sizes)
     for size in sizes:

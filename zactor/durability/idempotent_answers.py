@@ -1,8 +1,8 @@
-"""The answers that a durable actor keeps for idempotency keys. `idempotency.py` says how those travel. Pure.
+"""The answers that a durable actor keeps for idempotency keys. `idempotency.py` has the sender's side. Pure.
 
-If an idempotency key were forgotten early, a repeated ask would take effect twice. So its entry is in the same record
-as the changes of its handler, and stays until it has expired. A full actor refuses new idempotency keys, where a cache
-would drop old ones. When an entity is erased, its entries lose their answers and get hashed names, but they stay.
+If an idempotency key were forgotten early, a repeated ask would take effect twice. So the entry is in the same record
+as the handler's changes, and stays until the expiry. A full actor refuses new idempotency keys, where a cache would
+drop old ones. The entries of an erased entity stay, too, but without answers and under hashed names.
 
 In a shard, the name of an entry has three words: slot and owner, the hashed idempotency key, and the entity's key.
 """
@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.durability.client_sessions import ANSWER_SIZE
-from zactor.durability.entries import IDEMPOTENT, Entries
+from zactor.durability.entries import IDEMPOTENT, Entries, KeptAnswer
 from zactor.durability.erased_answers import erased_answer
 from zactor.durability.idempotency import AnswerErased, digest
 from zactor.message import Message
@@ -39,11 +39,11 @@ class IdempotentAnswer(NamedTuple):
     expires_ns: int
     message: str
     request: str
-    answer: Any
+    answer: KeptAnswer
 
 
 class IdempotentAnswers:
-    """The idempotency keys of one actor or shard, by the names of their entries. Times are those of the wall clock."""
+    """The idempotency keys of one actor or shard, by entry name. All times are by the wall clock."""
 
     __slots__ = ("_by_entity", "_entries", "_expiry", "_has_hidden", "_size")
 
@@ -58,8 +58,11 @@ class IdempotentAnswers:
     def find(self, name: str, now_ns: int) -> IdempotentAnswer | None:
         """Drop the entries that have expired, and return the one with this name."""
         values = self._entries.values
-        while self._expiry and self._expiry[0][0] <= now_ns:
-            _, expired = heapq.heappop(self._expiry)
+        while self._expiry:
+            expires_ns, expired = self._expiry[0]
+            if expires_ns > now_ns:
+                break
+            heapq.heappop(self._expiry)
             self._drop(expired if IDEMPOTENT + expired in values else _hidden(expired))
         entry = values.get(IDEMPOTENT + name)
         if entry is None and self._has_hidden:
@@ -74,8 +77,8 @@ class IdempotentAnswers:
         first_expiry_ns, _ = self._expiry[0]
         return f"has {most} already; the oldest key expires in {(first_expiry_ns - now_ns) // 10**9 + 1} s"
 
-    def add(self, name: str, now_ns: int, message: str, request: str, answer: Any) -> None:
-        """Keep the answer for a new idempotency key, in the form of `ClientSessions.answered`."""
+    def add(self, name: str, now_ns: int, message: str, request: str, answer: KeptAnswer) -> None:
+        """Keep the answer for a new idempotency key, with the hashes of message and request."""
         self._entries.put(IDEMPOTENT + name, (now_ns + LIFETIME_NS, message, request, answer))
         heapq.heappush(self._expiry, (now_ns + LIFETIME_NS, name))
         self._size += _size_of(answer)
@@ -138,7 +141,7 @@ def _entity_in(name: str) -> str:
 
 
 def _hidden(name: str) -> str:
-    """Return the hashed name of an entry. It keeps the two digits of the slot, and has no space."""
+    """Return the hashed name of an entry, which keeps the two digits of the slot and has no space."""
     return name[:2] + digest(name.encode()).hex()
 
 
@@ -166,5 +169,5 @@ def _defaults(kind: Any) -> list[tuple[str, Any]]:
     ]
 
 
-def _size_of(answer: Any) -> int:
+def _size_of(answer: KeptAnswer) -> int:
     return sum(map(len, answer)) + ANSWER_SIZE

@@ -16,10 +16,10 @@ Each table is made at the first use, since most actors need only one.
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any, Literal
+from typing import Literal
 
 from zactor.durability.client_sessions import ClientSessions
-from zactor.durability.entries import RECEIVED, Entries
+from zactor.durability.entries import RECEIVED, Entries, KeptAnswer
 from zactor.durability.idempotent_answers import IdempotentAnswers
 from zactor.durability.ordered_sessions import OrderedSessions
 from zactor.kernel.asking.numbered import Numbering
@@ -74,14 +74,15 @@ class Inbox:
             return self.clients.asked(numbering.source, numbering.number, numbering.lowest, numbering.sort == FIRST)
         return self.ordered.judge(numbering.source, numbering.number, numbering.previous)
 
-    def take(self, numbering: Numbering, answer: Any) -> None:
+    def take(self, numbering: Numbering, answer: KeptAnswer | None) -> None:
         """Note that a new message was handled. `answer` is the kept answer, or None for a tell."""
         if numbering.place is None:
+            assert answer is not None, "only a router numbers its tells"
             self.clients.answered(numbering.source, numbering.number, answer)
         else:
             self.ordered.take(numbering.source, numbering.number, numbering.lowest, answer)
 
-    def kept_answer(self, numbering: Numbering) -> Any:
+    def kept_answer(self, numbering: Numbering) -> KeptAnswer | None:
         """Return the answer of an ask that is done, or None if the sender waits for that answer no more."""
         sessions = self.clients if numbering.place is None else self.ordered
         return sessions.answer(numbering.source, numbering.number)

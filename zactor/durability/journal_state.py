@@ -2,6 +2,9 @@
 
 The actor is always in memory, and shares one set of entries with the shell. A synced record is committed. The answers
 of `store.py` are recorded like any other input, so a replay needs no disk.
+
+Each actor has one `JournalState`, which is `shell.store`. All actors of a process share the `DurableStore` of
+`store.py`, which this file calls the journal.
 """
 
 from __future__ import annotations
@@ -78,6 +81,7 @@ class JournalState:
         commits = self.shell.commits
         self._journal.keep(cell, self.shell.entries.record()).notify = self.synced
         commits.close_turn(has_record=True)
+        # A held cell takes no mail. That is unrelated to `commits.held`, the effects that wait.
         cell.held = cell.is_closed or len(commits.turns) >= RECORDS_MAX
 
     def confirm(self) -> None:

@@ -1,8 +1,12 @@
-"""The shapes of messages and answers that are kept in the form in which they are sent. Pure.
+"""Fits kept messages and answers, which are stored in the wire format, to the present classes. Pure.
+
+A message may wait in an outbox while new code renames a field. To rewrite all messages at the start, as `opening.py`
+does with rows, is not possible: an outbox may be larger than the memory. So each value names the shapes of the classes
+that wrote the value, and is fitted at each read.
 
 Timers, outboxes, parked messages and kept answers have a *kind*: a wire name with the mark of a layout. If the value
-has classes of the user, the kind ends with the mark of their shapes, and an entry of that name has them. These entries
-never change, so an outbox is not written again for new code: a value is fitted to the classes whenever it is read.
+has classes of the user, the kind ends with a second mark. That mark names an entry with the shapes, which never
+changes.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ import msgspec
 from crc32c import crc32c
 
 from zactor.durability.error_changes import migrated_error, migrated_wire
-from zactor.kernel.formats.layouts import answer_layout, layout_of
+from zactor.kernel.formats.layouts import Layout, answer_layout, layout_of
 from zactor.message import Message
 from zactor.values.changes import Migration, Shapes, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses
@@ -28,14 +32,14 @@ SHAPES_MARK = "~"
 """The sign before the checksum of the shapes, at the end of a kind. Older versions take both for a layout's mark."""
 
 Form = Literal["message", "answer", "value", "failure"]
-"""What is kept: a message, the answer to one, bytes in the form of `zactor.values.stored`, or the failure of an ask."""
+"""The sort of a kept value: a message, an answer, bytes of `zactor.values.stored`, or the failure of an ask."""
 
 
 class KeptShapes(msgspec.Struct, array_like=True, frozen=True):
-    """The entry of some shapes. `module` and `name` are those of the message's class.
+    """The entry of some shapes. `module` and `name` locate the message's class.
 
-    `layout_mark` is that of the type. A struct that becomes a dataclass keeps its shape, and is sent in another form.
-    A message of zactor, such as the ask of a workflow, has the user's value in its field at `position`.
+    `layout_mark` is needed beside the shapes: a struct that becomes a dataclass has the same shape, but another wire
+    form. A message of zactor, such as the ask of a workflow, has the user's value in the field at `position`.
     """
 
     form: Form
@@ -47,7 +51,7 @@ class KeptShapes(msgspec.Struct, array_like=True, frozen=True):
 
 
 class KeptType(NamedTuple):
-    """The classes of a kept value, with the `mark` for its kind and the `content` of the entry of that name."""
+    """The classes of a kept value, with the `mark` for the kind and the `content` of the entry of that name."""
 
     form: Form
     message: type | None
@@ -57,20 +61,20 @@ class KeptType(NamedTuple):
 
 
 class ConvertedValue(NamedTuple):
-    """A message or an answer as the present code sends it. `layout` is None for an answer without fields.
+    """A message or an answer in the wire form of the present code. `layout` is None for an answer without fields.
 
-    `is_inner` says that it is a message of zactor around a value of the user. Its layout stays then.
+    `is_inner` marks a message of zactor around a value of the user. The outer layout stays then.
     """
 
     wire: str
     body: bytes
-    layout: Any
+    layout: Layout | None
     value: Any
     is_inner: bool = False
 
 
 def type_of_kept(form: Form, message: Any, body: bytes) -> KeptType | None:
-    """Return the type of a message of this class, or of the answer to it. None: it has no class of the user."""
+    """Return the type of a message of this class, or of the answer. None: no class of the user is involved."""
     declared = _declared(form, message)
     if declared is None:
         return None
@@ -81,7 +85,7 @@ def type_of_kept(form: Form, message: Any, body: bytes) -> KeptType | None:
 
 @functools.lru_cache(maxsize=4096)
 def _declared(form: Form, message: Any) -> frozenset[type] | None:
-    """Return the user's classes in a type. None: its values never have one."""
+    """Return the user's classes in a type. None: no value of the type can have such a class."""
     annotation = message if form == "message" else message.answer
     try:
         classes = classes_in_type(annotation)
@@ -92,7 +96,7 @@ def _declared(form: Form, message: Any) -> frozenset[type] | None:
 
 @functools.lru_cache(maxsize=4096)
 def kept_type(form: Form, message: Any, classes: frozenset[type], position: int | None = None) -> KeptType | None:
-    """Return a type with its mark. None: it has no classes, or one that no later process could find by its name."""
+    """Return the `KeptType` of some classes. None: there is no class, or a later process could not find one by name."""
     named = classes if message is None else classes | {message}
     if not classes or any(class_named(each.__module__, each.__qualname__) is not each for each in named):
         return None
@@ -129,13 +133,13 @@ def present_wire(wire: str, content: bytes) -> str:
 
 
 class MessageIsGone(ValueError):
-    """The class of a kept message is gone. Its receiver may still have it."""
+    """The class of a kept message is gone here. The receiver may still have the class."""
 
 
 def converted(wire: str, body: bytes, content: bytes, how: str = "", *, is_upgrade: bool = False) -> ConvertedValue:
-    """Return a kept value with the present classes. Raises ValueError if that would drop a part or change its meaning.
+    """Return a kept value with the present classes. Raises ValueError if a part would be lost or change in meaning.
 
-    `how` and `is_upgrade` are those of a `Migration`.
+    `how` and `is_upgrade` are passed to the `Migration`.
     """
     kept = read_kept_shapes(content)
     if kept.position is None:
@@ -150,7 +154,8 @@ def converted(wire: str, body: bytes, content: bytes, how: str = "", *, is_upgra
     elif kept.form == "value":
         fields[kept.position] = dumps(migration.read(inner))
     else:  # a `WrappedValue`
-        new = _converted(kept, inner[0], inner[1], how, is_upgrade=is_upgrade)
+        inner_wire, inner_body, *_ = inner
+        new = _converted(kept, inner_wire, inner_body, how, is_upgrade=is_upgrade)
         fields[kept.position] = new.wire, new.body, *(new.layout or ("", b""))
     return ConvertedValue(wire, encode(fields), None, None, is_inner=True)
 
@@ -175,7 +180,7 @@ def _converted(kept: KeptShapes, wire: str, body: bytes, how: str, *, is_upgrade
 
 
 def _message_class(kept: KeptShapes, wire: str) -> Any:
-    """Return the class of a message by its name, or else by its wire name. Raises `MessageIsGone`."""
+    """Find the class of a message by module and name, or else by wire name. Raises `MessageIsGone`."""
     try:
         return class_for(StoredObject(kept.module, kept.name, {}, None))
     except Exception as problem:

@@ -1,7 +1,8 @@
 """Tries new code on the messages in outboxes, and on the answers that are kept for idempotency keys. Pure.
 
-Both must still be delivered, so code that cannot read them is refused. The answers of sessions and parked messages hold
-up no code: nothing bounds how long they stay. They are read by the same rule, and fail by name if that cannot be.
+Both must still be delivered, so code that cannot read these values is refused. The same rule for parked messages and
+the answers of sessions could block a deploy for ever, since neither expires. Such a value fails only at a read, with an
+error that names the misfit.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ FAILURE = "!"
 
 
 class KeptValue(msgspec.Struct, array_like=True, frozen=True):
-    """A message that waits for its `receiver`, or without one a kept answer. A failure has its wire name as `kind`."""
+    """A message that waits for `receiver`, or without a receiver a kept answer. A failure's `kind` is the wire name."""
 
     receiver: str
     mark: str
@@ -32,7 +33,7 @@ class KeptValue(msgspec.Struct, array_like=True, frozen=True):
 
 
 def shapes_in(values: Mapping[str, Any]) -> dict[str, bytes]:
-    """Return the shapes of kept values that some entries have, by their marks."""
+    """Return the shapes of kept values among some entries, by mark."""
     prefix = LAYOUT + SHAPES_MARK
     return {name[1:]: content for name, content in values.items() if name.startswith(prefix)}
 
@@ -45,18 +46,25 @@ def changed_marks(shapes: Mapping[str, bytes]) -> list[str]:
 def kept_value(receiver: str, kept: Any) -> KeptValue:
     """Describe a message or an answer as it is kept."""
     if len(kept) != 2:
-        return KeptValue("", FAILURE, kept[0], b"")
-    _, sign, checksum = kept[0].partition(MARK)[2].partition(SHAPES_MARK)
-    return KeptValue(receiver, sign + checksum, kept[0], kept[1])
+        wire, *_ = kept
+        return KeptValue("", FAILURE, wire, b"")
+    kind, body = kept
+    _, _, marks = kind.partition(MARK)
+    _, sign, checksum = marks.partition(SHAPES_MARK)
+    return KeptValue(receiver, sign + checksum, kind, body)
 
 
 def kept_in(values: Mapping[str, Any], marks: Collection[str], now_ns: int) -> Iterator[tuple[str, KeptValue]]:
-    """Yield the messages and the answers with some marks in the entries of a shell, each with the name of its entry."""
+    """Yield the outgoing messages and unexpired answers that have one of `marks`, each with the entry's name."""
     for name, entry in values.items():
         if name[0] == OUTGOING:
-            found = kept_value(name.partition(" ")[2], entry[:2])
-        elif name[0] == IDEMPOTENT and entry[0] > now_ns:
-            found = kept_value("", entry[3])
+            _, _, receiver = name.partition(" ")
+            found = kept_value(receiver, entry[:2])
+        elif name[0] == IDEMPOTENT:
+            expires_ns, _, _, answer = entry
+            if expires_ns <= now_ns:
+                continue
+            found = kept_value("", answer)
         else:
             continue
         if found.mark in marks:
@@ -71,7 +79,7 @@ class KeptCheck:
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def add(self, values: Iterable[KeptValue], shapes: Mapping[str, bytes]) -> None:
-        """Try some values. `shapes` has theirs, by their marks."""
+        """Try to read some values, and count the failures. `shapes` has the entry for each mark."""
         for value in values:
             try:
                 if value.mark == FAILURE:

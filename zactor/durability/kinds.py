@@ -1,4 +1,9 @@
-"""`make_durable` does what `durable=True` says: it checks a class, and leads its handlers through the shell."""
+"""`make_durable` carries out `durable=True`: checks a class, and leads the handlers through the shell.
+
+A transaction can neither wait nor undo a call of the outside, so a durable actor lacks parts of `self`. An error at the
+call alone would hide in a rare branch until production. So the bytecode of the methods is searched when the class is
+defined. `_Refusal` catches the remaining uses, by functions outside of the class.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +11,7 @@ import dis
 import functools
 import inspect
 import itertools
+import random
 import typing
 from collections.abc import Iterator
 from types import CodeType
@@ -57,7 +63,7 @@ _OWN["supervision"] = "undoes a handler that fails and goes on; remove this attr
 
 
 class Durable:
-    """Facts about a durable class. `handlers` are its own functions, without the shell."""
+    """Facts about a durable class. `handlers` are the user's functions, without the shell."""
 
     def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int, is_keyed: bool = False) -> None:
         self._kind = kind
@@ -67,7 +73,7 @@ class Durable:
         self.handlers = kind._handlers
 
     def prepare(self, cell: Cell) -> None:
-        """Let a new cell take the messages for shards, if it has any."""
+        """Let a new cell take the messages for shards, if the node has keys or copies."""
         if self.is_keyed or cell.sharding is not None:
             from zactor.entities.runtime import prepare  # only now: most processes never load it
 
@@ -89,7 +95,7 @@ class Durable:
 
     @functools.cached_property
     def defaults(self) -> dict[str, Any]:
-        """The tables and containers of the class body. Each object gets its own, or their changes would be missed."""
+        """The tables and containers of the class body. Each object gets a duplicate, or changes would be missed."""
         hints = {name: typing.get_origin(hint) or hint for name, hint in typing.get_type_hints(self._kind).items()}
         found: dict[str, Any] = {name: Table() for name, hint in hints.items() if hint is Table}
         for name, value in _members(self._kind):
@@ -123,7 +129,7 @@ class _Context:
         return self._cell.durable.transaction().timers.cancel(timer)
 
     @property
-    def rng(self) -> Any:
+    def rng(self) -> random.Random:
         return self._cell.durable.transaction().rng()
 
     @property
@@ -134,9 +140,11 @@ class _Context:
         return self._cell.durable.checkpoint()
 
     def from_checkpoint(self: Any, state: Any) -> None:
-        vars(self).update(state[0])
-        self._cell.durable = runtime = JournaledActor(self._cell, self)
-        runtime.from_checkpoint(state[1])
+        given, content = state
+        vars(self).update(given)
+        runtime = JournaledActor(self._cell, self)
+        self._cell.durable = runtime
+        runtime.from_checkpoint(content)
 
 
 class _KeyedContext:
@@ -243,11 +251,11 @@ _FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableA
 _FUNCTIONS[StepsInterrupted] = steps_interrupted
 _FUNCTIONS[StepDueByPermit] = step_permitted
 _STEPS_AND_ASKS = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in _FUNCTIONS.items()}
-"""Handlers that run as those of users do. The context itself unwraps a `DurableAsk`."""
+"""Built-in handlers that run as transactions. The context itself unwraps a `DurableAsk`."""
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
-    """Yield what the authors of a class and of its bases have written into them, the bases first."""
+    """Yield the members that users have written into a class and the bases, the bases first."""
     for base in reversed(kind.__mro__):
         if base not in (Actor, object):
             yield from (
@@ -309,7 +317,7 @@ def _check_message(kind: type, message: Any) -> None:
 
 
 def _uses(code: CodeType, own: str) -> Iterator[tuple[str, int | None, bool]]:
-    """Yield the refused attributes that a function takes of the variable `own`: name, line, and whether it is set."""
+    """Yield each use of a refused attribute of the variable `own`: name, line, and whether the use assigns."""
     if not REFUSED.keys().isdisjoint(code.co_names):
         for load, use in itertools.pairwise(dis.get_instructions(code)):
             is_variable = "LOAD_FAST" in load.opname or load.opname == "LOAD_DEREF"

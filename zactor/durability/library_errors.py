@@ -1,8 +1,9 @@
 """The parts of libraries' exceptions that callers read, and that are no storable values.
 
-Code that catches the error of a step asks an HTTP error for its `response` or its `headers`, and pydantic's error for
-its `errors()`. These are stored as plain values, and made again by the library. SDKs such as those of OpenAI and Stripe
-hold the objects of the HTTP client that they stand on. A library is imported only for an error that had it.
+Code that catches the error of a step reads `response` or `headers` of an HTTP error, and `errors()` of pydantic's
+error. If these objects were left out like other unstorable values, the `except` block would fail. So they are stored as
+plain values, and made again by the library. The errors of SDKs such as OpenAI and Stripe hold the objects of the
+underlying HTTP client. A library is imported only for an error that needs the library.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ CONTENT_SIZE_MAX = 64 << 10
 """Bytes of the body of a response. A longer body is cut off."""
 
 _HEADERS_LEFT_OUT = frozenset({"set-cookie", "content-encoding", "content-length", "transfer-encoding"})
-"""A cookie is a secret, and the others describe the body as it has travelled."""
+"""A cookie is a secret. The other headers describe the body in transit, and not the stored body."""
 
 _HTTPX = ("httpx", "httpx2")
 """Two packages with the same classes."""
@@ -33,13 +34,13 @@ _HEADER_CLASSES = (
 )
 
 LibraryPart: TypeAlias = tuple[Any, ...]
-"""The name of a form in `_MAKERS`, and its plain values."""
+"""The name of a form in `_MAKERS`, followed by the plain arguments for that maker."""
 
 _Headers: TypeAlias = list[tuple[str, str]]
 
 
 def read_body(error: BaseException) -> None:
-    """Read the body of an error of urllib, which is still in its socket. This blocks, so the step's thread calls it."""
+    """Read the body of a urllib error from the socket. This blocks, so call it in the step's thread."""
     chain: list[Any] = [error]
     for each in chain:  # which grows meanwhile
         if _is(each, "urllib.error", "HTTPError") and not isinstance(each.fp, io.BytesIO):
@@ -59,8 +60,9 @@ def library_part(value: Any, size: int = CONTENT_SIZE_MAX) -> LibraryPart | None
 
 
 def from_library_part(part: LibraryPart) -> Any:
-    """Return a new object like the one that was stored. Raises what its library raises, also if that is gone."""
-    return _MAKERS[part[0]](*part[1:])
+    """Return a new object like the stored one. Raises any error of the library, or ImportError."""
+    form, *arguments = part
+    return _MAKERS[form](*arguments)
 
 
 def _http_part(value: Any, size: int) -> LibraryPart | None:
@@ -98,14 +100,15 @@ def _other_part(value: Any, size: int) -> LibraryPart | None:
     return None
 
 
-def _is(value: Any, module: str, name: str) -> bool:
+def _is(value: object, module: str, name: str) -> bool:
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
-def _without_secrets(url: Any) -> str:
-    """Return a URL without its user, password and query."""
+def _without_secrets(url: object) -> str:
+    """Return a URL without user, password and query."""
     parts = urlsplit(str(url))
-    return parts._replace(netloc=parts.netloc.rpartition("@")[2], query="", fragment="").geturl()
+    _, _, host_and_port = parts.netloc.rpartition("@")
+    return parts._replace(netloc=host_and_port, query="", fragment="").geturl()
 
 
 def _kept(headers: Any) -> _Headers:

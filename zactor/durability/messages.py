@@ -1,4 +1,4 @@
-"""Messages that each durable actor takes besides its own: its timers, and those of `zactor state` and `zactor lost`."""
+"""The built-in messages of each durable actor: for timers, for `zactor state` and for `zactor lost`."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from zactor.message import BUILT_IN, Message
 
 
 class Due(Message[None], wire=f"{BUILT_IN}Due"):
-    """A timer is due. `message` is the name of its class, for traces."""
+    """A timer is due. `message` is the class name of the timer's message, for traces."""
 
     message: str
     timer: int
 
 
 class GetCopy(Message[tuple[bytes, int]], wire=f"{BUILT_IN}GetCopy"):
-    """Asks for the next piece of a copy of the state, and the size of all. The copy is made when `offset` is 0."""
+    """Asks for the next piece of an export, and the total size. The export is made when `offset` is 0."""
 
     offset: int
 
 
 class PutCopy(Message[None], wire=f"{BUILT_IN}PutCopy"):
-    """Brings a piece of a copy that has `size` bytes. With the last one it replaces the state."""
+    """Brings a piece of an export that has `size` bytes. The last piece replaces the state."""
 
     offset: int
     size: int
@@ -31,7 +31,7 @@ class PutCopy(Message[None], wire=f"{BUILT_IN}PutCopy"):
 
 
 class KeptPage(msgspec.Struct, frozen=True, array_like=True):
-    """Some kept values, and where the next ones `start`; None after the last. `shapes` are those of all, by marks."""
+    """A page of kept values. `start` is that of the next page, or None. `shapes` has the entry for each mark."""
 
     shapes: dict[str, bytes]
     values: list[KeptValue]
@@ -53,7 +53,7 @@ class AdoptState(Message[None], wire=f"{BUILT_IN}AdoptState", idempotent=True):
 
 
 class WentBack(Message[None], wire=f"{BUILT_IN}WentBack"):
-    """Notifies a receiver whose `last` number of this sender is below one that it has `acknowledged` before."""
+    """Notifies a receiver that messages are lost: the `last` number taken is below a number once `acknowledged`."""
 
     last: int
     acknowledged: int
@@ -64,7 +64,7 @@ class ListAside(Message[tuple[ParkedMessage, ...]], wire=f"{BUILT_IN}ListAside",
 
 
 class GiveBack(Message[None], wire=f"{BUILT_IN}GiveBack"):
-    """Has a message that was parked handled now, or with `drop` removed."""
+    """Asks to deliver a parked message again, or with `drop` to remove the message."""
 
     number: int
     drop: bool = False

@@ -1,7 +1,10 @@
-"""Opens a stored state: decodes its attributes and tables, and fits them to the classes that the code has now.
+"""Opens a stored state: decodes attributes and tables, and fits the values to the present classes. Pure.
 
-The entry `SHAPES` says how the classes were. If they still are so, no row is read. Else each one is, and those that a
-new name concerns are written again, in the same record as the new shapes. See `zactor.values.changes`. Pure.
+New code may have renamed or removed a field. To fit each row at the first use would find a misfit long after the
+deploy, and would leave rows of several shapes. To read all rows at each start would be slow.
+
+So the entry `SHAPES` describes the classes that wrote the state. While the code agrees, no row is read. Else every row
+is read once, and rows with a new name are written in the same record as the new shapes. See `zactor.values.changes`.
 """
 
 from __future__ import annotations
@@ -22,9 +25,9 @@ from zactor.values.stored import Unkeepable, ValueWriter, dumps, has_objects, lo
 def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
     """Return the rows of each table."""
     rows: dict[int, list[Row]] = {}
-    for name, (key, value) in entries.of(ROW):
+    for name, (row_key, value) in entries.of(ROW):
         table, _, number = name.partition(".")
-        rows.setdefault(int(table), []).append((int(number), key, value))
+        rows.setdefault(int(table), []).append((int(number), row_key, value))
     return rows
 
 
@@ -44,19 +47,20 @@ def read_current(entries: Entries) -> tuple[dict[str, Any], dict[int, Table[Any,
 
 
 class OpenedState:
-    """The attributes (`state`) and `tables` of some entries. Raises ValueError if the classes do not fit them.
+    """The attributes (`state`) and `tables` of some entries. Raises ValueError if the classes do not fit.
 
-    `handlers` are those of the actor, by wire name. `how` says how to raise the version, for error messages.
+    `handlers` are the actor's handlers, by wire name. `how` says how to raise the version, for error messages.
     """
 
     def __init__(self, entries: Entries, handlers: Mapping[str, Handler], how: str, *, is_upgrade: bool) -> None:
         self._entries = entries
         self._how = how
         self._is_upgrade = is_upgrade
-        self._keys: list[tuple[int, Any]] = []  # that only the upgrade can replace, each with its table
+        self._row_keys: list[tuple[int, Any]] = []  # that only the upgrade can replace, each with its table
         self.tables: dict[int, Table[Any, Any]] = {}
         shapes = entries.shapes()
-        self.migration = migration = Migration(shapes, how, is_upgrade=is_upgrade)
+        migration = Migration(shapes, how, is_upgrade=is_upgrade)
+        self.migration = migration
         if shapes is not None and are_current(shapes) and not is_upgrade:
             self.state, self.tables = read_current(entries)
             return
@@ -71,27 +75,28 @@ class OpenedState:
         entries.put(SHAPES, encode(shapes_of(migration.classes | self._writer.classes | timer_classes)))
 
     def check_keys(self, tables: dict[int, Table[Any, Any]]) -> None:
-        """Raise `Unkeepable` for a key that the upgrade had to replace, and has left in one of these tables."""
-        for number, key in self._keys:
-            if key in tables.get(number, ()):
-                dumps(key)
+        """Raise `Unkeepable` for a row key that the upgrade had to replace, and has left in one of these tables."""
+        for number, row_key in self._row_keys:
+            if row_key in tables.get(number, ()):
+                dumps(row_key)
 
     def _migrate_timers(self, handlers: Mapping[str, Handler], shapes: Shapes) -> set[type]:
-        """Write the messages of timers with the present classes, and return all of these."""
+        """Write the messages of timers with the present classes, and return these classes."""
         entries = self._entries
-        for number, timer in list(entries.of(TIMER)):
-            message = self._message_of(timer[2], handlers, shapes)
-            if message is not None and (kept := entries.timer_message(message)) != tuple(timer[2]):
-                entries.put(TIMER + number, (*timer[:2], kept, *timer[3:]))
+        for number, (due_ns, span_ns, stored, *rest) in list(entries.of(TIMER)):
+            message = self._message_of(stored, handlers, shapes)
+            if message is not None and (kept := entries.timer_message(message)) != tuple(stored):
+                entries.put(TIMER + number, (due_ns, span_ns, kept, *rest))
         return set(entries.timer_classes)
 
     def _message_of(self, kept: Kept, handlers: Mapping[str, Handler], shapes: Shapes) -> Any:
-        """Return the message of a timer. None: it cannot be read, and is parked when the timer is due."""
+        """Return the message of a timer. None: the entry stays as written, and is parked when due if unreadable."""
         written = self._entries.as_written(kept)
         own_shapes = self._entries.shapes_of_kept(kept)
         if own_shapes is not None:
+            _, body = kept
             try:
-                return converted(written.name, kept[1], own_shapes, self._how, is_upgrade=self._is_upgrade).value
+                return converted(written.name, body, own_shapes, self._how, is_upgrade=self._is_upgrade).value
             except ValueError as problem:
                 if self._is_upgrade:  # it may cancel the timer
                     return None
@@ -118,7 +123,7 @@ class OpenedState:
         return next(number for number, each in self.tables.items() if each is table)
 
     def _read(self, content: bytes, *other: Any) -> tuple[Any, bytes]:
-        """Return a value, and the bytes that it has from now on."""
+        """Decode a value. Return the value and the bytes to store from now on."""
         migration = self.migration
         value = migration.read(content, *other)
         if migration.is_changed and not migration.needs_upgrade and has_objects(content):
@@ -130,25 +135,26 @@ class OpenedState:
         return value, content
 
     def _migrated(self, number: int, rows: list[Row]) -> Table[Any, Any]:
-        by_key: dict[Any, Row] = {}
+        by_row_key: dict[Any, Row] = {}
         unfinished = {}
-        for row in sorted(rows):
-            key, name = self._read(row[1])
+        for row_number, old_name, old_content in sorted(rows):
+            row_key, name = self._read(old_name)
             if self.migration.needs_upgrade:
                 try:
-                    name = self._writer.dumps(key)
+                    name = self._writer.dumps(row_key)
                 except Unkeepable:
-                    self._keys.append((number, key))
-            if key in by_key:
-                raise ValueError(f"two stored rows would have the same key, {key!r:.60}: keep the fields of its class")
-            content = row[2]
+                    self._row_keys.append((number, row_key))
+            if row_key in by_row_key:
+                hint = "keep the fields of its class"
+                raise ValueError(f"two stored rows would have the same key, {row_key!r:.60}: {hint}")
+            content = old_content
             if has_objects(content):
                 value, content = self._read(content)
                 if self.migration.needs_upgrade:
-                    unfinished[key] = value
-            by_key[key] = row[0], name, content
-            if (name, content) != row[1:]:
-                self._entries.put(f"{ROW}{number}.{row[0]}", (name, content))
-        table = table_by_keys(by_key)
+                    unfinished[row_key] = value
+            by_row_key[row_key] = row_number, name, content
+            if name != old_name or content != old_content:
+                self._entries.put(f"{ROW}{number}.{row_number}", (name, content))
+        table = table_by_keys(by_row_key)
         table.update(unfinished)  # the upgrade gets these very objects, and they are written when it ends
         return table

@@ -23,39 +23,39 @@ _IN_THE_STORE = b"\xff"
 """The beginning of a `start` that is the store's own. No name of an entry has this byte."""
 
 COPIES_MAX = 4
-"""Copies that are on their way in or out. A further one ends the oldest, whose command may have gone."""
+"""Exports that may be in transfer at once. A further export ends the oldest, whose command may have gone."""
 
 
 class ExportsInFlight:
-    """The copies of states that commands get or bring in pieces. `pieces` has them by their commands."""
+    """The exports that commands fetch or bring in pieces. `pieces` has the pieces for each command."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self.pieces: dict[str, list[bytes]] = {}
 
     def get(self, sender: str, offset: int, make: Callable[[], list[bytes]]) -> tuple[bytes, int]:
-        """Answer a `GetCopy`. `make` returns the pieces of a new copy."""
-        copy = self._take(sender) if offset else make()
-        if copy[1:]:
-            self._keep(sender, copy[1:])
-        return copy[0], offset + sum(map(len, copy))
+        """Answer a `GetCopy`. `make` returns the pieces of a new export."""
+        export = self._take(sender) if offset else make()
+        if export[1:]:
+            self._keep(sender, export[1:])
+        return export[0], offset + sum(map(len, export))
 
     def put(self, sender: str, message: PutCopy) -> bytes | None:
-        """Take a piece. Return the copy if it is whole."""
-        copy = self._take(sender) if message.offset else []
-        copy.append(message.piece)
+        """Take a piece. Return the whole export after the last piece."""
+        export = self._take(sender) if message.offset else []
+        export.append(message.piece)
         if message.offset + len(message.piece) >= message.size:
-            return b"".join(copy)
-        self._keep(sender, copy)
+            return b"".join(export)
+        self._keep(sender, export)
         return None
 
     def _take(self, sender: str) -> list[bytes]:
         if sender not in self.pieces:
-            raise Refused(f"{self._name} was restarted meanwhile, or serves too many copies; try again")
+            raise Refused(f"{self._name} was restarted meanwhile, or serves too many exports; try again")
         return self.pieces.pop(sender)
 
-    def _keep(self, sender: str, copy: list[bytes]) -> None:
-        self.pieces[sender] = copy
+    def _keep(self, sender: str, export: list[bytes]) -> None:
+        self.pieces[sender] = export
         if len(self.pieces) > COPIES_MAX:
             del self.pieces[next(iter(self.pieces))]
 
@@ -77,7 +77,7 @@ class Operating:
         self.exports = ExportsInFlight(shell.store.node)
 
     def serve(self, request: DurableRequest) -> Any:
-        """Do what a command asks for. Raises a `Failure`. The answer waits for the commit, as all answers do."""
+        """Carry out a command. Raises a `Failure`. The answer waits for the commit, as all answers do."""
         shell = self._shell
         message = request.message
         sender = sender_name(request.mail) or ""

@@ -14,12 +14,12 @@ from __future__ import annotations
 import re
 from collections import OrderedDict, deque
 from itertools import chain, takewhile
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
 from zactor.durability.client_sessions import ANSWER_SIZE, ANSWERS_SIZE_MAX, SESSIONS_MAX
-from zactor.durability.entries import FORGOTTEN, Entries
+from zactor.durability.entries import FORGOTTEN, Entries, KeptAnswer
 from zactor.durability.erased_answers import erased_answer
 from zactor.errors import OutcomeUnknown
 
@@ -37,7 +37,7 @@ class _Session(msgspec.Struct):
     written: int = 0  # the last number when it was written
     use: int = 0
     lowest: int = 0  # its router waits for no number below this one
-    answers: dict[int, Any] = {}  # by number, the oldest first
+    answers: dict[int, KeptAnswer] = {}  # by number, the oldest first
     rows: deque[int] = msgspec.field(default_factory=deque)  # the last number of each entry with answers
 
 
@@ -76,11 +76,11 @@ class OrderedSessions:
             return "done"
         return "early" if previous > session.last else "new"
 
-    def answer(self, name: str, number: int) -> Any:
+    def answer(self, name: str, number: int) -> KeptAnswer | None:
         """Return the kept answer of a message that is done. None: it was a tell, or the router waits no more."""
         return self._sessions[name].answers.get(number)
 
-    def take(self, name: str, number: int, lowest: int, answer: Any) -> None:
+    def take(self, name: str, number: int, lowest: int, answer: KeptAnswer | None) -> None:
         """Note a new message. `answer` is None for a tell. The router waits for no number below `lowest`."""
         session = self._changed.get(name)
         if session is None or session.use != self._uses:
@@ -156,7 +156,7 @@ class OrderedSessions:
         self._entries.put(FORGOTTEN, max(name, self.forgotten))
 
 
-def _erased_up_to(last: int, answers: dict[int, Any]) -> dict[int, Any]:
+def _erased_up_to(last: int, answers: dict[int, KeptAnswer]) -> dict[int, KeptAnswer]:
     """Return the erased forms of the answers up to the number `last`, where erasing changes anything."""
     changed = {}
     for number, answer in answers.items():
@@ -166,5 +166,5 @@ def _erased_up_to(last: int, answers: dict[int, Any]) -> dict[int, Any]:
     return changed
 
 
-def _size_of(answer: Any) -> int:
+def _size_of(answer: KeptAnswer) -> int:
     return sum(map(len, answer)) + ANSWER_SIZE

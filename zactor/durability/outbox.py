@@ -16,6 +16,8 @@ from typing import Any, Protocol
 import msgspec
 
 from zactor.durability.entries import Kept
+from zactor.kernel.cell import Mail
+from zactor.message import Message
 
 MESSAGES_MAX = 10_000
 SIZE_MAX = 64 << 20
@@ -35,8 +37,8 @@ class Outgoing(msgspec.Struct):
     kept: Kept
     address: str
     sender: Any
-    cause: Any
-    message: Any = None
+    cause: Mail
+    message: Message[Any] | None = None
     number: int = 0
 
 

@@ -11,7 +11,7 @@ from zactor.errors import Failure, TooLarge
 from zactor.values.stored import Unkeepable, dumps
 
 VALUE_SIZE_MAX = 900 << 10
-"""Bytes of a result, an answer or a signal. It is a part of one row of a table, which has at most 1 MiB."""
+"""The most bytes of a result, an answer or a signal. The value is a part of one row, which has at most 1 MiB."""
 
 
 class NotStorable(Failure):

@@ -80,8 +80,7 @@ class ParkedMessages:
 
     def kept(self, number: int) -> Kept:
         """Return a parked message in the kept form."""
-        kept: Kept
-        kept, *_ = self._entries.values[f"{PARKED}{number}"]
+        kept: Kept = self._entries.values[f"{PARKED}{number}"][0]
         return kept
 
     def discard(self, target: str, name: str) -> None:

@@ -62,7 +62,7 @@ class DurableStore(Actor):
         is_alone = self._idle is not None and not (kernel.queue or cell.mailbox)  # no record could share its sync
         if is_alone and self.journals.write_now([(cell.name, changes)]):
             wait: Wait = kernel.waits.wait(cell)
-            kernel.settle(wait, None, None)
+            kernel.settle(wait, None, None)  # `write_now` has synced already
             return wait
         self._batch.append((cell.name, changes))
         return self._wait(cell, self._keeping)
@@ -128,6 +128,7 @@ class DurableStore(Actor):
             self.crash_marker[-1] = 0
 
     async def _work(self, kernel: Kernel) -> None:
+        """Write and sync all waiting records as one batch, and only then settle the waits of the shells."""
         if not (self._batch or self._loading or self.journals.is_copying):
             self._idle = kernel.waits.wait(self._cell)
             await self._idle
@@ -138,7 +139,7 @@ class DurableStore(Actor):
         self._keeping = []
         self._loading = []
         if batch or self.journals.is_copying:
-            await self.journals.write(batch)
+            await self.journals.write(batch)  # returns after the sync
         for wait in keeping:
             kernel.settle(wait, None, None)
         if loading:

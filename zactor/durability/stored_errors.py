@@ -1,11 +1,15 @@
 """Exceptions as bytes, from which every replay makes the same objects. Pure.
 
-An exception keeps its class, its `__cause__`, the members of a group, and those of its arguments and attributes that
-can be stored. Size and depth never change a class: an exception that is too large loses the ends of its texts.
-`library_errors.py` adds what callers read of the errors of common libraries.
+A workflow must take the same `except` branch in each replay, so storing an exception must never fail. Pickle does not
+do: many exceptions hold a socket, or have an `__init__` that does not take `args`. So each part is encoded alone, and a
+part that cannot be stored is left out.
 
-The stored form is `(classes, text, arguments, attributes, wire)`. The first of `classes` could be found by its name
-when the exception was stored. Each argument and attribute is encoded by itself, and may hold further exceptions.
+An exception keeps the class, the `__cause__`, the members of a group, and all storable arguments and attributes. Size
+and depth never change a class: the texts of a large exception are cut. `library_errors.py` adds the parts that callers
+read from the errors of common libraries.
+
+The stored form is `(classes, text, arguments, attributes, wire)`. The first of `classes` could be found by name when
+the exception was stored. Each argument and attribute may hold further exceptions.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ import contextlib
 import functools
 import inspect
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from zactor.durability.error_classes import class_at, path_to
 from zactor.durability.library_errors import from_library_part, library_part
@@ -25,22 +29,26 @@ from zactor.values.stored import Unkeepable, dumps, loads, refuse
 from zactor.values.text import readable
 
 TEXT_LENGTH_MAX = 10_000
-"""Characters of the text of an exception, as `str` gives it."""
+"""The most characters that are kept of `str(error)`."""
 
 DEPTH_MAX = 40
-"""Exceptions within exceptions. Each level takes about twelve of Python's 1,000 frames. A deeper group gets the
-leaves of its inner groups as its members, and a longer chain of causes ends here."""
+"""The most levels of exceptions within exceptions. Each level takes about twelve of Python's 1,000 frames.
+
+A deeper group is flattened, and a longer chain of causes ends here.
+"""
 
 CUT = "…"
 """The end of a text that was cut."""
 
-_LIBRARY, _CAUSE, _NAME, _GENERATED = "$library", "$cause", "$name", "$generated"
-"""Attributes with the parts that libraries make again, by their attributes ("" is the exception itself); with the
-`__cause__`; and for a class that is not found by its name, with that name and the path to the class."""
+# The attributes that the stored form adds.
+_LIBRARY = "$library"  # the parts that libraries make again, by attribute; "" is the exception itself
+_CAUSE = "$cause"
+_NAME = "$name"  # the name of a class that cannot be found by name
+_GENERATED = "$generated"  # the `ClassPath` to such a class
 
 
 class _Room(NamedTuple):
-    """The bytes of an exception, the characters of each text in it, and the members of each group."""
+    """Limits for one exception: the total bytes, the characters of each text, and the members of each group."""
 
     size: int
     text_length: int
@@ -60,18 +68,18 @@ _ROOMS = (
 
 
 class _NoRoom(BaseException):
-    """An exception does not fit. It passes the code that leaves out values which cannot be stored."""
+    """An exception does not fit. This is no `Exception`, or `_part` would swallow the signal."""
 
 
 class LostClass(NamedTuple):
-    """A class that would not be found again, and the base that stands for it."""
+    """A class that would not be found again, and the base that comes back instead."""
 
     name: str
     base: str
 
 
 def stored_error(error: BaseException, lost: list[LostClass] | None = None) -> bytes:
-    """Encode any exception. `lost` gets the classes in it that come back as one of their bases."""
+    """Encode any exception. Classes that will come back as a base class are appended to `lost`."""
     for room in _ROOMS:
         writer = _ErrorWriter(room)
         with contextlib.suppress(_NoRoom):
@@ -83,7 +91,7 @@ def stored_error(error: BaseException, lost: list[LostClass] | None = None) -> b
 
 
 class _ErrorWriter:
-    """Encodes one exception with all those in it. Raises `_NoRoom`."""
+    """Encodes one exception with all inner exceptions. Raises `_NoRoom`."""
 
     def __init__(self, room: _Room) -> None:
         self._room = room
@@ -112,10 +120,10 @@ class _ErrorWriter:
         return content
 
     def _classes(self, error: BaseException) -> tuple[list[tuple[str, str]], dict[str, bytes]]:
-        """Return the classes that are found by their names, and the attributes that stand for another one."""
+        """Return the classes that can be found by name, and the attributes that describe a class that cannot."""
         kind = type(error)
         if "_has_stored_text" in vars(kind):
-            kind = kind.__mro__[1]
+            (kind,) = kind.__bases__  # the class that `_with_stored_text` has wrapped
         if kind not in self._found:
             self._found[kind] = list(_named_classes(kind))
         found = self._found[kind]
@@ -134,14 +142,14 @@ class _ErrorWriter:
         if isinstance(error, BaseExceptionGroup):
             values = error.message, self._members(error)
         elif isinstance(error, OSError):
-            values = OSError.__reduce__(error)[1]  # with `filename`
+            _, values, *_ = cast("tuple[Any, ...]", OSError.__reduce__(error))  # with `filename`
         elif not self._room.has_values:
             values = (_text_of(error),)
         values = [Secret.masked(each) if each.__class__ is str else each for each in values]
         return [self._part(each) or self._part(_text_of(each)) for each in values]
 
     def _members(self, group: BaseExceptionGroup[Any]) -> list[BaseException]:
-        """Return the members of a group. Beyond its room there is one of each class, so each `except*` finds one."""
+        """Return the members to store. Beyond the limit, keep one of each class, so each `except*` still matches."""
         members = list(group.exceptions if len(self._within) < DEPTH_MAX else _leaves_of(group))
         members = [each for each in members if not self._is_within(each)] or [RuntimeError(group.message)]
         kept = members[: self._room.members]
@@ -166,7 +174,7 @@ class _ErrorWriter:
         return attributes
 
     def _part(self, value: Any) -> bytes:
-        """Encode an argument or an attribute. Return b"" if it cannot be stored."""
+        """Encode an argument or an attribute. Return b"" for a value that cannot be stored."""
         try:
             return dumps(_with_cut_texts(value, self._room.text_length), self._inner)
         except Exception:
@@ -188,7 +196,7 @@ class _ErrorWriter:
 
 
 def _named_classes(kind: type) -> Iterator[type]:
-    """Yield those of a class and its bases that are found by their names. One of Python's own is always found."""
+    """Yield each class of the MRO that can be found by name, up to the first built-in class."""
     for each in kind.__mro__:
         if issubclass(each, BaseException) and class_named(each.__module__, each.__qualname__) is each:
             yield each
@@ -227,7 +235,7 @@ def _cut(text: str, length: int) -> str:
     return text if len(text) <= length else text[:length] + CUT
 
 
-def _text_of(value: Any) -> str:
+def _text_of(value: object) -> str:
     try:
         return readable(Secret.masked(str(value)))
     except Exception:
@@ -236,7 +244,7 @@ def _text_of(value: Any) -> str:
 
 # --- reading
 def error_from(content: bytes) -> BaseException:
-    """Return a new exception like the one that was encoded. One whose class is gone becomes its nearest base."""
+    """Return a new exception like the encoded one. If the class is gone, the nearest base stands in."""
     classes, text, arguments, parts, wire = loads(content)
     made = _library_parts(parts.pop(_LIBRARY, b""))
     attributes = {}
@@ -256,9 +264,13 @@ def error_from(content: bytes) -> BaseException:
 
 
 def error_text(content: bytes) -> str:
-    """Return the name and the text of an encoded exception. Its class is not needed."""
+    """Return the name and the text of an encoded exception, without importing the class."""
     classes, text, _, attributes, _ = loads(content)
-    name = loads(attributes[_NAME]) if _NAME in attributes else classes[0][1].rpartition(".")[2]
+    if _NAME in attributes:
+        name = loads(attributes[_NAME])
+    else:
+        _, qualified_name = classes[0]
+        _, _, name = qualified_name.rpartition(".")
     return f"{name}: {text}" if text else str(name)
 
 
@@ -293,7 +305,7 @@ def _has_text(error: BaseException, text: str) -> bool:
 
 
 def _made(kind: Any, values: tuple[Any, ...], attributes: dict[str, Any]) -> BaseException:
-    """Make an exception without the `__init__` of its class, which may take anything."""
+    """Make an exception without the class's own `__init__`, whose parameters may differ from `args`."""
     base = next(each for each in kind.__mro__ if each.__module__ == "builtins" and issubclass(each, BaseException))
     try:
         error: BaseException = base.__new__(kind, *values)
