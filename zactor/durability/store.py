@@ -95,9 +95,8 @@ class DurableStore(Actor):
                 await self._work(cell.kernel)
         except Exception as error:
             hint = "; if that stays so, bring back a save with: zactor restore" if isinstance(error, Corrupt) else ""
-            name = type(error).__name__
+            name = Corrupt.__name__ if isinstance(error, Corrupt) else type(error).__name__
             if isinstance(error, LostEnd):
-                name = Corrupt.__name__
                 hint = f"; {choices_when_alone()}"
             cell.kernel.life.end(cell, f"state/{cell.folder}: {name}: {error}{hint}")
 
