@@ -5,14 +5,15 @@ The entry of the ask itself stays. Without it, an ask that comes again would tak
 
 from __future__ import annotations
 
-from zactor.durability.entries import KeptAnswer
+from typing import Any
+
 from zactor.errors import Failure
 from zactor.kernel.addresses import NotYet
 
 _NONE = b"\xc0"  # in msgpack
 
 
-def erased_answer(kept: KeptAnswer, failure: type[Failure], text: str) -> KeptAnswer:
+def erased_answer(kept: Any, failure: type[Failure], text: str) -> Any:
     """Return a kept answer without its content, as that failure. The answer None has no content, and stays."""
     kind, content, *_ = kept
     if kind == NotYet.wire:  # a router understands this one, and then asks the run for its result
