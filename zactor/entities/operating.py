@@ -96,9 +96,11 @@ class ShardOperating:
             case CountLeftovers():
                 return count_leftovers(self._shard, message.keys)
             case PurgeEntities():
-                return purge_entities(self._shard, message.keys)
+                purge_entities(self._shard, message.keys)
+                return None
             case Activate():
-                return self._activate(request.key)
+                self._activate(request.key)
+                return None
         return self._shard.shell.operating.serve(request)
 
     def _erase(self, key: str) -> bool:
