@@ -18,7 +18,6 @@ from zactor.durability.kept_shapes import SHAPES_MARK, Form, KeptType, kept_type
 from zactor.durability.stored_errors import error_from, stored_error
 from zactor.errors import Failure, Refused, Unhandled
 from zactor.kernel.addresses import NotYet
-from zactor.kernel.cell import Cell
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
@@ -113,7 +112,7 @@ def _wrapped_kept(entries: Entries, kept: Kept, form: Form, kind: type) -> Wrapp
     return value
 
 
-def unwrapped(cell: Cell, value: WrappedValue) -> Message[Any]:
+def unwrapped(cell: Any, value: WrappedValue) -> Message[Any]:
     """Decode a message for an actor. Raises `Unhandled`."""
     _, _, name = value.wire.rpartition(".")
     if value.wire not in cell.wires or value.wire.startswith(BUILT_IN):

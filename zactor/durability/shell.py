@@ -29,7 +29,7 @@ from zactor.durability.state_store import StateStore
 from zactor.durability.step_runner import StepRunner
 from zactor.errors import ActorFailed, Failure
 from zactor.kernel.addresses import slot_of
-from zactor.kernel.cell import Cell, RemoteAsk, Wait
+from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
 
 UNWRITTEN_MAX = 4096
@@ -108,7 +108,7 @@ class DurableShell:
         """Call a function when all that has happened until the end of this turn is committed."""
         self.commits.held.append((self._kernel.current, function, values))
 
-    def answer(self, ask: Wait | RemoteAsk, value: Any, error: Failure | None) -> None:
+    def answer(self, ask: Any, value: Any, error: Failure | None) -> None:
         """Send an answer at once. Call this through `hold`, or the answer could overtake the commit."""
         self._kernel.answer(self.cell, ask, value, error)
 
