@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from zactor.clients.erasure import Erasure, PurgeIncomplete
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
-    from zactor.cron import Cron
     from zactor.durability.attempts import Attempt
     from zactor.durability.idempotency import AnswerErased, IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.outcomes import NotStorable
@@ -54,11 +53,12 @@ if TYPE_CHECKING:
         WorkerLost,
     )
     from zactor.home.folders import AlreadyRunning, NotRunning
+    from zactor.jobs.cron import Cron
+    from zactor.jobs.limit import Limit
     from zactor.judges.workload import Workload
     from zactor.kernel.addresses import NoLeader
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
-    from zactor.limit import Limit
     from zactor.message import Bulk, Envelope, Keyed, Message, Opaque, Ref, Refs, Stream, field
     from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
@@ -94,8 +94,8 @@ moved.lend_names(
         "zactor.actor": "Actor Down LinkChanged Up Zone link on Need NodeConfig",
         "zactor.clients.blocking": "AsyncClient Client ClientClosed",
         "zactor.context": "Later",
-        "zactor.cron": "Cron",
-        "zactor.limit": "Limit",
+        "zactor.jobs.cron": "Cron",
+        "zactor.jobs.limit": "Limit",
         "zactor.durability.session": "Session",
         "zactor.durability.attempts": "Attempt",
         "zactor.durability.outcomes": "NotStorable",

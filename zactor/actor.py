@@ -18,7 +18,6 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
-from zactor.cron import Cron, check_due_field
 from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
@@ -37,6 +36,7 @@ from zactor.declarations import check_durable_handlers, has_following_link, join
 from zactor.declarations import describe as describe
 from zactor.declarations import link as link
 from zactor.declarations import on as on
+from zactor.jobs.cron import Cron, check_due_field
 from zactor.message import Message, Opaque, Ref, Stream, decoder
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision

@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure
-from zactor.limit import Limit
+from zactor.jobs.limit import Limit
 from zactor.message import BUILT_IN, Keyed, Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.table import Table
 from zactor.topics import Topic

@@ -11,7 +11,7 @@ import pytest
 from croniter import croniter
 
 from zactor import Actor, ActorFailed, Cron, Message, on
-from zactor.cron import SECOND_NS, last_time_ns, next_time_ns
+from zactor.jobs.cron import SECOND_NS, last_time_ns, next_time_ns
 
 ZONES = ("Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
 LINES = (

@@ -12,8 +12,8 @@ import msgspec
 from zactor.backoff import Backoff
 from zactor.durability.attempts import Attempt
 from zactor.durability.stored_errors import error_text
+from zactor.jobs.limit import StepLimit
 from zactor.kernel.cell import Mail, Wait
-from zactor.limit import StepLimit
 from zactor.message import BUILT_IN, Message
 from zactor.units import TimeSpan, to_ns
 from zactor.values.secret import hidden

@@ -32,12 +32,12 @@ from zactor.durability.permits.process import pool_size_of
 from zactor.durability.step_jobs import StepEnded, StepJob, StepsInterrupted
 from zactor.durability.stored_errors import LostClass, stored_error
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
+from zactor.jobs.limit import StepLimit
 from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
 from zactor.kernel.events import StepOwner, step_owner
 from zactor.kernel.formats.wire import IsDurable
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import Tap
-from zactor.limit import StepLimit
 from zactor.message import Message, Ref
 from zactor.world import Call, InThread, Threads
 

@@ -36,9 +36,9 @@ from zactor.durability.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.durability.stored_errors import error_text
 from zactor.durability.timers import Timer
 from zactor.errors import Failure, Forbidden, Refused
+from zactor.jobs.limit import StepLimit, take_limit
 from zactor.kernel.cell import Cell, sender_name
 from zactor.kernel.runtime import runtime_of
-from zactor.limit import StepLimit, take_limit
 from zactor.message import BUILT_IN, Message
 from zactor.table import Table
 from zactor.values.changes import classes_named_in

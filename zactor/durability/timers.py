@@ -15,11 +15,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, name_of
 from zactor.durability.messages import Due
 from zactor.durability.permits.messages import StepDueByPermit, read_queued
 from zactor.errors import Failure, Unhandled
+from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedDict
 
-from zactor.cron import LOOK_NS, corrected_ns
 from zactor.durability.context import NoRoom
 from zactor.durability.entries import TIMER
 from zactor.durability.timers import BY_PERMIT_NS, FULL_NS, ONCE, SKEW_NS, Timer, must_park, sort_of
@@ -26,6 +25,7 @@ from zactor.entities.queued_steps import FIRST_TIMED_ROW, ShardQueuedSteps
 from zactor.entities.store import NotCached
 from zactor.entities.timer_clock import TimerClock
 from zactor.errors import Corrupt, Failure
+from zactor.jobs.cron import LOOK_NS, corrected_ns
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import encode

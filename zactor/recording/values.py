@@ -19,8 +19,8 @@ import crc32c
 import msgspec
 
 from zactor.errors import Failure
+from zactor.jobs.limit import Limit
 from zactor.kernel.tap import digest_of
-from zactor.limit import Limit
 from zactor.message import Keyed, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes

@@ -34,7 +34,7 @@ from typing import Any, NamedTuple, NoReturn, TypeAlias
 from zactor.actor import Actor, describe
 from zactor.durability.step_functions import LAMBDA
 from zactor.durability.step_jobs import StepOptions
-from zactor.limit import StepLimit
+from zactor.jobs.limit import StepLimit
 from zactor.values.classes import attributes_in, with_attributes
 from zactor.values.codec import PLAIN
 from zactor.values.comparing import is_handle

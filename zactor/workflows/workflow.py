@@ -19,7 +19,7 @@ from zactor.context import BoundLog
 from zactor.declarations import place_of
 from zactor.durability.outcomes import stored_value
 from zactor.durability.step_jobs import span_ns, step_name, step_options
-from zactor.limit import take_limit
+from zactor.jobs.limit import take_limit
 from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan

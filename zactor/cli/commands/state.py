@@ -23,13 +23,13 @@ from zactor.cli.upgrade import upgrade
 from zactor.clients.entities import node_of, raise_for_damage
 from zactor.clients.erasure import Erasure, PurgeIncomplete
 from zactor.clients.state_copies import check_durable, copy_of
-from zactor.cron import local_time
 from zactor.durability.entries import TIMER, Entries, name_of
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState
 from zactor.durability.timers import BY_PERMIT_NS, CANCELLED, ONCE, Timer
 from zactor.entities.copies import RecoverShards
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
+from zactor.jobs.cron import local_time
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_duration, format_size
 from zactor.values.words import plain

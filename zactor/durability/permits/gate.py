@@ -15,9 +15,9 @@ from zactor.durability.permits.holder import PermitHolder
 from zactor.durability.permits.lines import PermitWaiter, Release
 from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.permits.process import linked_limits, permits_of
+from zactor.jobs.limit import StepLimit
 from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
-from zactor.limit import StepLimit
 
 QUEUE_AFTER_NS = 500_000_000
 """A step is queued only after it has waited so long. The watchdog of a run may have been set for an earlier step."""

@@ -13,7 +13,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from zactor.limit import StepLimit
+from zactor.jobs.limit import StepLimit
 
 PLACES_MAX = 256
 """The permits that one holder uses at once, and so the length of the front of a line."""

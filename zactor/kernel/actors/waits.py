@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from zactor.cron import LOOK_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.errors import AskTimeout, DiskFailed
+from zactor.jobs.cron import LOOK_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import Message, Opaque, Ref, detached, format_id

@@ -160,7 +160,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         self.on_end: Callable[[Any, BaseException | None], None] | None = None
         self.is_shielded = False
         self.parent = 0 if loop.task is None else loop.task.number
-        self.place = "" if loop.task is None else loop.task.place
+        self.place: str = "" if loop.task is None else loop.task.place
         loop.last_task += 1
         self.number = loop.last_task
         loop.tasks[self.number] = self
