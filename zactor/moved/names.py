@@ -16,6 +16,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "nodes.files.s3.deletes": "delete_object delete_objects",
     },
     "nodes.kv.connection": {"nodes.kv.retired": "KvDoor"},
+    "zactor.sim.escapes": {"zactor.sim.stand_ins": "stand_in"},
     "zactor.cell": {"zactor.kernel.asking.asks": "asking"},
     "zactor.cli.doctor": {"zactor.live.net.unixpath": "SOCKET_PATH_MAX"},
     "zactor.cli.commands.help": {"zactor.cli.retired": "FIRST SURE LIKELY about"},
@@ -40,7 +41,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.client": {
         "zactor.home.address_books": "BOOK",
         "zactor.clients.aio": "LOOK_S",
-        "zactor.clients.connection": "REFS_MAX",
+        "zactor.clients.connection": "CLOSE_S REFS_MAX",
     },
     "zactor.clients.httpserver": {
         "zactor.clients.httpconnection": "UNFINISHED_MAX LARGE_READS SHORT_BYTES read_at_most",
