@@ -28,7 +28,6 @@ from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.blocking_map import blocking_map
 from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
-from zactor.clients.connection import CLOSE_S as CLOSE_S
 from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream, BlockingStream
