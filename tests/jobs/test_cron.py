@@ -11,7 +11,7 @@ import pytest
 from croniter import croniter
 
 from zactor import Actor, ActorFailed, Cron, Message, on
-from zactor.jobs.cron import SECOND_NS, last_time_ns, next_time_ns
+from zactor.jobs.cron import SECOND_NS, check_due_field, last_time_ns, next_time_ns
 
 ZONES = ("Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
 LINES = (
@@ -229,3 +229,8 @@ def test_a_wrong_line_or_zone_is_refused_with_an_example(line, zone, text):
     with pytest.raises(ValueError, match=text) as raised:
         Cron(line, zone)
     assert 'Cron("0 6 * * *", "Europe/Berlin")' in str(raised.value)
+
+
+def test_a_due_time_of_the_user_is_not_replaced():
+    with pytest.raises(ValueError, match="would replace your value"):
+        check_due_field(Report(due=datetime(2027, 1, 1, tzinfo=UTC)), Cron("@daily"))

@@ -107,6 +107,9 @@ def check_due_field(message: Message[Any], cron: Cron) -> None:
         hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
         if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
             raise TypeError(f"{kind.__name__}.{DUE} gets the time of its Cron: write `{DUE}: datetime | None = None`")
+        if getattr(message, DUE) is not None:
+            fix = f"give it {DUE}=None, and keep your own time in a field with another name"
+            raise ValueError(f"{kind.__name__}.{DUE} gets the time of its Cron, which would replace your value: {fix}")
         with_due(message, cron, 0)
 
 
