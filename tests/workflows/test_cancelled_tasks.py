@@ -216,3 +216,25 @@ def test_a_generator_that_was_left_halfway_is_closed_at_the_end(runs):
     runs.begin(run)
     runs.result()
     assert made() == ["charge", "fee"]
+
+
+@pytest.mark.parametrize(
+    ("protect", "is_made"),
+    [
+        (lambda work: asyncio.shield(asyncio.gather(work)), True),
+        (lambda work: asyncio.shield(asyncio.gather(asyncio.gather(work))), True),
+        (lambda work: asyncio.shield(asyncio.create_task(work)), False),
+        (lambda work: asyncio.wait([asyncio.create_task(work)]), False),
+    ],
+)
+def test_a_cancelled_run_ends_the_work_that_it_leaves_or_warns(virtual, runs, protect, is_made):
+    async def work(self):
+        await asyncio.sleep(3)
+        await self.step(fee, 1)
+
+    runs.begin(lambda self, go: protect(work(self)))
+    runs.crash()
+    runs.tell(CancelRun())
+    with pytest.raises(RunCancelled):
+        runs.result()
+    assert (bool(made()), bool(virtual.logged("tasks_cancelled"))) == (is_made, not is_made)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from typing import Any
+from datetime import date
+from types import SimpleNamespace
+from typing import Any, NamedTuple
 
+import msgspec
+import pydantic
 import pytest
 
 from tests.workflows import kinds
@@ -250,3 +254,70 @@ def test_a_handler_that_could_wait_is_refused():
         class Waiting(Workflow):
             @on
             async def peek(self, message: Peek) -> Any: ...
+
+
+@dataclasses.dataclass(eq=False, frozen=True, slots=True)
+class Node:
+    parts: Any
+
+
+class NodeStruct(msgspec.Struct, frozen=True):
+    parts: Any
+
+
+class NodeModel(pydantic.BaseModel):
+    parts: Any
+
+
+class NodeRow(NamedTuple):
+    parts: Any
+
+
+class Path(list):
+    pass
+
+
+IDLE = Tally()
+NAMES = {Node(()): "gold"}
+
+
+@pytest.mark.parametrize("kind", [Node, NodeStruct, NodeModel, NodeRow, SimpleNamespace])
+def test_a_query_sees_the_same_identities_as_its_run(runs, ask, kind):
+    def facts(self):
+        found = [
+            self.state is IDLE,
+            self.plan in NAMES,
+            self.current is self.nodes[0],
+            self.current.parts[0] in self.done,
+            self.path[0] in self.done,
+            self.current.parts[1] is self.current.parts,
+            self.current.parts[2:] == [self, date(2027, 1, 1)],
+        ]
+        self.current.parts.clear()
+        return found
+
+    async def run(self, go):
+        replays.append(self.key)
+        self.state = IDLE
+        (self.plan,) = NAMES
+        self.path = Path([Node(())])
+        self.done = set(self.path)
+        self.current = kind(parts=list(self.path))
+        self.current.parts.extend([self.current.parts, self, date(2027, 1, 1)])
+        self.nodes = [self.current]
+        await self.receive(Approve)
+
+    runs.begin(run)
+    replays.clear()
+    assert ask(facts) == ask(facts) == [True] * 7
+    assert replays == ["1"]
+
+
+def test_a_query_changes_nothing_through_the_default_of_a_function(runs, ask):
+    async def run(self, go):
+        self.receipts = [1, 2]
+        self.take = lambda items=self.receipts: items.pop()
+        await self.receive(Approve)
+
+    runs.begin(run)
+    assert (ask(lambda self: self.take()), ask()) == (2, [1, 2])

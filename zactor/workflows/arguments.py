@@ -340,7 +340,7 @@ class _Copier:
 
     def _copy_function(self, function: FunctionType) -> FunctionType:
         """Copy a closure with the present values of the run's variables, since a loop may change them."""
-        if not _holds_values(function):
+        if not holds_values(function):
             return function
         if self._workflow is not None:
             is_made_here = any(function.__code__ in code.co_consts for code in self._codes_of_run)
@@ -412,7 +412,8 @@ def is_plain_class(kind: type, workflow_module: str) -> bool:
     )
 
 
-def _holds_values(function: FunctionType) -> bool:
+def holds_values(function: FunctionType) -> bool:
+    """Return whether a function may hold values of the run, in its closure or as its defaults."""
     return function.__closure__ is not None or _has_own_defaults(function)
 
 

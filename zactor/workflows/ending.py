@@ -96,7 +96,7 @@ async def _finish_tasks(execution: Execution) -> None:
         tasks = [task for task in loop.tasks.values() if task is not main]
         orphans = [task for task in tasks if task.parent == main.number or task.parent not in loop.tasks]
         unwanted = [task for task in orphans if not (task.is_shielded or task.cancelling())]
-        if unwanted and not execution.is_cancelled:
+        if unwanted:  # also after `CancelRun`, since such a task may be a compensation
             fix = "await these tasks before `run` ends, or cancel them"
             loop.warn("tasks_cancelled", count=len(unwanted), places=loop.places_of(unwanted), fix=fix)
         for task in unwanted:

@@ -52,6 +52,7 @@ from zactor.workflows.loop.driven import EXITS_MAX
 from zactor.workflows.loop.set_order import NumberedGathering
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask
 from zactor.workflows.run_loop import RunLoop, TurnInterrupted
+from zactor.workflows.useless_locks import global_locks
 from zactor.workflows.user_code import is_cleaning_up, place_of
 
 CLEANUPS_MAX = 100
@@ -224,6 +225,8 @@ class Execution:
         self.is_live = True
         try:
             self._take(turn)
+            if locks := global_locks(self.workflow.__class__):
+                loop.check_held(locks)
         finally:
             self.is_live = False
         if loop.failure is not None:

@@ -27,6 +27,7 @@ from zactor.workflows.loop.driven import CALLBACKS_MAX, DrivenLoop
 from zactor.workflows.loop.frames import PRIMITIVE_MODULES, asyncio_function, waiting_frames
 from zactor.workflows.loop.set_order import has_fixed_order
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
+from zactor.workflows.useless_locks import LOCKS, begun_argument, held_global
 from zactor.workflows.user_code import first_place, global_name_of, place_of, place_of_caller
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class RunLoop(DrivenLoop):
     warnings: tuple[()] | list[RunWarning] = ()  # of this turn
     new_errors: tuple[()] | list[Future[Any]] = ()  # the tasks and futures that have failed in this turn
     _checked_primitive = 0
+    _has_warned_of_lock = False
 
     # --- time
     @functools.cached_property
@@ -212,6 +214,24 @@ class RunLoop(DrivenLoop):
             hint = "make it in `run`, or use it in a step"
             raise self._refuse(f"all runs share the {type(primitive).__name__} `{name}`, and no history has it: {hint}")
         self._checked_primitive = id(primitive)
+        if isinstance(primitive, LOCKS) and self.task is not None and (begun := begun_argument(self.task)):
+            because = f"`{begun.command}` has begun before its task waits for the {type(primitive).__name__}"
+            self._warn_of_lock(because, begun.command.place, "make that call within the `async with`")
+
+    def check_held(self, locks: dict[str, object]) -> None:
+        """Warn if `run`, or a task with a new step or ask, waits while it holds one of these global locks."""
+        waiters = [each for promise in self.execution.outputs for each in promise.waiters]
+        for task in (next(iter(self.tasks.values()), None), *waiters):
+            if isinstance(task, LoopTask) and (name := held_global(task, locks)):
+                because = f"the global `{name}` keeps no other run out, since no history has that lock"
+                fix = "give the step a `limit`, or use the lock within the step"
+                self._warn_of_lock(because, "".join(self.places_of([task])), fix)
+                return
+
+    def _warn_of_lock(self, because: str, place: str, fix: str) -> None:
+        if not self._has_warned_of_lock:
+            self._has_warned_of_lock = self.execution.is_live
+            self.warn("lock_without_effect", because=because, place=place, fix=fix)
 
     def check_unknown_order(self) -> None:
         """Park the run at the next await. Until then `as_completed` gives each coroutine to a task."""

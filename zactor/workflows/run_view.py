@@ -9,21 +9,29 @@ itself, and the execution is dropped afterwards: the run's next turn begins with
 from __future__ import annotations
 
 import asyncio
+import copy
 import functools
 import types
+from collections import Counter, OrderedDict, defaultdict, deque
+from enum import Enum
+from itertools import chain
 from typing import Any, NoReturn
 
 import msgspec
 
 from zactor.actor import describe
 from zactor.table import Table
-from zactor.values.classes import attributes_in, with_attributes
+from zactor.values.classes import attributes_in, base_value, can_be_derived, derived, field_names, with_attributes
 from zactor.values.codec import PLAIN
 from zactor.values.comparing import is_handle
 from zactor.values.copying import copied_with
-from zactor.workflows.arguments import is_plain_class
+from zactor.values.shapes import Ref, is_model, is_row
+from zactor.workflows.arguments import holds_values, is_plain_class
+from zactor.workflows.constants import constants_of
 from zactor.workflows.execution import Execution
 from zactor.workflows.loop.frames import PRIMITIVE_MODULES
+
+_CONTAINERS = frozenset((list, set, deque, dict, OrderedDict, Counter, defaultdict))
 
 _own_attribute = object.__getattribute__
 
@@ -35,6 +43,7 @@ class ViewMaker(msgspec.Struct):
     has_shared: bool = False
     view: Any = None
     _copies: dict[int, Any] = {}  # by the ids of the originals
+    _originals: list[Any] = []  # kept, so that no other object gets one of those ids
 
     def new_view(self) -> Any:
         """Return an object of the workflow's class, still without the attributes of the run."""
@@ -46,6 +55,7 @@ class ViewMaker(msgspec.Struct):
         """Drop the copies at once, and not by the garbage collector."""
         self.view = None
         self._copies.clear()
+        self._originals.clear()
 
     def copy_attribute(self, name: str, value: Any) -> Any:
         """Return the view's value for an attribute of the run."""
@@ -57,19 +67,23 @@ class ViewMaker(msgspec.Struct):
         return self._copy(value)
 
     def _copy(self, value: Any) -> Any:
-        return copied_with(value, self._copy_other)
-
-    def _copy_other(self, value: Any) -> Any:
-        """Copy an object that is no container and has no fields."""
+        """Return the one copy of an object. So `is`, `in` and cycles are among the copies as they are in the run."""
+        if value.__class__ in PLAIN:
+            return value
         if id(value) not in self._copies:
+            self._originals.append(value)
             self._copies[id(value)] = self._new_copy(value)
         return self._copies[id(value)]
 
     def _new_copy(self, value: Any) -> Any:
         kind = type(value)
+        if kind in _CONTAINERS:
+            return self._copy_container(value)
         if value is self.execution.workflow:
             return self.view
-        if isinstance(value, type | types.ModuleType) or (kind is types.FunctionType and value.__closure__ is None):
+        if isinstance(value, type | types.ModuleType | Enum | Ref):
+            return value
+        if kind is types.FunctionType and not holds_values(value):
             return value
         if value is self.execution.loop:
             return None
@@ -79,10 +93,55 @@ class ViewMaker(msgspec.Struct):
             return Table(self._copy(dict(value)))
         if isinstance(value, asyncio.Future):
             return _FutureView(value, self)
-        if kind.__module__ in PRIMITIVE_MODULES or is_plain_class(kind, self.execution.loop.module):
-            made = object.__new__(kind)
-            self._copies[id(value)] = made  # before its attributes, which may lead back to it
+        if kind in (tuple, frozenset):
+            return kind(map(self._copy, value))
+        if kind.__module__ in PRIMITIVE_MODULES or kind is types.SimpleNamespace:
+            return self._copy_object(value)
+        if is_row(kind):
+            return tuple.__new__(kind, map(self._copy, value))
+        if isinstance(value, list | set | dict | tuple) and can_be_derived(value):
+            made = derived(kind, self._copy(base_value(value)))
             return with_attributes(made, self._copy(attributes_in(value)))
+        if field_names(kind) is not None or is_plain_class(kind, self.execution.loop.module):
+            is_constant = id(value) in constants_of(self.execution.workflow.__class__)
+            return value if is_constant else self._copy_object(value)
+        return copied_with(value, self._copy_or_share)
+
+    def _copy_container(self, value: Any) -> Any:
+        made = value.copy()
+        self._copies[id(value)] = made  # before its items, which may lead back to the container
+        is_dict = isinstance(value, dict)
+        if PLAIN.issuperset(map(type, chain(value, value.values()) if is_dict else value)):
+            return made
+        made.clear()
+        if is_dict:
+            for key, item in value.items():
+                made[self._copy(key)] = self._copy(item)
+        elif isinstance(made, set):
+            made.update(map(self._copy, value))
+        else:
+            made.extend(map(self._copy, value))
+        return made
+
+    def _copy_object(self, value: Any) -> Any:
+        """Make a shallow copy, which a set in a cycle can hash already. Then replace its parts by their copies."""
+        kind = type(value)
+        if is_model(kind):
+            made = value.__copy__()
+            self._copies[id(value)] = made
+            for own in filter(None, (vars(made), made.__pydantic_extra__, made.__pydantic_private__)):
+                own.update(self._copy(own))
+            return made
+        if isinstance(value, msgspec.Struct | types.SimpleNamespace):
+            made = copy.copy(value)
+        else:
+            made = kind.__new__(kind, *value.args) if isinstance(value, Exception) else object.__new__(kind)
+        parts = {name: getattr(value, name) for name in field_names(kind) or () if hasattr(value, name)}
+        parts |= attributes_in(value)
+        self._copies[id(value)] = with_attributes(made, parts)
+        return with_attributes(made, self._copy(parts))
+
+    def _copy_or_share(self, value: Any) -> Any:
         made = value if is_handle(value) else copied_with(value, None)
         if made is value:
             self.has_shared = True

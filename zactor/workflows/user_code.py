@@ -9,6 +9,7 @@ import inspect
 import itertools
 import sys
 import traceback
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType, ModuleType
 from typing import Any
@@ -72,9 +73,16 @@ def global_name_of(value: object, kind: type) -> str:
         holders = [vars(each) for each in (*kind.__mro__, *named) if isinstance(each, ModuleType | type)]
         for holder in (frame.f_globals, *holders):
             for name in names:
-                if holder.get(name) is value:
+                if is_or_holds(holder.get(name), value):
                     return name
     return ""
+
+
+def is_or_holds(holder: Any, value: object) -> bool:
+    """Return whether `holder` is the value, or a dict of such values that has this one."""
+    if type(holder) in (dict, defaultdict) and type(next(iter(holder.values()), None)) is type(value):
+        return any(each is value for each in holder.values())
+    return holder is value
 
 
 def frames_of_run() -> Iterator[FrameType]:

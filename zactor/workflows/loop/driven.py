@@ -51,6 +51,8 @@ EXITS_MAX = 100
 _TASK_IS_OF_THREAD = sys.version_info >= (3, 14)
 """Whether a thread has one current task. Before, each loop had a current task."""
 
+_SHIELD = asyncio.shield.__code__
+
 _GATHERING_INIT = Gathering.__init__.__code__
 
 _WAITS_FOR_THREAD = ("run_sync_in_worker_thread", "wrap_future")
@@ -276,6 +278,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             elif not asyncio.iscoroutine(coro):
                 raise TypeError(f"a coroutine was expected, got {coro!r}")
         task = LoopTask(self, coro, context)
+        task.is_gathered = function == "gather"
         task.is_shielded = function == "shield"
         if name is not None:
             task.set_name(name)
@@ -313,6 +316,8 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         if caller.f_code.co_name in _WAITS_FOR_THREAD:
             raise self.refusal("a thread")
         self.check_new_future(caller)
+        if caller.f_code is _SHIELD:
+            _shield_gathered(caller.f_locals["inner"])
         future = LoopFuture(loop=self)
         future.number = self._next_future()
         return future
@@ -367,6 +372,15 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     def is_closed(self) -> bool:
         """Return whether the loop is unloaded."""
         return self.is_unloaded
+
+
+def _shield_gathered(future: Any) -> None:
+    """Let the coroutines in `shield(gather(...))` count as given to `shield`."""
+    if isinstance(future, Gathering):
+        for child in future._children:
+            _shield_gathered(child)
+    elif isinstance(future, LoopTask) and future.is_gathered:
+        future.is_shielded = True
 
 
 def _throw_until_end(coroutine: Coroutine[Any, Any, Any], *, has_to_begin: bool = False) -> None:

@@ -142,7 +142,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
 
     __slots__ = (
         "_cancellations", "_coro", "_fut_waiter", "_must_cancel", "_name", "_thrown",
-        "awaited", "context", "is_shielded", "number", "on_end", "parent", "place",
+        "awaited", "context", "is_gathered", "is_shielded", "number", "on_end", "parent", "place",
     )  # fmt: skip
 
     _loop: DrivenLoop
@@ -158,6 +158,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         self.awaited: DirectWait | None = None
         self.context = copy_context() if context is None else context
         self.on_end: Callable[[Any, BaseException | None], None] | None = None
+        self.is_gathered = False  # `asyncio.gather` has made the task of a coroutine
         self.is_shielded = False
         self.parent = 0 if loop.task is None else loop.task.number
         self.place: str = "" if loop.task is None else loop.task.place
