@@ -15,8 +15,12 @@ ANSWER_S = 1.0
 
 async def states(client: TopologyClient) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """Return the rows of `ps --json`, one for each node, and the reports of all processes."""
-    answers = await asyncio.gather(*(_inspect(client, process) for process in client.book.processes))
-    found = dict(zip(client.book.processes, answers, strict=True))
+    found: dict[str, dict[str, Any]] = {}
+    # Another command may add or remove processes while these answer.
+    while unasked := [process for process in client.book.processes if process not in found]:
+        reports = await asyncio.gather(*(_inspect(client, process) for process in unasked))
+        found.update(zip(unasked, reports, strict=True))
+    answers = [found[process] for process in client.book.processes]
     silent = _silences(answers)
     for process, cause in [each for about in answers for each in about.get("busy_peers", {}).items()]:
         if found.get(process, {}).get("state") in ("hung", "no answer"):
@@ -30,7 +34,9 @@ async def states(client: TopologyClient) -> tuple[list[dict[str, Any]], list[dic
 
 async def _inspect(client: TopologyClient, process: str) -> dict[str, Any]:
     """Return the report of a process, or else the known facts about it."""
-    entry = client.book.processes[process]
+    entry = client.book.processes.get(process)
+    if entry is None:
+        return {"state": "gone", "because": "it was removed from the topology"}
     away = client.book.away.get(entry.host)
     if away is not None:
         return {"state": "away", "because": f"host {entry.host} does not answer: {away}"}
