@@ -86,6 +86,9 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "files": _LINK | {"description": "Data files, folders and patterns that are shipped to hosts and pods."},
     }
     topology = _object(keys) | {"anyOf": [{"required": ["name", "nodes"]}, {"required": ["include"]}]}
+    # A node that only changes an included node needs no kind.
+    topology["if"] = {"not": {"required": ["include"]}}
+    topology["then"] = {"properties": {"nodes": {"additionalProperties": {"required": ["kind"]}}}}
     written = {_written(setting.type) for kind in kinds.values() for setting in describe(kind).settings.values()}
     found, definitions = msgspec.json.schema_components(written, schema_hook=_hook, ref_template="#/$defs/{name}")
     types_ = dict(zip(written, found, strict=True))
@@ -132,7 +135,7 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         }
         for name, kind in sorted(kinds.items())
     ]
-    return _object(keys, ["kind"]) | {"allOf": cases}
+    return _object(keys) | {"allOf": cases}
 
 
 def _of_kind(kind: type[Actor], types_: dict[Any, Schema]) -> Schema:
