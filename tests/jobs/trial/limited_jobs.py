@@ -128,7 +128,7 @@ class Site(Workload):
 
     jobs: Keyed[Job | GetStatus]
     mailer: Ref[Job | CountMails]
-    last_client = "./limited.py:LastLook"
+    last_client = "./limited_jobs.py:LastLook"
 
     async def run(self) -> None:
         """Look at a run or at the mailer, and act on what is there."""
