@@ -86,11 +86,11 @@ ON_STOP = Mail(None, 0, 0, 0, 0, None)
 Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
 """A call that was put off: the mail that caused the call, the function, and the arguments."""
 
-FAILURES = (Exception, SystemExit, CancelledError)
+FAILURES = (Exception, SystemExit, CancelledError, BaseExceptionGroup)
 """The exceptions that fail an actor, and not the process.
 
-Libraries such as argparse raise `SystemExit`, and a cancelled future raises asyncio's `CancelledError`. The kernel's
-own `Cancelled` is no failure.
+Libraries such as argparse raise `SystemExit`, and a cancelled future raises asyncio's `CancelledError`, which a
+group of exceptions may hold, too. The kernel's own `Cancelled` is no failure.
 """
 
 
