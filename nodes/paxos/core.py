@@ -482,6 +482,8 @@ class MultiPaxos:
                 part=number,
                 parts=len(parts),
             )
+            # The promise leaves only after the sync (`Saving.send_after`). An acceptor that forgot its promise in a
+            # crash could accept a lower ballot, and two values could be chosen.
             self._send_after.append((source, promise))
 
     def _parts(self, accepted: tuple[PValue, ...]) -> list[tuple[PValue, ...]]:

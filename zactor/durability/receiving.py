@@ -138,7 +138,7 @@ class Receiving:
         verdict = self.inbox.judge(numbering)
         is_asked = numbering.sort != SENT
         if numbering.sort == REPEATED:
-            self._shell.must_write = True  # else a later leader could take its earlier attempt for new
+            self._shell.must_write = True  # else a later leader could take a late first attempt of this ask for new
             self._note_repeated(request.mail, verdict)
         if verdict != "new":
             return self._not_new(numbering, verdict)

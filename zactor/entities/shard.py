@@ -480,6 +480,8 @@ class Shard:
         """
         if self.erasures.keys:
             self.erasures.mark()
+        # The numbers and answers of the calls join the entry that has their changes. So a new leader has both or
+        # neither, and answers a repeated call without calling the handler again.
         self.shell.receiving.inbox.ordered.write()
         changes = self._changes
         for name, value in self.entries.record().items():

@@ -5,7 +5,7 @@ goes wrong if the live code has seen anything that the rows lack. So each value 
 live turn, and each turn runs the loop until all tasks wait.
 
 An execution has no effects. A live turn leaves the commands in the row, and the messages in `outputs`.
-A replayed turn compares the new commands with the stored commands. Read `turn`, then `command`.
+A replayed turn compares the new commands with the stored commands. Read `turn`, `command`, and then `replay`.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class ViewMaker(msgspec.Struct):
         return self._copies[id(value)]
 
     def _new_copy(self, value: Any) -> Any:
-        kind = type(value)
+        kind: Any = type(value)
         if kind in _CONTAINERS:
             return self._copy_container(value)
         if value is self.execution.workflow:
@@ -125,7 +125,7 @@ class ViewMaker(msgspec.Struct):
 
     def _copy_object(self, value: Any) -> Any:
         """Make a shallow copy, which a set in a cycle can hash already. Then replace its parts by their copies."""
-        kind = type(value)
+        kind: Any = type(value)
         if is_model(kind):
             made = value.__copy__()
             self._copies[id(value)] = made

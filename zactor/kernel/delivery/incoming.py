@@ -6,6 +6,7 @@ is checked and decoded alone. A bad letter is counted and dropped, and an asker 
 A mailbox may be full when a letter comes. To stop reading the socket would hold up the mail of all other actors, and to
 drop a tell would lose it after `tell` has returned. So the mailbox takes the tells that are on their way, and the
 sending process gets a `$pause` for this one actor. An ask can be told of a refusal, and fails with `Overloaded`.
+The mailbox still takes an ask that follows its sender's own tell, and one whose sender limits what is in flight.
 
 Letters whose kind begins with `$` are for the kernel: answers (`_on_reply`), parts of streams, and the control letters
 of `controls.py`. Begin with `_take_letter`.
@@ -175,7 +176,7 @@ class IncomingMail:
         if len(cell.mailbox) >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
             is_late = link.process in (cell.paused or ()) and _follows_own_tell(cell, sender)
             self._pause(cell, link)
-            if ask is not None and len(cell.mailbox) >= cell.capacity and not (is_late or _is_told(ask)):
+            if ask is not None and len(cell.mailbox) >= cell.capacity and not (is_late or _is_limited_by_sender(ask)):
                 full = Overloaded(f"the mailbox of {target} holds {cell.waiting_count()} messages already")
                 kernel.dead_letter("full", mail, target, full)
                 return False
@@ -281,7 +282,7 @@ class IncomingMail:
         count = deferred.count_of(link.process)
         if count >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
             self._pause(cell, link)
-            if isinstance(mail.ask, RemoteAsk) and count >= cell.capacity and not _is_told(mail.ask):
+            if isinstance(mail.ask, RemoteAsk) and count >= cell.capacity and not _is_limited_by_sender(mail.ask):
                 full = Overloaded(f"{count} messages wait at {cell.name} until {link.process} has read its answers")
                 self._kernel.dead_letter("full", mail, cell.name, full)
                 return False
@@ -417,7 +418,7 @@ def _follows_own_tell(cell: Cell, sender: str) -> bool:
     return bool(cell.mailbox) and cell.mailbox[-1].ask is None and cell.mailbox[-1].sender == sender
 
 
-def _is_told(ask: RemoteAsk) -> bool:
+def _is_limited_by_sender(ask: RemoteAsk) -> bool:
     """Return whether an ask is the `tell` of a durable actor, or comes from a router.
 
     A full mailbox still takes such asks, since their senders limit how many are in flight.
