@@ -15,7 +15,7 @@ from tests.debug import recorded_kinds as kinds
 from tests.debug.recorded_kinds import Add, Approve, Buy, Draw, Fill, Place, Remind, Sign
 from tests.entities.memory import memory_placement
 from tests.view.test_readers import rows_of
-from zactor import ActorFailed, GetResult, Secret, UserError, start_of
+from zactor import ActorFailed, CancelRun, GetResult, NoSuchEntity, Secret, UserError, start_of
 from zactor.cli.commands import replay as replay_command
 from zactor.cli.commands.trace import trace
 from zactor.debug.crashes import Reports
@@ -378,3 +378,15 @@ def test_no_tool_shows_the_bytes_of_an_envelope(open_shop, capsys):
     assert run.messages.answer(row).startswith("RunStatus(")
     trace("Place", run=str(shop.folder))
     assert expected[0] in capsys.readouterr().out
+
+
+def test_a_waiter_whose_run_was_replaced_is_refused_in_the_replay_too(open_shop, replay):
+    shop = open_shop()
+    outside = shop.virtual.outside("@client")
+    messages = Place(items=["tea"]), CancelRun(), start_of(Place(items=["salt"]), again=True)
+    waits = [outside.ask(outside.to("checkouts:1"), message, 20) for message in messages]
+    with pytest.raises(NoSuchEntity, match="has replaced"):
+        shop.virtual.result(waits[0])
+    shop.end()
+
+    assert [each["inputs"] for each in replay(shop, "checkouts:1") if "inputs" in each] == [4]

@@ -17,7 +17,8 @@ def erased_answer(kept: Any, failure: type[Failure], text: str) -> Any:
     """Return a kept answer without its content, as that failure. The answer None has no content, and stays."""
     kind, content, *_ = kept
     if kind == NotYet.wire:  # a router understands this one, and then asks the run for its result
-        return NotYet.wire, "ask again", ""
+        _, _, run_mark = kept
+        return NotYet.wire, "ask again", run_mark
     if content == _NONE:
         return kept
     return failure.wire, text, ""

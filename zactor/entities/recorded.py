@@ -18,7 +18,7 @@ from zactor.durability.step_jobs import StepJob
 from zactor.durability.timers import CANCELLED
 from zactor.entities import rows
 from zactor.errors import Failure
-from zactor.kernel.addresses import WAITING
+from zactor.kernel.addresses import WAITING, run_mark_in
 from zactor.kernel.cell import chain_of, sender_name
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
@@ -215,7 +215,7 @@ class EntityRecorder(EntityTap):
             entity.timers.taken = 0
         wire = ""
         body = None
-        asked = None
+        asked: tuple[int | str, ...] | None = None
         if message is not None:
             wire = message.wire
             ask = mail.ask
@@ -223,6 +223,8 @@ class EntityRecorder(EntityTap):
             if ask is not None:
                 _, (sort, _), *_ = ask.chain or chain_of(ask)
                 asked = ask.deadline_ns, sort, is_asked
+                if sort == WAITING:
+                    asked = *asked, run_mark_in(chain_of(ask))
                 is_in_frame = mail.size > INLINE_BYTES and sort != WAITING  # an ask that waits may outlast its frame
             if not is_in_frame:
                 body = packed(message, message.__class__) if message.signed is UNSIGNED else message

@@ -220,8 +220,9 @@ class EntityReplay(EntityTap):
         ask = None
         is_asked = False
         if each.ask:
-            deadline_ns, sort, is_asked = each.ask
-            ask = RemoteAsk("recorded", each.id, deadline_ns, (("$", 0), (sort, 0)))
+            deadline_ns, sort, is_asked, *more = each.ask
+            run_mark = more[0] if more else 0
+            ask = RemoteAsk("recorded", each.id, deadline_ns, (("$", 0), (sort, 0), ("", run_mark)))
         message = self._message(each)
         self._mail = Mail(message, each.id, each.cause, each.root, each.stamp, each.sender, ask)
         kernel.run_for(self._mail, self._handle, message, each, is_asked)

@@ -37,6 +37,7 @@ ROUTED = (ASKED, REPEATED, SENT, INSPECTED, WAITING)
 A router writes its numbers into the chain of the ask: `(session, number), (sort, lowest), (place, previous)`, and then
 a link for the idempotency key, if any. `place` is the address without the node. Among the numbers that the session
 still waits for, `lowest` is the oldest, and `previous` is the last before `number`, or 0.
+An ask of the sort `WAITING` has no session. In the place of `previous` it has the mark of its run: see `NotYet`.
 """
 
 
@@ -87,7 +88,11 @@ class SessionDropped(Failure):
 
 
 class NotYet(Refused):
-    """The run of a workflow has no result so far. To handle the ask again does no harm, so the router does that."""
+    """The run of a workflow has no result so far. To handle the ask again does no harm, so the router does that.
+
+    The key may have another run by then. So `detail` is a number that marks the run, and the router sends it back.
+    Older processes neither give a mark nor read one.
+    """
 
 
 for _kind in (NotServed, NotYet, NoLeader, OutOfOrder, SessionDropped):
@@ -106,6 +111,14 @@ def place_in(chain: Sequence[Sequence[Any]]) -> str | None:
     if sort[:1] == "$" and place[:1] in ("", ":", "#"):
         return str(place)
     return None
+
+
+def run_mark_in(chain: Sequence[tuple[str, int]]) -> int:
+    """Return the mark of the run that an ask has begun to wait for, or 0."""
+    if len(chain) < 3:
+        return 0
+    (sort, _), (_, mark) = chain[1:3]
+    return mark if sort == WAITING else 0
 
 
 def slot_of(key: str) -> int:

@@ -49,6 +49,7 @@ class EntityInput(msgspec.Struct):
     """The start of an entity's object, a message, or the end of a turn. `deeds` is None if the recording ends in it.
 
     `ask` is the deadline, the sort of the router's attempt, and whether somebody waits for the answer.
+    An ask that waits for the end of a run also has the mark of that run.
     """
 
     stamp: int

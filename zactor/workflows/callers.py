@@ -12,9 +12,11 @@ from typing import Any, TypeAlias
 
 from zactor.durability.durable_asks import AskProbe, DurableAsk, answer_of, failure_of
 from zactor.durability.stored_errors import error_from
+from zactor.entities.messages import NoSuchEntity
 from zactor.errors import ActorFailed, AskCycle, Failure, Overloaded
-from zactor.kernel.addresses import NotYet
-from zactor.message import Message, Ref
+from zactor.kernel.addresses import NotYet, run_mark_in
+from zactor.kernel.cell import chain_of
+from zactor.message import SEQUENCE_BITS, Message, Ref
 from zactor.table import Table
 from zactor.values.stored import loads
 from zactor.workflows.execution import Execution
@@ -41,6 +43,9 @@ ANSWERS_MAX = 1_000
 RING_LENGTH_MAX = 64
 """Asks of a ring that is still found."""
 
+RUN_MARK_MAX = (1 << SEQUENCE_BITS) - 1
+"""The highest number that a client may write into the chain of an ask."""
+
 AskPath: TypeAlias = tuple[tuple[str, str], ...]
 """A chain of asks between waiting runs. An entry has the asker's address, and the ask's idempotency key."""
 
@@ -51,6 +56,10 @@ def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
     header = run.header
     name = run.context.name
     asker = run.context.asker
+    mark = header.started_ns % RUN_MARK_MAX + 1  # not the nonce, which `continue_as_new` changes
+    awaited_mark = run_mark_in(chain_of(run.context.cell.kernel.current.ask))
+    if awaited_mark not in (0, mark):
+        raise NoSuchEntity(f"a new run of {name} has replaced the run that this call waited for, and its result")
     if header.status in ENDED:
         run.values.check()
         return _outcome_of(name, header.status, run.attributes[HISTORY])
@@ -60,7 +69,7 @@ def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
     elif header.status == PARKED:
         at = f" at {header.place}" if header.place else ""
         raise RunParked(f"{name} is parked{at}, see `zactor lost`: {header.error}")
-    raise NotYet(f"{name} has not ended")
+    raise NotYet(f"{name} has not ended", str(mark))
 
 
 def probe(run: RunState, path: AskPath) -> None:

@@ -121,10 +121,12 @@ class RunDriver:
         if run.header.status != UNSTARTED and not (again and run.header.status in ENDED):
             return False
         body = stored_value(message, type(message).__name__)
+        started_ns = run.now_ns
         if run.header.status in ENDED:
+            started_ns = max(started_ns, run.header.started_ns + 1)  # waiting callers tell runs apart by this time
             run.forget_end()
         run.header.status = RUNNING
-        run.header.started_ns = run.now_ns
+        run.header.started_ns = started_ns
         run.context.cell.measured().count("runs_started", 1)
         run.renew()
         self.take(BeginArrival(body))
@@ -441,7 +443,7 @@ class RunDriver:
             header.status = DONE
         else:
             header.status = REFUSED if isinstance(error, Refused) else WITHDRAWN
-        header.ended_ns = run.now_ns
+        header.ended_ns = max(run.now_ns, header.started_ns)
         run.context.note_waiting(is_waiting=False)
         warn_of_signals(run)
         if header.status == REFUSED and error is not None:

@@ -33,3 +33,4 @@ class RoutedMessage(msgspec.Struct, eq=False):
     open: int = 0  # the count of attempts that may have taken effect
     newest: int = 0  # the id of the last attempt
     is_over: bool = False
+    run_mark: int = 0  # of the run that it waits for: see `NotYet`

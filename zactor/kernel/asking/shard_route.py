@@ -287,6 +287,8 @@ class ShardRoute:
                 call.previous = previous
                 call.number = previous = routed.number
                 self._flying[previous] = None
+            else:
+                call.previous = routed.run_mark
             calls.append(call)
             routed.open += 1
         if not calls:
@@ -323,7 +325,7 @@ class ShardRoute:
         if routed.sort == TOLD:
             return *routed.given, (routed.place, 0)
         if routed.sort in (INSPECTED, WAITING):
-            return ("$", 0), (routed.sort, 0), (routed.place, 0)
+            return ("$", 0), (routed.sort, 0), (routed.place, routed.run_mark)
         lowest = next(iter(self._ordered))
         previous = next(reversed(self._flying), 0)
         sort = REPEATED if routed.open and routed.sort == ASKED else routed.sort
@@ -349,7 +351,7 @@ class ShardRoute:
             self._repeat(routed, error, is_current=is_current)
             return
         if isinstance(error, NotYet):
-            self._wait(routed, is_current=is_current)
+            self._wait(routed, error, is_current=is_current)
         elif attempt.id != routed.newest:
             return  # if it has changed nothing, the later attempt is done anew, and may have another outcome
         elif isinstance(error, Unhandled | Forbidden) and routed.open > 1:  # the kernel there has refused it
@@ -378,7 +380,7 @@ class ShardRoute:
             return
         self.go_on()
 
-    def _wait(self, routed: RoutedMessage, *, is_current: bool) -> None:
+    def _wait(self, routed: RoutedMessage, error: NotYet, *, is_current: bool) -> None:
         """Ask again outside of the session, where a long wait holds up no other message."""
         if routed.wait is not None and routed.wait.id not in self._kernel.pending:  # its asker has gone
             self._node.finish(routed, None, None)
@@ -388,6 +390,8 @@ class ShardRoute:
             if routed.sort != WAITING:
                 self._waiting += 1
             routed.sort = WAITING
+            if error.detail.isdecimal():
+                routed.run_mark = int(error.detail)
             self._unsent.append(routed)
 
 

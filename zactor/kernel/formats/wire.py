@@ -381,7 +381,7 @@ def chain_of_call(bundle: CallBundle, call: Call) -> Chain:
         return (bundle.session, call.number), (call.sort, bundle.lowest), (call.place, call.previous), *call.given
     if call.sort == TOLD:
         return *call.given, (call.place, 0)
-    return ("$", 0), (call.sort, 0), (call.place, 0)
+    return ("$", 0), (call.sort, 0), (call.place, call.previous)
 
 
 def letter_of_call(letter: Letter, bundle: CallBundle, call: Call, number: int) -> Letter:
