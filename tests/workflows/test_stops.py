@@ -37,6 +37,13 @@ class Job(Workflow):
         return len([await self.step(work, go.number) for _ in range(2)])
 
 
+class JobWithAlarm(Workflow):
+    async def run(self, go: Go) -> float:
+        working = self.step(work, go.number)
+        await self.sleep(12)  # it ends while the node is stopped
+        return await working
+
+
 class Worker(Actor, durable=True):
     """Does what `Job` does."""
 
@@ -75,7 +82,7 @@ class Node:
         stage.add("job", self.kind, **keys)
         stage.run(3)
 
-    def stop(self):
+    def stop(self, down_s=0):
         """Stop all processes in order, start them again, and return the reasons of their stops."""
         reasons = {}
         for name in self.names:
@@ -85,6 +92,8 @@ class Node:
         self.stage.until(lambda: set(self.names) <= reasons.keys(), 11)
         for name in self.names:
             self.stage.kill(name, stay=True)
+        if down_s:
+            self.stage.run(down_s)
         for name in self.names:
             self.stage.start(name)
         return {reasons[name] for name in self.names}
@@ -121,6 +130,20 @@ def test_a_stop_names_the_step_that_it_cuts_and_never_counts_towards_parking(nod
     node.stage.run(45)
     assert (node.done(), node.stage.logged("step_held"), len(node.stage.logged("step_cut_off"))) == (2, [], 5)
     assert {(attempt.number, attempt.key) for *_, attempt in calls[:6]} == {(1, calls[0][2].key)}
+
+
+def test_a_turn_between_a_stop_and_the_next_attempt_does_not_make_the_stop_count(monkeypatch):
+    monkeypatch.setitem(SHAPES, "run", (JobWithAlarm, {"shards": 1}))
+    with Simulated(1) as stage:
+        node = Node(stage, "run")
+        stage.tell("job:1", Go(number=15))
+        stage.until(lambda: calls)
+        node.stop(down_s=5)
+        for count in (2, 3):  # two losses make no suspect, and three do
+            stage.until(lambda count=count: len(calls) == count, 15)
+            stage.kill("job")
+
+        assert (stage.result("job:1", 90), stage.logged("step_held")) == (15, [])
 
 
 @pytest.mark.parametrize(("seconds", "attempts"), [(4, 2), (15, 3)])

@@ -369,7 +369,8 @@ class RunDriver:
         run.attributes[HISTORY][execution.turns - 1] = row
         run.values.note_turn(turn, has_failed=main.error is not None)
         execution.size += len(row)
-        run.attributes.pop(LOSSES, None)
+        if LOSSES in run.attributes:
+            self._effects.forget_losses(execution)
         if signal is not None:
             del run.attributes[SIGNALS][signal.row_key]
         if run.context.cell.kernel.log_debug:

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from zactor.durability.durable_asks import DurableAsk, WrappedValue
-from zactor.durability.lost_steps import HELD, KILLS, killer_text
+from zactor.durability.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.step_jobs import StepJob
 from zactor.durability.step_runner import StepRunner
@@ -90,6 +90,19 @@ class RunEffects(msgspec.Struct):
             run.attributes.setdefault(LOSSES, {})[step.key] = losses
         if losses != HELD:
             self.attempt(step, step.execution.now_ns)
+
+    def forget_losses(self, execution: Execution) -> None:
+        """Count the losses from zero, since the run has got further.
+
+        An attempt that a stop has left stays excused: a turn may come before the watchdog repeats the attempt.
+        """
+        excused = {
+            key: losses
+            for key, losses in self.run.attributes.pop(LOSSES).items()
+            if losses == EXCUSED and execution.keyed.get(key) in execution.in_flight
+        }
+        if excused:
+            self.run.attributes[LOSSES] = excused
 
     def end_pause(self, execution: Execution, step: CommandPromise) -> None:
         """Begin the attempt that follows on a pause."""
