@@ -86,6 +86,8 @@ class GroupPilot:
         raft = self._raft
         now_ns = copy.now_ns()
         raft.now_ns = now_ns
+        # A disk may be full and free again between two calls of `check`, which then has to undo this decision.
+        self._full = tuple(copy.disk_space.full_nodes)
         group = self._view(now_ns)
         is_changing = raft.members.is_joint or raft.log.members_index > raft.commit_index or now_ns < self._transfer_ns
         change = None if is_changing else next_change(group)
