@@ -153,10 +153,10 @@ class RaftLog:
         assert term is not None, "a snapshot is of entries that were applied"
         members = self.members_at(index)
         del self._entries[: index - self._snapshot_index]
-        self._snapshot_index = index
+        self._snapshot_index: int = index
         self._snapshot_term = term
         later = [each for each in self._configurations if each.index > index]
-        self._configurations = [Configuration(index, members), *later]
+        self._configurations: list[Configuration] = [Configuration(index, members), *later]
 
     def restore(self, members: Members, index: int, term: int) -> None:
         """Replace the whole log by a snapshot that ends at `index` and `term`."""

@@ -72,7 +72,7 @@ def heed_overrides(subclass: type[Any], paths: dict[str, str]) -> None:
             if way[:1] == [attribute]:
                 _redirect(reduce(getattr, way, holder), name, holder, former)
 
-    subclass.__setattr__ = assign_and_redirect  # type: ignore[method-assign, assignment]
+    subclass.__setattr__ = assign_and_redirect  # type: ignore[assignment]
 
 
 def keep_former_properties(owner: type, names: tuple[str, ...]) -> None:

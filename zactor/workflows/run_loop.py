@@ -241,7 +241,7 @@ class RunLoop(DrivenLoop):
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> LoopCallback:
         """Queue a call. Refuse the start of a task that the loop has not made."""
         if not args and type(task := getattr(callback, "__self__", None)) is asyncio.Task:
-            task.get_coro().close()  # type: ignore[union-attr]
+            task.get_coro().close()
             raise self._refuse("a run cannot call asyncio.Task(...) itself: use asyncio.create_task(...)")
         return DrivenLoop.call_soon(self, callback, *args, context=context)
 
