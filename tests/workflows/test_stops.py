@@ -187,6 +187,28 @@ def test_an_attempt_hears_of_its_cancellation_and_of_its_timeout():
         assert [(attempt.number, attempt.is_cancelled) for *_, attempt in calls] == [(1, True), (1, True), (2, False)]
 
 
+def test_a_second_attempt_that_ends_while_its_run_is_parked_is_not_made_again():
+    def second_time_lucky(attempt: Attempt) -> float:
+        if attempt.number == 1:
+            raise ConnectionError
+        return work(5, attempt)
+
+    async def run(self, go, divisor=0):
+        working = self.step(second_time_lucky, retries=1)
+        await self.sleep(3)
+        return 1 / divisor * await working
+
+    kinds.script[:] = [run]
+    with Simulated(1) as stage:
+        stage.add("runs", kinds.Scripted, shards=1)
+        stage.start("runs:1", Go())
+        stage.run(10)
+        kinds.script[:] = [functools.partial(run, divisor=1)]
+        stage.retry("runs:1")
+
+        assert (stage.result("runs:1", 30), len(calls)) == (5, 1)
+
+
 def test_an_attempt_that_gives_up_has_not_failed(virtual, runs):
     def polite(attempt: Attempt) -> int:
         calls.append(("polite", 0, attempt))

@@ -338,10 +338,17 @@ class RunDriver:
         return None
 
     def _elapse(self, execution: Execution, promise: CommandPromise) -> None:
-        if promise.command.sort == STEP:
-            self._effects.end_pause(execution, promise)
-        else:
+        if promise.command.sort != STEP:
             self._turn(execution, time_turn(promise, self.run.now_ns))
+        elif self._has_arrived(promise):
+            execution.end_pause(promise)  # a replay has found the pause again, but the next attempt was made
+        else:
+            self._effects.end_pause(execution, promise)
+
+    def _has_arrived(self, step: CommandPromise) -> bool:
+        """Return whether the end of the step's present attempt waits for its turn."""
+        ends = (each.arrival.message for each in self._arrivals if isinstance(each.arrival, StepArrival))
+        return any(end.key == step.key and end.attempt == step.attempt for end in ends)
 
     def _turn(
         self, execution: Execution, turn: RunTurn, signal: _AwaitedSignal | None = None, arrived: Arrived | None = None
