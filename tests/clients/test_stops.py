@@ -57,7 +57,9 @@ def test_calls_end_at_a_stop_and_the_clients_go_on_in_the_next_run(tmp_path: Pat
             first.process.send_signal(signal.SIGTERM)
 
             for call in in_flight:
-                assert str(await failure_of(call)) == "flows:1: shop was stopped"
+                # An attempt that was on its way at the very end also says that its outcome is unknown.
+                text = str(await failure_of(call)).removeprefix("flows:1 may have done it or not: ")
+                assert text == "flows:1: shop was stopped"
             for call in of_plain:
                 await failure_of(call)
             while_down = [
