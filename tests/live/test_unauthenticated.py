@@ -11,6 +11,7 @@ import socket
 import struct
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from subprocess import PIPE
@@ -144,6 +145,11 @@ def endpoint(launched: Launched, which: int = 0) -> str:
     found = launched.book().processes["target"].endpoint
     assert found is not None
     return found.split(BESIDE)[which]
+
+
+def new_client_name() -> str:
+    """The process may still know the client of an earlier case, and would take a frame of that name as a repeat."""
+    return f"@{uuid.uuid4().hex[:12]}"
 
 
 def raw(launched: Launched, identity: str = "stranger#1#control#t") -> Raw:
@@ -294,12 +300,13 @@ def test_a_letter_that_nobody_can_handle_is_a_dead_letter_and_costs_no_other(
     target: Launched, reason: str, letter: Letter
 ) -> None:
     before = dead_letters(target).get(reason, 0)
-    with raw(target, "@caller#1#control#t") as caller:
-        caller.send(hello(target, "@caller", 1))
+    name = new_client_name()
+    with raw(target, f"{name}#1#control#t") as caller:
+        caller.send(hello(target, name, 1))
         assert caller.answer() == ["$welcome", ""]
 
-        ask = (10**10, (("@caller", 7),))
-        good = ("actors.Say", "echo", "@caller", 7, ("hi",))
+        ask = (10**10, ((name, 7),))
+        good = ("actors.Say", "echo", name, 7, ("hi",))
         caller.send(framed(1, 1, letter, good, ask=ask))
 
         answers = caller.answer()
@@ -317,8 +324,10 @@ def test_a_letter_that_nobody_can_handle_is_a_dead_letter_and_costs_no_other(
 )
 def test_a_control_letter_that_makes_no_sense_is_refused(target: Launched, reason: str, letter: Letter) -> None:
     before = refusals(target, reason)
-    with raw(target, "@rude#1#control#t") as caller:
-        caller.send(hello(target, "@rude", 1))
+    _, _, sender, *_ = letter
+    name = sender or new_client_name()
+    with raw(target, f"{name}#1#control#t") as caller:
+        caller.send(hello(target, name, 1))
         caller.answer()
         caller.send(framed(1, 1, letter))
 
