@@ -49,7 +49,8 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
 
     async def work() -> CodeSurvey:
         async with TopologyClient(home) as client:
-            answers = dict(zip(client.book.processes, (await states(client))[1], strict=True))
+            _, in_order = await states(client)  # the book may change until this returns
+            answers = dict(zip(client.book.processes, in_order, strict=True))
 
             async def ask_again(process: str) -> None:
                 with contextlib.suppress(Failure):  # its state says that it is silent
