@@ -2,6 +2,7 @@
 
 import json
 from contextlib import suppress
+from datetime import UTC, datetime
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -48,10 +49,21 @@ class Place(Message[str]):
     """Begins a checkout. The answer is the receipt."""
 
     items: list[str]
+    customer: str = ""
 
 
 class Approve(Message[None]):
     """The customer's bank has confirmed the purchase."""
+
+
+class Placed(Message[None]):
+    customer: str
+    cents: int
+    at: datetime
+
+
+class Dropped(Message[None]):
+    """The checkout has ended without a payment."""
 
 
 class Paid(Message[None]):
@@ -80,7 +92,7 @@ class Cart(Actor, durable=True, keyed=True):
 
     @on
     def buy(self, message: Buy) -> None:
-        self.tell(self.checkouts[message.order], Place(items=self.items))
+        self.tell(self.checkouts[message.order], Place(items=self.items, customer=self.key))
         self.erase()
 
 
@@ -100,13 +112,34 @@ class Stock(Actor, durable=True, keyed=True):
         self.left -= 1
 
 
-class Order(Actor, durable=True, keyed=True):
+class Order(Actor, durable=True, keyed=True, version=2):
     def on_start(self) -> None:
+        self.customer: str | None = None
+        self.status = "open"
+        self.cents = 0
+        self.placed: datetime | None = None
         self.paid: Paid | None = None
+
+    def upgrade(self, _version: int) -> None:
+        """Version 1 has stored only paid orders, without a customer and a time."""
+        if self.paid is not None:
+            self.note(self.paid)
+
+    @on
+    def place(self, message: Placed) -> None:
+        self.customer = message.customer
+        self.cents = message.cents
+        self.placed = message.at
+
+    @on
+    def drop(self, _message: Dropped) -> None:
+        self.status = "dropped"
 
     @on
     def note(self, message: Paid) -> None:
         self.paid = message
+        self.status = "paid"
+        self.cents = PRICE_CENTS * len(message.items)
 
     @on
     def track(self, _message: Track) -> Paid | None:
@@ -129,10 +162,14 @@ def charge(url: str, order: str, cents: int, idempotency_key: str) -> str:
 
 class Checkout(Workflow):
     stock: Keyed[Reserve | Restock]
-    orders: Keyed[Paid]
+    orders: Keyed[Placed | Paid | Dropped]
     payments: str = ""
 
     async def run(self, order: Place) -> str:
+        if self.patched("open orders"):  # checkouts that began before this line go on without it
+            now = datetime.fromtimestamp(self.wall_ns() / 1e9, UTC)
+            placed = Placed(customer=order.customer, cents=PRICE_CENTS * len(order.items), at=now)
+            self.tell(self.orders[self.key], placed)
         reservations = []
         try:
             for item in order.items:
@@ -150,6 +187,7 @@ class Checkout(Workflow):
                 with suppress(SoldOut):
                     await reservation  # the last one may still be on its way
                     self.tell(self.stock[item], Restock())
+            self.tell(self.orders[self.key], Dropped())
             raise Refused(f"not paid: {error}") from None
         self.tell(self.orders[self.key], Paid(items=order.items, receipt=receipt))
         return receipt
