@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import fnmatch
 import os
-import secrets
 import threading
 import time
 import weakref
@@ -228,9 +227,10 @@ class AsyncClient(AsyncRunCalls):
         if is_durable:
             calls = calls or self._sessions.get(target.name)
             if calls is None:
-                calls = self._sessions[target.name] = NumberedAsks(target.name, time.time_ns(), secrets.randbits(64))
+                calls = NumberedAsks(target.name, joined.wall_ns(), joined.random_bits(64))
+                self._sessions[target.name] = calls
             return SessionAskFuture(loop=self._loop).ask(
-                self._here_and_now, calls, message, to_ns(timeout_s), self._unsettled
+                self._here_and_now, calls, message, joined.now_ns(), to_ns(timeout_s), self._unsettled
             )
         if retry:
             check_repeatable(message)
@@ -575,7 +575,7 @@ class AsyncClient(AsyncRunCalls):
         if not isinstance(message, Message):
             raise TypeError(f"{message!r} is no message; make one, such as Greet(name='world')")
         if not joined.kernel.armed:  # its stamp is that of its last pass, and a trace would show the pause as a wait
-            joined.kernel.hlc = max(joined.kernel.hlc, time.time_ns() & WALL_MASK)
+            joined.kernel.hlc = max(joined.kernel.hlc, joined.wall_ns() & WALL_MASK)
         book, name = joined.book, node if isinstance(node, str) else node.name
         routed = name not in book.nodes and is_routed(book, name)
         if not routed and isinstance(node, str) and name not in book.nodes:

@@ -108,12 +108,13 @@ class SessionAskFuture(AskFuture):
         present: Callable[[], RunConnection],
         calls: NumberedAsks,
         message: Message[Any],
+        now_ns: int,
         timeout_ns: int,
         unsettled: set[AskFuture | SharedAskFuture],
     ) -> Self:
         """Make the first attempt. Raises `TooLarge`, and TypeError for a message that cannot be sent."""
         self._present, self._name, self._message, self._unsettled = present, calls.target, message, unsettled
-        self._call = NumberedAsk(calls, time.monotonic_ns() + timeout_ns)
+        self._call = NumberedAsk(calls, now_ns + timeout_ns)
         try:
             self._attempt(timeout_ns)
         except BaseException:
@@ -123,6 +124,7 @@ class SessionAskFuture(AskFuture):
 
     def _attempt(self, timeout_ns: int) -> None:
         joined = self._present()
+        self._joined = joined
         wait = ask_numbered(joined.cell, joined.ref(self._name), self._message, self._call.numbers(), timeout_ns)
         self.begin(joined, wait, self._unsettled)
 
@@ -130,7 +132,7 @@ class SessionAskFuture(AskFuture):
         if self.done():
             return
         try:
-            self._attempt(self._call.deadline_ns - time.monotonic_ns())
+            self._attempt(self._call.deadline_ns - self._joined.now_ns())
         except Exception as error:  # it cannot be sent, which did not show while its process was away
             self._unsettled.discard(self)
             self._call.end()
@@ -139,7 +141,7 @@ class SessionAskFuture(AskFuture):
     def _take(self, done: Wait) -> None:
         if done.error is None:
             self.set_result(done.value)
-        elif isinstance(verdict := self._call.failed(done.error, time.monotonic_ns()), int):
+        elif isinstance(verdict := self._call.failed(done.error, self._joined.now_ns()), int):
             self._unsettled.add(self)
             self.get_loop().call_later(verdict / 1e9, self._again)
             return
@@ -263,6 +265,10 @@ class RunConnection:
         name = (GATEWAY if is_gateway else "@") + secrets.token_hex(6)
         self.book, self.durable = book, frozenset(book.durable)
         self.is_over = False
+        # The stage of a test has other clocks and dice.
+        self.now_ns: Callable[[], int] = time.monotonic_ns
+        self.wall_ns: Callable[[], int] = time.time_ns
+        self.random_bits: Callable[[int], int] = secrets.randbits
         self.lost_tells: Counter[str] = Counter()  # by node: tells that no shard had confirmed when the run ended
         self._world = LiveWorld(
             name,

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import time
 from collections.abc import Awaitable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -143,6 +142,7 @@ class _NodeErasure:
         self._node = node
         self.keys = keys
         self._timeout_s = timeout_s
+        self._now_s = asyncio.get_running_loop().time
         self._instances = instances_of(node, list(client.book.nodes))
         self._reached: list[str] = []
         self._shards = 0  # their number, once a process has said it
@@ -201,10 +201,10 @@ class _NodeErasure:
     async def _purge_shard(self, shard: int, keys: tuple[str, ...]) -> int:
         """Purge in one shard. Return the entry of its log that all copies have to reach."""
         address = f"{self._node}#{slots_of(shard, self._shards).start}"
-        until_s = time.monotonic() + DELIVERY_S
+        until_s = self._now_s() + DELIVERY_S
         try:
             leftovers = await self._ask(address, CountLeftovers(keys=keys))
-            while (leftovers.told or leftovers.steps) and time.monotonic() < until_s:
+            while (leftovers.told or leftovers.steps) and self._now_s() < until_s:
                 await asyncio.sleep(5 * POLL_S)
                 leftovers = await self._ask(address, CountLeftovers(keys=keys))
             await self._ask(address, PurgeEntities(keys=keys))
@@ -216,9 +216,9 @@ class _NodeErasure:
         return after.index
 
     async def _await_process(self, instance: str, check: CheckPurge) -> None:
-        began_s = time.monotonic()
+        began_s = self._now_s()
         while (progress := await self._ask_process(instance, check, min(AWAY_S, self._timeout_s))) is not None:
-            waited_s = time.monotonic() - began_s
+            waited_s = self._now_s() - began_s
             if not progress.waits or waited_s >= self._timeout_s:
                 self._reached.append(instance)
                 self._note(instance, progress)
@@ -227,7 +227,7 @@ class _NodeErasure:
 
     async def purge_recordings(self, runs: Path | None) -> None:
         """Have each process remove its recordings, and remove those that were fetched from other hosts."""
-        message = PurgeRecordings(stamp=time.time_ns())
+        message = PurgeRecordings(stamp=self._client._here().wall_ns())
         answers = await _all(self._ask_process(instance, message, self._timeout_s) for instance in self._reached)
         for instance, progress in zip(self._reached, answers, strict=True):
             if progress is not None:

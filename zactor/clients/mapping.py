@@ -32,8 +32,8 @@ class ClientTransport:
         self._client, self._node = client, node
         self._loop = asyncio.get_running_loop()
         self._news: Wait | None = None
-        self.now_ns = time.monotonic_ns
         joined = client._here_and_now()
+        self.now_ns = joined.now_ns
         joined.check("ask", node)
         if joined.book.sharded.get(node):
             raise without_key(node)

@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -45,6 +46,9 @@ A = TypeVar("A")
 STUCK_QUERY_NS = 500_000_000
 """The time for a worker's kernel to say whether it is stuck. A probe of Kubernetes waits for one second."""
 
+stage_log: ContextVar[Callable[[str, str, dict[str, Any]], None] | None] = ContextVar("stage_log", default=None)
+"""The log of an app that runs on the stage of a test, and so beside no live actor."""
+
 
 def is_possible() -> bool:
     """Return whether the calling actor has real sockets. In a simulation it has none."""
@@ -63,6 +67,9 @@ def gateway_client() -> GatewayClient:
 
 def log(level: str, event: str, fields: dict[str, Any], message_id: int = 0) -> None:
     """Write an event to the actor's log. With the id of a message, `zactor trace` shows it there."""
+    if (write := stage_log.get()) is not None:
+        write(level, event, fields)
+        return
     speakers.Speaker(*_caller(), Mail(None, message_id, 0, message_id, 0, None)).write(level, event, fields)
 
 

@@ -73,11 +73,11 @@ def leader_of(kernels: Iterable[Kernel], instances: list[Instance], address: str
     return max(serving, key=lambda cell: runtime_in(cell).shards[shard].store.term, default=None)
 
 
-def stored_keys(ask: Callable[[str, Message[Any]], Any], node: str, prefix: str) -> list[str]:
+def stored_keys(ask: Callable[[str, Message[Any]], Any], node: str, prefix: str, first_after: str) -> list[str]:
     """Return the sorted keys of a node."""
     shards, keys = ask(f"{node}#0", CountShard()).shards, []
     for shard in range(shards):
-        address, after = f"{node}#{slots_of(shard, shards)[0]}", ""
+        address, after = f"{node}#{slots_of(shard, shards)[0]}", first_after
         while (page := ask(address, ListKeys(prefix=prefix, after=after, limit=PAGE_MAX))).keys:
             keys += page.keys
             after = page.keys[-1]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -14,6 +15,7 @@ from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Knobs, Simulation
+from zactor.testing.argument_names import also_named
 from zactor.testing.crashes import crash_after_turns
 from zactor.testing.probe import name_of
 from zactor.testing.stage import OUTSIDE, Stage
@@ -91,7 +93,11 @@ class Simulated(Stage):
 
     def guard(self) -> AbstractContextManager[list[str]]:
         """`time.time()` in an actor would make each run another: it raises `SimulationEscape`."""
-        return guarded(lambda: self._is_running, lambda: self.now_ns, self.seed or 0)
+        return guarded(self._runs_actors, lambda: self.now_ns, self.seed or 0)
+
+    def _runs_actors(self) -> bool:
+        """Whether the code that runs now is an actor's. An app is no actor, and may use threads and files."""
+        return self._is_running and not (self._clients is not None and self._clients.loop.is_running())
 
     # --- faults
     def kill(self, node: Any, *, stay: bool = False) -> None:
@@ -105,6 +111,7 @@ class Simulated(Stage):
         """End a process by a power failure: what was not synced is lost, or torn."""
         self.do("power", node)
 
+    @also_named(run="node")
     def start(
         self,
         node: Any,
@@ -192,7 +199,7 @@ class Simulated(Stage):
         chosen = list(kinds) or [kind for kind in FAULTS if kind not in spared]
         nodes = [each.name for process in self._processes for each in process.instances]
         stream = self.sim.stream(f"trouble/{self.now_ns}")
-        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], to_ns(seconds), chosen)
+        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE, *self._clients_of_apps(nodes)], to_ns(seconds), chosen)
         self._drawn = [*(self._drawn or ()), *drawn]
         self._backend.nemesis.schedule(drawn)
 
@@ -211,6 +218,9 @@ class Simulated(Stage):
             hint = "name others=(...)" if not others else "leave others out"
             raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {hint}")
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
+        if others:  # an app talks by a client of its own, which is on the side of the app's node
+            nodes += self._clients_of_apps(map(self._node, nodes))
+            others += self._clients_of_apps(map(self._node, others))
         return Fault(
             at_ns=0,
             do=kind,
@@ -219,6 +229,10 @@ class Simulated(Stage):
             for_ns=for_ns if "for" in about.needs else 0,
             **more,
         )
+
+    def _clients_of_apps(self, nodes: Iterable[str]) -> tuple[str, ...]:
+        apps = {} if self._clients is None else self._clients.apps
+        return tuple(apps[node].client_name for node in nodes if node in apps)
 
     def _node(self, node: Any) -> str:
         """The name by which a nemesis knows a node; one of its nodes stands for a process."""

@@ -11,6 +11,7 @@ from crc32c import crc32c
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
+from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import Failure
 from zactor.kernel.addresses import parse_address
@@ -19,6 +20,7 @@ from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
 from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream
+from zactor.testing.argument_names import also_named
 from zactor.testing.repeated import RepeatedAsk
 from zactor.testing.story import shown, unpacked
 from zactor.units import TimeSpan, to_ns
@@ -50,6 +52,7 @@ class Listener(Actor):
 
     def __init__(self) -> None:
         self.received: deque[Received] = deque()
+        self.on_notice: Callable[[Down | Up], None] = lambda notice: self.received.append(Received(notice))
 
     @on
     def take(self, message: Opaque, envelope: Envelope) -> Later[Opaque]:
@@ -59,7 +62,7 @@ class Listener(Actor):
 
     @on
     def notice(self, message: Down | Up) -> None:
-        self.received.append(Received(message))
+        self.on_notice(message)
 
 
 class Answer(Generic[A]):
@@ -190,20 +193,21 @@ class Probe:
         cell = self._acting()
         cell.kernel.tell(cell, cell.kernel.ref(name_of(target)), message)
 
+    @also_named(target="node")
     def start_ask(
         self,
-        target: Any,
+        node: Any,
         message: Message[A],
         timeout_s: TimeSpan = 5.0,
         *,
         retry: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: str | IdempotencyKey | None = None,
     ) -> Answer[A]:
         """Ask somebody, and go on: the ask is in flight when time passes. `retry` is as in `Actor.ask`.
 
         A client repeats an ask to a durable node, as a client does: it takes effect once, or raises `OutcomeUnknown`.
         """
-        cell, name, timeout_ns = self._acting(), name_of(target), to_ns(timeout_s)
+        cell, name, timeout_ns = self._acting(), name_of(node), to_ns(timeout_s)
         kernel = cell.kernel
         calls = None
         if idempotency_key is not None:
@@ -224,18 +228,26 @@ class Probe:
             return Answer(self._stage, kernel.ask_again(cell, None, kernel.ref(name), message, timeout_ns))
         return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
 
-    def ask(self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
+    @also_named(target="node")
+    def ask(
+        self,
+        node: Any,
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> A:
         """Ask somebody, and let time pass until the answer is there. Raises what an ask in an actor does."""
         __tracebackhide__ = True
-        return self.start_ask(target, message, timeout_s, retry=retry).result()
+        return self.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key).result()
 
-    def stream(self, target: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
+    @also_named(target="node")
+    def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
         """Ask an actor for a stream, and return its items. Raises what a stream in an actor does."""
         cell = self._acting()
         kernel = cell.kernel
-        return StageStream(
-            self._stage, kernel.streams.open(cell, kernel.ref(name_of(target)), message, to_ns(timeout_s))
-        )
+        return StageStream(self._stage, kernel.streams.open(cell, kernel.ref(name_of(node)), message, to_ns(timeout_s)))
 
     def watch(self, target: Any) -> None:
         """Watch an actor: `expect(Down)` and `expect(Up)` then return the notices about it."""

@@ -8,19 +8,19 @@ for it waits until it is ready.
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.clients.workflows import RunCalls
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
+from zactor.durability.idempotency import IdempotencyKey
 from zactor.entities.messages import Activate
 from zactor.entities.runtime import runtime_in
 from zactor.kernel.addresses import parse_address
@@ -32,6 +32,8 @@ from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
 from zactor.testing import entities
+from zactor.testing.argument_names import also_named
+from zactor.testing.client_calls import ClientCalls
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.settings import stage_settings
 from zactor.testing.story import StageStory
@@ -40,6 +42,10 @@ from zactor.topics import Interest, Interests
 from zactor.topology.model import Instance, Process
 from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
+
+if TYPE_CHECKING:
+    from zactor.clients.blocking import AsyncClient
+    from zactor.testing.clients import StageClients
 
 A = TypeVar("A")
 
@@ -60,7 +66,7 @@ OUTSIDE = "@test"
 """The name of the test, as actors see it."""
 
 
-class Stage(RunCalls):
+class Stage(ClientCalls):
     """A world in virtual time for a test: the fixture `virtual`. Time passes only within the calls of the stage.
 
         greeter = virtual.add("greeter", Greeter)
@@ -82,6 +88,7 @@ class Stage(RunCalls):
         self._is_running = False
         self._escapes: list[str] = []
         self._logs_debug: set[str] = set()  # the nodes whose processes do
+        self._clients: StageClients | None = None  # made on first use, since most tests need no event loop
         self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
 
@@ -151,8 +158,21 @@ class Stage(RunCalls):
         kernel.life.spawn(Listener, name)
         return Probe(self, name, lambda: kernel.cells[name])
 
-    def subscribe(self, subscriber: Any, source: Any, key: str = "*") -> None:
-        """Subscribe an actor or a probe to `NODE` or `NODE.TOPIC`, as `subscribe` in a topology does."""
+    def _started_clients(self) -> StageClients:
+        from zactor.testing.clients import StageClients
+
+        self.begin()
+        self._clients = self._clients or StageClients(self)
+        return self._clients
+
+    @also_named(node="subscriber", kind="source")
+    def subscribe(self, subscriber: Any, source: Any, key: str = "*", timeout_s: TimeSpan | None = None) -> Any:
+        """Subscribe an actor or a probe to `NODE` or `NODE.TOPIC`, as `subscribe` in a topology does.
+
+        With a node and a class of messages, as in `subscribe("sensor", Reading)`, this is `Client.subscribe`.
+        """
+        if isinstance(source, type):
+            return self._as_client().subscribe(name_of(subscriber), source, key, timeout_s)
         name, (publisher, _, topic) = name_of(subscriber), name_of(source).partition(".")
         if any(each.keyed for each in self._sharded.get(name, ())):
             raise ValueError(f"{name} is keyed, so it cannot subscribe; let a plain actor subscribe, and tell it")
@@ -163,6 +183,7 @@ class Stage(RunCalls):
                 for kernel in self._backend.kernels().values():
                     if own in kernel.cells:
                         kernel.subscribing.subscribe(kernel.cells[own], each, wanted[each])
+        return None
 
     def _instances_of(self, node: str) -> list[str]:
         return [instance.name for instance in self._sharded.get(node, ())] or [node]
@@ -190,6 +211,8 @@ class Stage(RunCalls):
             for number, (name, instances) in enumerate(waiting.items(), first)
         ]
         self._processes += added
+        if self._clients is not None:
+            self._clients.publish()
         names = {process.name for process in added}
         self._go_on(PATIENCE_S, partial(self._backend.begun, names), lambda: self._backend.begin(added))
         if not self._backend.begun(names):
@@ -214,14 +237,15 @@ class Stage(RunCalls):
             kernel.life.add_topics(name, self._subscriptions.get(name, {}), subscribers, instance.topics.keep)
 
     # --- what the test does from outside
+    @also_named(target="node")
     def ask(
         self,
-        target: Any,
+        node: Any,
         message: Message[A],
         timeout_s: TimeSpan = 5.0,
         *,
         retry: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: str | IdempotencyKey | None = None,
     ) -> A:
         """Ask an actor, and let time pass until the answer is there.
 
@@ -236,33 +260,50 @@ class Stage(RunCalls):
             Failure: The one that an asker gets, such as `Refused`, `ActorFailed` or `AskTimeout`.
         """
         __tracebackhide__ = True
-        return self._outside.start_ask(
-            target, message, timeout_s, retry=retry, idempotency_key=idempotency_key
-        ).result()
+        return self._outside.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key).result()
 
+    @also_named(target="node")
     def start_ask(
-        self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
+        self,
+        node: Any,
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
     ) -> Answer[A]:
         """Ask an actor without waiting. `result()` of its `Answer` lets time pass until the answer is there."""
-        return self._outside.start_ask(target, message, timeout_s, retry=retry)
+        return self._outside.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key)
 
-    def stream(self, target: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
+    @also_named(target="node")
+    def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
         """Ask an actor for a stream: `list(virtual.stream("model", Generate(prompt="Hi")))` has all its items.
 
         Time passes while the test waits for an item. The loop raises the `Failure` that a reader gets.
         """
-        return self._outside.stream(target, message, timeout_s)
+        return self._outside.stream(node, message, timeout_s)
 
     def tell(self, target: Any, message: Message[Any]) -> None:
         """Send an actor a message. It is handled when time passes, such as in `settle` or the next `ask`."""
         self._outside.tell(target, message)
 
     # --- time
-    def run(self, seconds: TimeSpan, until: Callable[[], bool] = lambda: False) -> None:
-        """Let so many virtual seconds pass, or fewer if `until` becomes true. Timers that are due fire meanwhile."""
+    @also_named(work="seconds")
+    def run(
+        self,
+        seconds: TimeSpan | Callable[[AsyncClient], Coroutine[Any, Any, Any]],
+        until: Callable[[], bool] = lambda: False,
+    ) -> Any:
+        """Let so many virtual seconds pass, or fewer if `until` becomes true. Timers that are due fire meanwhile.
+
+        With a coroutine function of an `AsyncClient`, this is `Client.run`: time passes until the function returns.
+        """
         __tracebackhide__ = True
+        if callable(seconds):
+            return self._as_client().run(seconds)
         self.begin()
         self._go_on(seconds, until)
+        return None
 
     def until(self, condition: Callable[[], bool], within: TimeSpan | None = PATIENCE_S, what: str = "") -> None:
         """Let time pass until a condition is true: `virtual.until(lambda: virtual.actor("clock").ticks == 3)`.
@@ -297,7 +338,7 @@ class Stage(RunCalls):
             raise AssertionError(f"no rest in {to_seconds(within):g} s; busiest: {self._busiest()}")
 
     def _is_settled(self) -> bool:
-        return self._backend.heap.every(self._backend.is_timer) and not self._is_greeting()
+        return self._backend.heap.every((self._clients or self._backend).is_timer) and not self._is_greeting()
 
     def _is_searching(self) -> bool:
         """Whether a message for an entity waits for a leader."""
@@ -378,13 +419,13 @@ class Stage(RunCalls):
         self.ask(name, Activate(), ELECTION_S)
         return runtime_in(self._leader(name)).entity(parse_address(name)[1])
 
-    def keys(self, node: Any, *, prefix: str = "") -> list[str]:
+    def keys(self, node: Any, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0) -> list[str]:
         """Return the sorted keys of the stored entities of a node. Raises ValueError if it is not keyed."""
         __tracebackhide__ = True
         name = name_of(node)
         if not any(each.keyed for each in self._sharded.get(name, ())):
             raise ValueError(f"there is no keyed node {name!r}.{did_you_mean(name, self._sharded)}")
-        return entities.stored_keys(partial(self.ask, timeout_s=ELECTION_S), name, prefix)
+        return entities.stored_keys(partial(self.ask, timeout_s=timeout_s), name, prefix, after)
 
     def leader(self, entity: Any) -> str:
         """Return the instance that serves an entity or a node with copies now, such as `carts/1`.
@@ -476,8 +517,13 @@ class Stage(RunCalls):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, place: TracebackType | None
     ) -> None:
-        capture.leave(self._libraries)
-        self._guard.__exit__(kind, error, place)
+        try:
+            if self._clients is not None:
+                self._escapes.clear()  # the test has got them already
+                self._clients.close()
+        finally:
+            capture.leave(self._libraries)
+            self._guard.__exit__(kind, error, place)
         if error is not None:  # for who uses it without the fixture, beside which a failure is shown
             error.add_note(f"what happened:\n{self.story()}")
 

@@ -41,6 +41,12 @@ class StageBackend(Protocol):
     def begun(self, names: set[str]) -> bool:
         """Whether these are up, and everybody knows them."""
 
+    def publish(self) -> None:
+        """Give all processes and clients the address book."""
+
+    def is_paused(self, process: str) -> bool:
+        """Whether a process that is up is paused."""
+
     def kernels(self) -> dict[str, Kernel]:
         """The kernels of all processes that are up, clients included."""
 
@@ -70,6 +76,12 @@ class VirtualBackend:
 
     def begun(self, names: set[str]) -> bool:
         return names <= self._virtual.processes.keys()
+
+    def publish(self) -> None:
+        self._virtual.publish()
+
+    def is_paused(self, process: str) -> bool:  # noqa: ARG002
+        return False
 
     def kernels(self) -> dict[str, Kernel]:
         return {name: world.kernel for name, world in self._virtual.processes.items() if world.up}
@@ -114,6 +126,12 @@ class SimulatedBackend:
 
     def kernels(self) -> dict[str, Kernel]:
         return {name: world.kernel for name, world in self.sim.processes.items() if world.up}
+
+    def publish(self) -> None:
+        self.launcher.publish()
+
+    def is_paused(self, process: str) -> bool:
+        return self.sim.processes[process].missed is not None
 
     def can_talk(self, process: str, other: str) -> bool:
         awake = all(self.sim.processes[name].missed is None for name in (process, other))

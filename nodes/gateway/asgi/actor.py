@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from zactor.actor import NodeConfig, link
@@ -18,6 +19,7 @@ from .interfaces import interface_of
 from .proxies import ProxySettings, proxy_errors, trusted_proxies
 
 if TYPE_CHECKING:
+    from zactor.clients.aio import AsyncClient
     from zactor.clients.running import Ready, ServerReport
 
 
@@ -56,8 +58,17 @@ class AsgiGateway(WebSettings, ServerActor):
         with needing_http():
             from .server import serve_application
 
-        proxy = ProxySettings(self.root_path.rstrip("/"), trusted_proxies(self.forwarded_allow_ips))
-        await serve_application(application_of(self.app), self, proxy, report, ready)
+        await serve_application(application_of(self.app), self, self._proxy(), report, ready)
+
+    def _on_stage(self, client: AsyncClient) -> AbstractAsyncContextManager[Any]:
+        """Return a context in which the app runs for `Stage.asgi`. Raises `UserError`."""
+        with needing_http():
+            from .staged import staged_application
+
+        return staged_application(application_of(self.app), self._proxy(), client)
+
+    def _proxy(self) -> ProxySettings:
+        return ProxySettings(self.root_path.rstrip("/"), trusted_proxies(self.forwarded_allow_ips))
 
 
 def application_of(name: str) -> Any:

@@ -38,10 +38,10 @@ from ..http.problems import PROBLEM_JSON, problem_json, problem_lines
 from ..http.settings import WebSettings
 from ..refusals import RefusalLog
 from .cors import AppCors
-from .failures import HeldFailure, add_handlers, error_for, listen_to_django, log_failure, problem_headers, send_error
+from .equipment import AppEquipment
+from .failures import HeldFailure, error_for, log_failure, problem_headers, send_error
 from .interfaces import interface_of
 from .lifespan import failed_start, lifespan
-from .parts import apps_in
 from .proxies import ProxySettings
 
 BLOCKED_S = 2.0
@@ -56,7 +56,7 @@ async def serve_application(
     named: Any, settings: WebSettings, proxy: ProxySettings, report: ServerReport, ready: Ready
 ) -> None:
     """Serve until cancelled. Raises `UserError`, also if the start of the application fails."""
-    application = _as_asgi3(named)
+    application = as_asgi3(named)
     async with sidecar.gateway_client() as client:
         server = AppServer(application, settings, client, report)
         options = ServerOptions(
@@ -66,19 +66,20 @@ async def serve_application(
             root_path=proxy.root_path,
             on_full=server.on_full,
         )
-        server.equip(application)
-        async with lifespan(application, server.state, server.equip):
-            server.equip(application)  # its start may have mounted further apps
+        equipment = AppEquipment(client)
+        equipment.equip(application)
+        async with lifespan(application, server.state, equipment.equip):
+            equipment.equip(application)  # its start may have mounted further apps
             watching = asyncio.create_task(_watch_loop())
             try:
                 await serve_at(
-                    settings, _behind_proxies(server.answer, proxy.trusted), ready, server.end_requests, options
+                    settings, behind_proxies(server.answer, proxy.trusted), ready, server.end_requests, options
                 )
             finally:
                 watching.cancel()
 
 
-def _behind_proxies(application: Any, trusted: list[str]) -> Any:
+def behind_proxies(application: Any, trusted: list[str]) -> Any:
     """Return an app that applies uvicorn's rules for proxies. A request without their headers saves that cost."""
     middleware = ProxyHeadersMiddleware(application, trusted)
 
@@ -109,24 +110,9 @@ class AppServer:
         self._cors = AppCors(admission.origins if admission.needs_token else AllowedOrigins(()))  # else it is the app's
         self._refusals = RefusalLog()
         self._calls: dict[object, _Call] = {}  # by task
-        self._equipped: dict[int, Any] = {}
         self._is_time_over = False
         client.on_book(self._end_revoked)
         report.in_flight = self._calls.__len__
-
-    def equip(self, application: Any) -> None:
-        """Give an app and those within it the client as `state.zactor`, and handlers for the errors of asks."""
-        listen_to_django()
-        if id(application) not in self._equipped:
-            with contextlib.suppress(AttributeError):  # other frameworks have a state, too
-                application.state.zactor = self._client
-        for app in apps_in(application):
-            if id(app) not in self._equipped:
-                self._equipped[id(app)] = app
-                add_handlers(app)
-                with contextlib.suppress(AttributeError):
-                    app.state.zactor = self._client
-        self._equipped[id(application)] = application
 
     async def answer(self, scope: Any, receive: Any, send: Any) -> None:
         """Serve a request or a WebSocket."""
@@ -252,7 +238,7 @@ def _about(scope: Any) -> dict[str, Any]:
     return {"method": scope.get("method", "GET"), "path": scope["path"][:200]}
 
 
-def _as_asgi3(named: Any) -> Any:
+def as_asgi3(named: Any) -> Any:
     """Return the app for what the setting `app` names. Raises `UserError`."""
     if interface_of(named) == "factory":
         try:

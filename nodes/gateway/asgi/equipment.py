@@ -1,0 +1,33 @@
+"""Gives an app its client and its handlers for errors, live and on the stage of a test."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from zactor.clients.aio import AsyncClient
+
+from .failures import add_handlers, listen_to_django
+from .parts import apps_in
+
+
+class AppEquipment:
+    """Equips each app once."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._equipped: dict[int, Any] = {}
+
+    def equip(self, application: Any) -> None:
+        """Give an app and those within it the client as `state.zactor`, and handlers for the errors of asks."""
+        listen_to_django()
+        if id(application) not in self._equipped:
+            with contextlib.suppress(AttributeError):  # other frameworks have a state, too
+                application.state.zactor = self._client
+        for app in apps_in(application):
+            if id(app) not in self._equipped:
+                self._equipped[id(app)] = app
+                add_handlers(app)
+                with contextlib.suppress(AttributeError):
+                    app.state.zactor = self._client
+        self._equipped[id(application)] = application

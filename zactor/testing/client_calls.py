@@ -1,0 +1,105 @@
+"""The calls that a stage leaves to a real client, so that code which takes a `Client` also takes a stage."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from zactor.clients.workflows import RunCalls
+from zactor.message import Message, Ref
+from zactor.testing.probe import Probe, name_of
+from zactor.units import TimeSpan
+
+if TYPE_CHECKING:
+    import httpx
+
+    from zactor.clients.blocking import Client, Watch
+    from zactor.clients.erasure import Erasure
+    from zactor.testing.clients import StageClients
+
+
+Addressee: TypeAlias = str | Ref[Any] | Probe
+
+
+class ClientCalls(RunCalls):
+    """A base of `Stage`."""
+
+    def _started_clients(self) -> StageClients:
+        raise NotImplementedError
+
+    def asgi(self, node: Addressee) -> httpx.Client:
+        """Start the app of a `gateway.asgi`, and return an httpx client for its routes.
+
+            virtual.add_topology("topology.yaml")
+            assert virtual.asgi("web").post("/carts/ada", json={"item": "tea"}).json() == 1
+
+        The app's `state.zactor` reaches the actors of this stage, and errors get the statuses that they get live. A bug
+        in a route gives 500, and the log event `app_failed`. The lifespan lasts until the test ends, or the node's
+        process does. Tokens and origins are not checked, and httpx has no WebSockets.
+
+        Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. Time
+        stands still while a thread of a pool works, for 5 real seconds at most. While a request waits, and the app has
+        sockets or threads of its own, virtual time passes at the real pace. `time.time()` and `random` are real in an
+        app, so a seed repeats only if the app's messages do not depend on them.
+
+        Raises:
+            ValueError: The node is no `gateway.asgi`.
+            UserError: The start of the app has failed, or httpx is not installed.
+        """
+        __tracebackhide__ = True
+        return self._started_clients().app(name_of(node)).new_client()
+
+    def _as_client(self) -> Client:
+        return self._started_clients().of_test
+
+    def send(self, node: Addressee, message: Message[Any], timeout_s: TimeSpan = 5.0) -> None:
+        """Send a message as `Client.send` does. Unlike `tell`, this lets time pass while the mailbox is full."""
+        self._as_client().send(name_of(node), message, timeout_s)
+
+    def flush(self, timeout_s: TimeSpan = 10.0) -> None:
+        """Let time pass until all that was sent to entities is committed, as `Client.flush` does."""
+        self._as_client().flush(timeout_s)
+
+    def map(
+        self,
+        node: Addressee,
+        messages: Iterable[Message[Any]],
+        *,
+        window: int = 256,
+        ordered: bool = True,
+        retries: int = 2,
+        return_exceptions: bool = False,
+        timeout_s: TimeSpan = 3600.0,
+        input_in_thread: bool | None = None,
+    ) -> Iterator[Any]:
+        """Ask a node for each message, and yield the answers, as `Client.map` does."""
+        return self._as_client().map(
+            name_of(node),
+            messages,
+            window=window,
+            ordered=ordered,
+            retries=retries,
+            return_exceptions=return_exceptions,
+            timeout_s=timeout_s,
+            input_in_thread=bool(input_in_thread),  # a thread would make each run of the test another
+        )
+
+    def watch(self, node: Addressee, timeout_s: TimeSpan | None = None) -> Watch:
+        """Report when a node goes `Down` and is `Up` again, as `Client.watch` does."""
+        return self._as_client().watch(name_of(node), timeout_s)
+
+    def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Erase entities or runs, as `Client.erase` does."""
+        return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)
+
+    def names(self, nodes: str | None = None) -> list[str]:
+        """Return the names of all nodes, or of those that match, as `Client.names` does."""
+        return self._as_client().names(nodes)
+
+    def ref(self, node: str) -> Ref[Any]:
+        """Return a ref to a node, a child or an entity, as `Client.ref` does."""
+        return self._as_client().ref(node)
+
+    def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:
+        """Return the state of a process, as `Client.inspect` does."""
+        return self._as_client().inspect(process, timeout_s)

@@ -1,0 +1,208 @@
+"""The real clients, on a kernel and in the time of a stage. Only their connection and their address book differ."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import importlib.util
+import os
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from zactor.clients import aio
+from zactor.clients.aio import AsyncClient
+from zactor.clients.blocking import Client
+from zactor.clients.connection import RunConnection
+from zactor.errors import UserError
+from zactor.kernel.cell import Cell
+from zactor.live.book import Book, BookEntry
+from zactor.testing.loop import LOOK_S, StageLoop
+from zactor.testing.probe import Listener
+from zactor.units import to_ns
+
+if TYPE_CHECKING:
+    from zactor.testing.routes import StageApp
+    from zactor.testing.stage import Stage
+
+A = TypeVar("A")
+
+END_S = 10.0
+"""Virtual seconds for the tasks that are left at the end of a test."""
+
+
+class StageClients:
+    """The loop of a stage, with the clients that run on it."""
+
+    def __init__(self, stage: Stage) -> None:
+        self.loop = StageLoop(stage._backend.heap, self._follow_nodes)
+        self.apps: dict[str, StageApp] = {}
+        self._stage = stage
+        self._clients: list[StageAsyncClient] = []
+        self.of_test = StageClient(self, stage._outside._cell())
+
+    def app(self, node: str) -> StageApp:
+        """Return the app of a node. Raises ValueError and `UserError`."""
+        if importlib.util.find_spec("httpx") is None:
+            raise UserError("tests of routes need httpx: pip install httpx")
+        from zactor.testing.routes import StageApp
+
+        if node not in self.apps:
+            cells = (cell for kernel in self._stage._backend.kernels().values() for cell in kernel.cells.values())
+            gateways = sorted(cell.name for cell in cells if hasattr(cell.kind, "_on_stage"))
+            if node not in gateways:
+                raise ValueError(
+                    f"{node!r} is no gateway.asgi; those of this stage are: {', '.join(gateways) or 'none'}"
+                )
+            self.apps[node] = StageApp(self._stage, self, node)
+        return self.apps[node]
+
+    def is_timer(self, event: Callable[..., object], values: tuple[Any, ...]) -> bool:
+        """Return whether an event of the stage or of the loop only waits for its time."""
+        return event == self.loop.ring or self._stage._backend.is_timer(event, values)
+
+    def connect(self, cell: Cell) -> StageAsyncClient:
+        """Return a client that acts as this actor, which is a probe outside of the topology."""
+        client = StageAsyncClient(cell, self._book(), self.loop)
+        self._clients.append(client)
+        return client
+
+    def publish(self) -> None:
+        """Tell the clients of nodes that were added."""
+        for client in self._clients:
+            client.connection.use(self._book())
+
+    def wait(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> A:
+        """Run a coroutine on the loop, and let time pass until it has ended."""
+        __tracebackhide__ = True
+        self._stage.begin()
+        task = self.loop.create_task(begin())
+        if not self.until(task.done, None):
+            task.cancel()
+            raise AssertionError("the client waits for ever: nothing is left to do")
+        return task.result()
+
+    def until(self, condition: Callable[[], bool], within_s: float | None) -> bool:
+        """Let time pass until a condition is true, and return whether it is."""
+        __tracebackhide__ = True
+        stage = self._stage
+        end_ns = None if within_s is None else stage.now_ns + to_ns(within_s)
+
+        def is_enough() -> bool:
+            self._follow_nodes()
+            return condition() or self._waits_for_real_world()
+
+        while not condition() and (end_ns is None or stage.now_ns < end_ns):
+            left_s = None if end_ns is None else (end_ns - stage.now_ns) / 1e9
+            stage._go_on(left_s, is_enough)
+            if condition() or not self.loop.uses_real_world:
+                break
+            time.sleep(LOOK_S)
+            self.loop.run_until_idle()
+            stage._go_on(LOOK_S, condition)
+        return condition()
+
+    def close(self) -> None:
+        """End all tasks, and the loop."""
+        with contextlib.closing(self.loop):
+            for app in self.apps.values():
+                app.stop()
+            for task in asyncio.all_tasks(self.loop):
+                task.cancel()
+            self.until(lambda: not asyncio.all_tasks(self.loop), END_S)
+            self.until(self.loop.create_task(self.loop.shutdown_asyncgens()).done, END_S)
+
+    def _follow_nodes(self) -> None:
+        for app in self.apps.values():
+            app.follow_node()
+
+    def _waits_for_real_world(self) -> bool:
+        return self.loop.uses_real_world and not any(client.is_asking for client in self._clients)
+
+    def _book(self) -> Book:
+        processes = self._stage._processes
+        instances = [each for process in processes for each in process.instances]
+        return Book(
+            version=len(processes),
+            run="stage",
+            nodes={each.name: process.name for process in processes for each in process.instances},
+            processes={process.name: BookEntry(process.number, 1, "stage") for process in processes},
+            durable=tuple(each.name for each in instances if not each.sharding and self._stage.is_durable(each.name)),
+            sharded={each.node: bool(each.keyed) for each in instances if each.sharding},
+        )
+
+
+class _StageConnection(RunConnection):
+    """A connection by a kernel of the stage, which learns of restarts from the stage's world."""
+
+    def __init__(self, cell: Cell, book: Book) -> None:
+        self.cell = cell
+        self.kernel = cell.kernel
+        self.is_over = False
+        self.now_ns = cell.kernel.world.now_ns
+        self.wall_ns = cell.kernel.world.wall_ns
+        self.random_bits = cell.kernel.world.random("sessions").getrandbits
+        self._refs = {}
+        self.use(book)
+
+    def use(self, book: Book) -> None:
+        self.book = book
+        self.durable = frozenset(book.durable)
+
+    async def undelivered(self, timeout_s: float) -> Counter[str]:
+        until_ns = self.now_ns() + to_ns(timeout_s)
+        while self.kernel.routing.tells() and self.now_ns() < until_ns:  # noqa: ASYNC110 - a router has no event
+            await asyncio.sleep(LOOK_S)
+        return self.kernel.routing.tells()
+
+
+class StageAsyncClient(AsyncClient):
+    """The `AsyncClient` of a stage. It is connected from the start, and ends with its stage."""
+
+    def __init__(self, cell: Cell, book: Book, loop: StageLoop) -> None:
+        super().__init__()
+        self.connection = _StageConnection(cell, book)
+        self._joined = self.connection
+        self._loop = loop
+        self._place = threading.get_ident(), aio._forks
+        self._pid = os.getpid()
+        assert isinstance(cell.actor, Listener), "it is a probe"
+        cell.actor.on_notice = self._hear
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether an ask waits for the actors."""
+        return any(each._waiting.target is not None for each in self._unsettled)
+
+    def now_ns(self) -> int:
+        """Return the virtual time."""
+        return self.connection.now_ns()
+
+    async def close(self) -> None:
+        """Wait for the messages that were sent."""
+        await self.flush()
+
+    def _look(self) -> None:
+        """Do nothing: the stage brings each new book."""
+
+
+class _StageThread:
+    """Stands for the thread of a `Client`. The test's own thread runs the loop while it waits."""
+
+    def __init__(self, clients: StageClients, cell: Cell) -> None:
+        self.client = clients.connect(cell)
+        self.loop = clients.loop
+        self.wait = clients.wait
+
+
+class StageClient(Client):
+    """The `Client` of a stage. Time passes while it waits."""
+
+    def __init__(self, clients: StageClients, cell: Cell) -> None:
+        super().__init__(lazy=True)
+        self._thread = _StageThread(clients, cell)
+
+    def _connected(self) -> Any:
+        return self._thread
