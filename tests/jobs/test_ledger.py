@@ -18,6 +18,7 @@ from zactor.durability.permits.messages import ExchangePermits, HolderOrigin, Pe
 
 SECOND_NS = 10**9
 MS_NS = 10**6
+OTHER_COMPUTER = 3600 * SECOND_NS
 
 
 def exchange(holder, number, places=256, **changes):
@@ -140,10 +141,21 @@ def test_a_permit_costs_the_same_however_many_wait(waiting):
 
 def test_a_late_answer_does_not_move_the_clock_and_is_not_trusted_alone():
     clock = LimitClock()
-    clock.observe(1, 0, 500, 3 * SECOND_NS)
+    clock.observe(OTHER_COMPUTER, 0, 500, 3 * SECOND_NS)
     assert not clock.is_known_within(20 * MS_NS)
 
-    clock.observe(1, 3 * SECOND_NS, 3 * SECOND_NS + 500, 3 * SECOND_NS + MS_NS)
-    clock.observe(1, 4 * SECOND_NS, 4 * SECOND_NS + 500, 6 * SECOND_NS)
+    clock.observe(OTHER_COMPUTER, 3 * SECOND_NS, 3 * SECOND_NS + 500, 3 * SECOND_NS + MS_NS)
+    clock.observe(OTHER_COMPUTER, 4 * SECOND_NS, 4 * SECOND_NS + 500, 6 * SECOND_NS)
     assert clock.is_known_within(20 * MS_NS)
     assert 0 < clock.offset_ns < 2 * MS_NS
+
+
+def test_a_slow_disk_moves_no_start_on_the_computer_of_the_limit():
+    clock = LimitClock()
+    ahead_ns = 3600 * SECOND_NS
+
+    for second, sync_ms in enumerate((450, 320, 320, 225, 29)):
+        asked_ns = second * SECOND_NS
+        clock.observe(ahead_ns, asked_ns, asked_ns + MS_NS + ahead_ns, asked_ns + sync_ms * MS_NS)
+        assert clock.offset_ns == -ahead_ns
+        assert clock.is_known_within(0)

@@ -3,6 +3,10 @@
 "Begin when the answer comes" does not keep a rate: after a slow sync or a pause, ten answers come at once. Wall clocks
 do not help, since two computers disagree. But the limit has read its clock between the question and the answer, which
 bounds the offset of the two clocks (Cristian 1989). The upper bound is used, so no attempt begins early.
+
+A slow disk at the limit makes the bounds wide. Attempts then begin late, and two of them begin close together when the
+disk is fast again. On one computer that doubt is needless, since both sides read the same steady clock. So that is
+assumed whenever the bounds allow it. Two computers pass for one only if their clocks agree within a round trip.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ SAMPLES_MAX = 8
 """Exchanges whose bounds are combined, as in the clock filter of NTP."""
 
 SAMPLES_ENOUGH = 4
-"""After so many exchanges a wide bound is accepted: the limit is far away, or its disk is always slow."""
+"""After so many exchanges a wide bound is accepted: the limit is on a far computer, or on a slow one."""
 
 DRIFT_DIVISOR = 5_000
 """Two clocks drift apart by at most 200 ppm."""
@@ -36,7 +40,7 @@ class LimitClock:
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
 
     def observe(self, clock: int, asked_ns: int, limit_ns: int, answered_ns: int) -> None:
-        """Take one exchange, during which the limit's `clock` read `limit_ns`."""
+        """Take one exchange, during which the limit's time was `limit_ns`: its steady clock, plus `clock`."""
         new = _Sample(answered_ns, asked_ns - limit_ns, answered_ns - limit_ns)
         lowest_ns = new.lowest_ns
         highest_ns = new.highest_ns
@@ -50,6 +54,10 @@ class LimitClock:
             lowest_ns = new.lowest_ns
             highest_ns = new.highest_ns
         self._samples.append(new)
+        if lowest_ns <= -clock <= highest_ns:
+            self.offset_ns = -clock
+            self._error_ns = 0
+            return
         self.offset_ns = highest_ns
         self._error_ns = highest_ns - lowest_ns
 
