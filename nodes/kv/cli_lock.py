@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from zactor.errors import Failure
+from zactor.system.support import require_linux
 
 from .client import HeldLease, KvClient, LeaseLost
 from .locks import Lock
@@ -43,6 +44,8 @@ async def hold(
     Returns the exit code, or None when the lock was not free within `wait_s`. `begun` is called with the fencing token
     when the lock is held. Raises `LeaseLost` when the lock is lost; then the command has ended, too.
     """
+    if command:  # only Linux can tell when all its subprocesses have ended
+        require_linux("a command under a lock", "hold the lock without a command")
     loop, told = asyncio.get_running_loop(), _Told()
     heard = [number for number in ENDINGS if signal.getsignal(number) is not signal.SIG_IGN]  # as nohup(1) has it
     for number in heard:

@@ -7,7 +7,6 @@ do to their sessions and environments. A mark in the environment finds them, too
 
 from __future__ import annotations
 
-import ctypes
 import os
 import secrets
 import signal
@@ -15,10 +14,11 @@ import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.live.orphans import Pidfd, end_all, is_marked
+from zactor.live.orphans import end_all
+from zactor.system.own_process import adopt_orphans
+from zactor.system.processes import ChildProcess, Pidfd, ProcessTable, is_marked, next_ended_child, parent_of
 
 LOOK_S = 0.02
 LOOK_S_MAX = 0.25
@@ -32,8 +32,6 @@ HOLDER = "ZACTOR_LOCK_HOLDER"
 
 So each lock has a variable of its own, also where a command under one lock takes another one."""
 
-_PR_SET_CHILD_SUBREAPER = 36
-
 
 class LockedCommand:
     """A running command and its descendants. Raises `UserError` if it cannot be started."""
@@ -41,7 +39,9 @@ class LockedCommand:
     def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
         mark = f"{HOLDER}_{secrets.token_hex(8)}"
         self._mark = f"{mark}=".encode()
-        self._inherited = {pid for pid in _pids() if _parent(pid) == os.getpid()}  # as after `exec` in a shell
+        self._inherited = {
+            pid for pid in ProcessTable().pids if parent_of(pid) == os.getpid()
+        }  # as after `exec` in a shell
         _adopt_orphans(adopts=True)
         try:
             self._process = subprocess.Popen(command, env={**environment, mark: ""})  # noqa: S603 - as it was typed
@@ -87,19 +87,17 @@ class LockedCommand:
 
     def _ended(self) -> None:
         """Wait for the command itself. It stays a zombie until `code`, so that its id is not given to another."""
-        while (found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)) is not None:
-            if found.si_pid == self._process.pid or found.si_pid in self._inherited:
-                break
-            _reap(found.si_pid)
-        os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
+        while (pid := next_ended_child()) != self._process.pid and pid not in self._inherited:
+            _reap(pid)
+        ChildProcess(self._process.pid).has_ended(waits=True)
 
     def _others(self) -> list[int]:
-        return [pid for pid in _pids() if pid != self._process.pid and self._belongs(pid)]
+        return [pid for pid in ProcessTable().pids if pid != self._process.pid and self._belongs(pid)]
 
     def _belongs(self, pid: int) -> bool:
         ancestor = pid
         while ancestor > 1 and ancestor not in self._inherited:
-            ancestor = _parent(ancestor)
+            ancestor = parent_of(ancestor)
             if ancestor == os.getpid():
                 return True
         with suppress(OSError):
@@ -108,18 +106,8 @@ class LockedCommand:
 
 
 def _adopt_orphans(*, adopts: bool) -> None:
-    ctypes.CDLL(None).prctl(*map(ctypes.c_ulong, (_PR_SET_CHILD_SUBREAPER, adopts, 0, 0, 0)))
-
-
-def _pids() -> list[int]:
-    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
-
-
-def _parent(pid: int) -> int:
-    """Return the parent of a process; 0 if it is gone."""
-    with suppress(OSError, IndexError):
-        return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
-    return 0
+    with suppress(OSError):  # the mark finds them
+        adopt_orphans(adopts=adopts)
 
 
 def _reap(pid: int) -> bool:

@@ -182,10 +182,10 @@ def test_open_files(hard: int, state: str, found: str, tmp_path: Path, monkeypat
 def test_disks_that_are_full_or_in_memory_or_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     free = doctor.FREE_BYTES_MIN
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free))
-    monkeypatch.setattr(doctor, "_file_system", lambda _: "ext4")
+    monkeypatch.setattr(doctor, "file_system_name", lambda _: "ext4")
     assert only(doctor._disk, tmp_path).state == "ok"
 
-    monkeypatch.setattr(doctor, "_file_system", lambda _: "tmpfs")
+    monkeypatch.setattr(doctor, "file_system_name", lambda _: "tmpfs")
     assert only(doctor._disk, tmp_path).state == "note"
     free -= 1
     assert only(doctor._disk, tmp_path).state == "wrong"
@@ -195,7 +195,7 @@ def test_disks_that_are_full_or_in_memory_or_closed(tmp_path: Path, monkeypatch:
 
 @pytest.mark.skipif(not Path("/proc/self/mounts").exists(), reason="only Linux tells")
 def test_the_file_system_is_that_of_the_nearest_mount() -> None:
-    assert doctor._file_system(Path("/proc")) == "proc"
+    assert doctor.file_system_name(Path("/proc")) == "proc"
 
 
 def test_a_folder_in_which_no_file_can_be_mapped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

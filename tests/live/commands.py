@@ -24,9 +24,9 @@ from typing import NoReturn
 from zactor.cli import main
 from zactor.launchers.forkserver import _adopt
 from zactor.live.commandline import show_command_line
-from zactor.live.orphans import Pidfd
 from zactor.live.prepared import ROOM, STREAMS, _fork
 from zactor.plugins import registry
+from zactor.system.processes import Pidfd
 
 REQUEST_BYTES_MAX = 1 << 18
 

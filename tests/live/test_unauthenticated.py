@@ -28,8 +28,8 @@ from zactor.kernel.formats.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCO
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
 from zactor.live.net.transport import PARTS_MAX, REFUSED_MAX
-from zactor.live.net.unixpath import reachable
 from zactor.message import encode
+from zactor.system.sockets import reachable
 
 pytestmark = pytest.mark.live
 

@@ -54,10 +54,6 @@ for world in (in_virtual_time(), Simulated(1)):
     with world as stage:
         stage.add_topology("bank.yaml")
         stage.settle()
-try:
-    zactor.launch("bank.yaml").__enter__()
-except zactor.UserError as problem:
-    print(problem)
 """
 
 
@@ -104,19 +100,10 @@ def test_a_seed_that_fails_is_recorded_without_a_call_of_linux(elsewhere, tmp_pa
     assert list(tmp_path.glob("configs/trials/.zactor/durable-trial/sim/seed-1/*.rec"))
 
 
-def test_imports_and_stages_need_no_call_of_linux_and_launch_is_refused(elsewhere):
+def test_imports_and_stages_need_no_call_of_linux(elsewhere):
     done = elsewhere("-c", VIRTUAL)
 
     assert done.stderr == ""
-    assert is_refusal(done.stdout)
-
-
-@pytest.mark.parametrize("verb", ["up", "chaos"])
-def test_verbs_that_start_processes_name_a_container(elsewhere, verb):
-    done = elsewhere("-m", "zactor.cli.main", verb, "quickstart.yaml")
-
-    assert done.returncode == 1
-    assert is_refusal(done.stderr)
 
 
 @pytest.mark.parametrize("line", ["bin/zactor up configs/quickstart.yaml", "bin/test"])

@@ -188,7 +188,7 @@ def test_a_page_is_made_ready_before_it_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_system: int
 ) -> None:
     monkeypatch.setattr(mmap, "mmap", Pages)
-    monkeypatch.setattr(recording, "_file_system", lambda _: file_system)
+    monkeypatch.setattr(recording, "populates_once", lambda _: file_system == EXT4)
     monkeypatch.setattr(Pages, "made", [])
     monkeypatch.setattr(recording, "PREPARE_BYTES", mmap.PAGESIZE)
     sink = Mapped(tmp_path / "p.rec", 16 * mmap.PAGESIZE, 8 * mmap.PAGESIZE)

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import json
 import os
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -32,15 +34,31 @@ from zactor.live import stdout
 from zactor.live.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
 from zactor.live.process import calm_allocator
+from zactor.system.support import CAN_FORK
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.text import harmless
+
+_ORDER = "ZACTOR_DETACHED"
+"""The variable with the arguments of a launcher that is no fork. On its command line, all users would see them."""
+
+_SPAWNED = f"""
+import json, os, sys
+from zactor.cli import launch, main
+waiting, sys.argv = json.loads(os.environ.pop("{_ORDER}"))
+launch.Apart.spawned = launch.Apart(waiting)
+main.command()
+"""
+"""The program of such a launcher. It runs the command from the start, and `part` lets it pass."""
 
 
 class Apart:
     """The launcher of `up -d`: a process in a session of its own, for which the command waits until it is ready."""
 
+    spawned: Apart | None = None
+
     def __init__(self, waiting: int) -> None:
+        os.set_inheritable(waiting, False)
         self._waiting = waiting
 
     def ready(self, log: Path) -> None:
@@ -48,21 +66,45 @@ class Apart:
         with open(log, "ab", opener=partial(os.open, mode=0o600)) as file:
             for stream in (1, 2):
                 os.dup2(file.fileno(), stream)
+        _give_up_input()
         stdout.nobody_reads()
         os.write(self._waiting, b"!")
         os.close(self._waiting)
 
 
-def part() -> Apart | int:
-    """Go on in a process of its own. Returns that there; here the exit code, when it is ready or has ended."""
+def part(*, reads_input: bool = False) -> Apart | int:
+    """Go on in a process of its own. Returns that there; here the exit code, when it is ready or has ended.
+
+    With `reads_input`, that process keeps standard input until it is ready. The caller must not have read from it.
+    """
+    apart = Apart.spawned or _start_launcher()
+    if isinstance(apart, Apart) and not reads_input:
+        _give_up_input()
+    return apart
+
+
+def _give_up_input() -> None:
+    with open(os.devnull) as nothing:
+        os.dup2(nothing.fileno(), 0)
+
+
+def _spawn(waiting: int) -> int:
+    """Start this command again in a new session, with the open files that the shell has given to this one."""
+    os.set_inheritable(waiting, True)
+    environment = os.environ | {_ORDER: json.dumps((waiting, sys.argv))}
+    command = [sys.executable, "-P", "-c", _SPAWNED]
+    process = subprocess.Popen(command, env=environment, close_fds=False, start_new_session=True)  # noqa: S603
+    process.returncode = 0  # else `Popen` would wait for it, too
+    return process.pid
+
+
+def _start_launcher() -> Apart | int:
     hide_overrides()  # this command waits, and the launcher keeps its arguments
     reading, writing = os.pipe()
-    child = os.fork()
+    child = os.fork() if CAN_FORK else _spawn(writing)
     if child == 0:
         os.close(reading)
         os.setsid()
-        with open(os.devnull) as nothing:
-            os.dup2(nothing.fileno(), 0)
         return Apart(writing)
     os.close(writing)
     while True:

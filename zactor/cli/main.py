@@ -19,8 +19,8 @@ from typer.exceptions import TyperException
 
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
 from zactor.live.exit import end_after
-from zactor.live.platforms import require_linux
 from zactor.plugins import unimported
+from zactor.system.support import require_linux_or_macos, require_unix
 from zactor.version import VERSION
 
 _GROUPS = {
@@ -39,7 +39,7 @@ _MODULES |= {"restore": "save", "send": "ask", "schema": "kinds"}
 """The module of each command, in `zactor.cli.commands`."""
 
 _STARTING = ("up", "chaos")
-"""Commands that start processes, and so need Linux."""
+"""Commands that start processes, and so need Linux or macOS."""
 
 _ABOUT_ZACTOR = (["--help"], ["--version"])
 """Command lines that call no command."""
@@ -107,7 +107,7 @@ def _of_plugins() -> dict[str, str]:
 def _help_of(name: str) -> str:
     """Return the docstring of one of zactor's own commands."""
     file = Path(__file__).with_name("commands") / f"{_MODULES[name]}.py"
-    found = re.search(rf'^def {name}\(.*?^    """(.*?)"""', file.read_text(), re.DOTALL | re.MULTILINE)
+    found = re.search(rf'^def {name}\(.*?^    """(.*?)"""', file.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert found is not None, f"{file} has a function {name} with a docstring"
     return inspect.cleandoc(found[1])
 
@@ -182,13 +182,14 @@ def complete(words: list[str]) -> int:
 
 def run(arguments: list[str]) -> int:
     """Run one command line; returns its exit code."""
-    if arguments and arguments[0] in _STARTING and "--help" not in arguments:
-        try:
-            require_linux()  # before the imports below, which Windows cannot do
-        except UserError as problem:
-            return _say(str(problem), 1)
     if arguments in _ABOUT_ZACTOR:
         return _about_zactor(arguments)
+    try:
+        require_unix()  # before the imports below, which Windows cannot do
+        if arguments and arguments[0] in _STARTING and "--help" not in arguments:
+            require_linux_or_macos()
+    except UserError as problem:
+        return _say(str(problem), 1)
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
     from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable, command_name
     from zactor.topology.diagnostics import TopologyError

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
@@ -12,6 +11,7 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
 from zactor.clients.httpconnection import HttpConnection
 from zactor.clients.httprules import DRAIN_S, SILENT_S, HttpFault
+from zactor.system.sockets import cork
 
 
 class HttpExchange:
@@ -101,7 +101,7 @@ class HttpExchange:
 
     def _cork(self, is_on: bool) -> None:
         if self.is_connected and (raw := self.transport.get_extra_info("socket")) is not None:
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
+            cork(raw, is_on)
 
 
 class DirectExchange(HttpExchange):

@@ -17,6 +17,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from zactor.kernel.connections.progress import SECOND_NS, ReaderProgress
+from zactor.system.sockets import counters_of
 
 FULL_BYTES = 48 << 20
 """While so many bytes wait for readers, requests like theirs wait. At twice as many all requests wait."""
@@ -36,7 +37,6 @@ Log: TypeAlias = Callable[[str, str, dict[str, Any]], None]
 Fullness = Literal["free", "full", "overfull"]
 """The bytes that wait for all readers: below `FULL_BYTES`, above it, or above twice as many."""
 
-_acknowledged = struct.Struct("120xQ")  # linux/tcp.h: tcpi_bytes_acked
 _linger = struct.Struct("ii")
 
 
@@ -61,11 +61,7 @@ class TcpWire:
 
     def taken_bytes(self) -> int:
         """Return all bytes that the client's system has acknowledged. Our own buffer shrinks in much larger steps."""
-        try:
-            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _acknowledged.size)
-            return int(_acknowledged.unpack(info)[0])
-        except (OSError, struct.error):  # it has ended
-            return 0
+        return counters_of(self._socket()).delivered_bytes
 
     def reset_at_end(self, is_on: bool) -> None:
         """Choose whether the connection ends with a reset, which no client takes for the end of an answer."""

@@ -28,6 +28,7 @@ from zactor.clients.router import (
 from zactor.kernel.connections.rights import Rights
 from zactor.live.net import zmtp
 from zactor.live.net.openfiles import raise_limit
+from zactor.system.sockets import QUIET, keep_alive
 
 READ_BYTES, LARGE_READ_BYTES = 16 << 10, 1 << 20
 """Bytes that are read from one connection before the others have their turn; the second within a large frame."""
@@ -70,7 +71,7 @@ class PlainRouterServer:
         self._silent: dict[_PlainClient, None] = {}  # those of them that never sent a message
         self._due: list[_PlainClient] = []  # those with `pieces`
         self._unread_bytes = 0
-        self._replies = WaitingReplies(listener.family, self._on_slow, lambda is_full: self.on_full(is_full))
+        self._replies = WaitingReplies(self._on_slow, lambda is_full: self.on_full(is_full))
         self._pause: asyncio.TimerHandle | None = None
         listener.setblocking(False)
         self._loop.add_reader(listener, self._accept)
@@ -109,11 +110,9 @@ class PlainRouterServer:
     def _begin(self, connection: socket.socket, host: str) -> None:
         connection.setblocking(False)
         with contextlib.suppress(OSError):  # reading shows its end
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            options = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT, socket.TCP_NODELAY)
-            for option, value in zip(options, (*KEEPALIVE, 1), strict=True):
-                connection.setsockopt(socket.IPPROTO_TCP, option, value)
-            connection.send(zmtp.opening(zmtp.ROUTER), socket.MSG_NOSIGNAL)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.send(zmtp.opening(zmtp.ROUTER), QUIET)
+            keep_alive(connection, *KEEPALIVE)
         client = _PlainClient(connection, host, lambda own: self._loop.call_later(HANDSHAKE_MS / 1000, self._end, own))
         self._clients[client] = self._silent[client] = None
         self._loop.add_reader(client.descriptor, self._read, client)
@@ -241,7 +240,7 @@ class PlainRouterServer:
         while client.backlog:
             content = client.backlog[0][0]
             try:
-                client.written += client.socket.send(memoryview(content)[client.written :], socket.MSG_NOSIGNAL)
+                client.written += client.socket.send(memoryview(content)[client.written :], QUIET)
             except BlockingIOError:
                 return False
             except OSError:

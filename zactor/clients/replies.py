@@ -8,8 +8,6 @@ nodes.
 from __future__ import annotations
 
 import asyncio
-import socket
-import struct
 import time
 from collections import deque
 from collections.abc import Callable
@@ -17,14 +15,13 @@ from typing import Any
 
 from zactor.kernel.connections import progress
 from zactor.kernel.connections.progress import ReaderProgress
+from zactor.system.sockets import tcp_counters
 
 FULL_BYTES = 64 << 20
 """Bytes of all backlogs from which on the gateway takes no more large answers from nodes."""
 
 JUDGE_S = 1.0
 """Seconds between two checks of the clients that have a backlog."""
-
-_counters = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
 
 
 class RouterClient:
@@ -59,9 +56,8 @@ class WaitingReplies:
     `on_slow(client, because)` has to end that client. `on_full(is_full)` is called when `size` crosses `FULL_BYTES`.
     """
 
-    def __init__(self, family: int, on_slow: Callable[[Any, str], None], on_full: Callable[[bool], None]) -> None:
+    def __init__(self, on_slow: Callable[[Any, str], None], on_full: Callable[[bool], None]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._family = family
         self._on_slow = on_slow
         self._on_full = on_full
         self.size = 0
@@ -90,25 +86,10 @@ class WaitingReplies:
         self._timer = None
         now_ns = time.monotonic_ns()
         for client, reader in list(self._readers.items()):
-            taken_bytes, _ = tcp_counters(self._family, client.descriptor)
+            taken_bytes = tcp_counters(client.descriptor).delivered_bytes
             if reader is None:
                 self._readers[client] = ReaderProgress(now_ns, taken_bytes, progress.PATIENCE_NS)
             elif reader.is_too_slow(now_ns, taken_bytes):
                 self._on_slow(client, reader.because(client.backlog_bytes))
         if self._readers:
             self._timer = self._timer or self._loop.call_later(JUDGE_S, self._judge)
-
-
-def tcp_counters(family: int, descriptor: int) -> tuple[int, int]:
-    """Return the bytes that a connection has delivered, and those that it has received; 0 if it has ended."""
-    try:
-        connection = socket.socket(family, socket.SOCK_STREAM, 0, descriptor)
-    except OSError:
-        return 0, 0
-    try:
-        counters: Any = _counters.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _counters.size))
-    except (OSError, struct.error):
-        counters = 0, 0
-    finally:
-        connection.detach()
-    return counters  # type: ignore[no-any-return]

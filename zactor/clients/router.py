@@ -14,20 +14,21 @@ import contextlib
 import os
 import socket
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 import zmq
 
 from zactor.backoff import Backoff
 from zactor.clients.replies import RouterClient as RouterClient
-from zactor.clients.replies import WaitingReplies, tcp_counters
+from zactor.clients.replies import WaitingReplies
 from zactor.kernel.connections.rights import Rights
 from zactor.live.net.curve import Admission, KeyPair, secure
 from zactor.live.net.curve import new_secret as new_secret
 from zactor.live.net.openfiles import raise_limit
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.system import own_process
+from zactor.system.sockets import tcp_counters
 
 CONNECTIONS_MAX = 2000
 """Most connections. A further one takes the place of the one that has been idle for longest."""
@@ -112,12 +113,12 @@ class RouterServer:
         self._silent: dict[int, None] = {}  # those of them that never sent a message
         self._clients: dict[bytes, RouterClient] = {}
         self._blocked: dict[RouterClient, None] = {}
-        self._replies = WaitingReplies(self._family, self._on_slow, lambda is_full: self.on_full(is_full))
+        self._replies = WaitingReplies(self._on_slow, lambda is_full: self.on_full(is_full))
         self._unsent_bytes = 0
         self._unsent: list[tuple[RouterClient, list[bytes]]] = []
         self._retry: asyncio.TimerHandle | None = None
         self._is_read_due = False
-        self._resident_bytes = _resident_bytes()
+        self._resident_bytes = own_process.resident_bytes()
         keys = KeyPair.of(secret) if secret else None
         self._context: zmq.Context[Any] = zmq.Context(1)
         self._socket = router = self._context.socket(zmq.ROUTER)
@@ -208,16 +209,13 @@ class RouterServer:
             self._on_refused(reason, host)
         return host
 
-    def _counters(self, descriptor: int) -> tuple[int, int]:
-        return tcp_counters(self._family, descriptor)
-
     def _on_slow(self, client: RouterClient, because: str) -> None:
         self.on_slow(self._shut(client.descriptor, ""), because)
 
     def _check(self) -> None:
         """Close the connections whose incomplete messages make the process grow."""
         self._check_timer = self._loop.call_later(CHECK_S, self._check)
-        resident_bytes = _resident_bytes()
+        resident_bytes = own_process.resident_bytes()
         if resident_bytes < self._resident_bytes + GROWTH_BYTES:
             self._resident_bytes = min(self._resident_bytes, resident_bytes)
             return
@@ -225,7 +223,7 @@ class RouterServer:
         self._read()
         held = {}
         for descriptor, connection in self._connections.items():
-            received = self._counters(descriptor)[1]
+            received = tcp_counters(descriptor).received_bytes
             if connection.has_message:
                 connection.has_message, connection.mark = False, received
             held[descriptor] = received - connection.mark
@@ -324,7 +322,7 @@ class RouterServer:
     def _offer(self, client: RouterClient, frames: list[bytes]) -> bool:
         """Give a message to libzmq. Return False if its connection has no room."""
         if client.unsent >= UNSENT_BYTES:
-            acked = self._counters(client.descriptor)[0]
+            acked = tcp_counters(client.descriptor).delivered_bytes
             client.unsent, client.acked = max(0, client.unsent - max(0, acked - client.acked)), acked
             if client.unsent >= UNSENT_BYTES:
                 return False
@@ -367,7 +365,3 @@ def _property(frame: Any, name: str) -> str:
         return str(frame.get(name))
     except zmq.ZMQError:  # libzmq has none that is empty
         return ""
-
-
-def _resident_bytes() -> int:
-    return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")

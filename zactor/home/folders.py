@@ -33,6 +33,7 @@ from zactor.live.statenote import cluster_of, prepare_folder, read_note
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.statefolder import STATE_FORMAT
+from zactor.system.files import allocate
 from zactor.topology.model import Instance, Topology
 
 if TYPE_CHECKING:
@@ -160,7 +161,7 @@ class Home:
         """Return whether the disk has free space for another file."""
         try:
             with tempfile.TemporaryFile(dir=self.folder) as file:
-                os.posix_fallocate(file.fileno(), 0, FREE_BYTES_MIN)
+                allocate(file.fileno(), 0, FREE_BYTES_MIN)
         except OSError as problem:
             return problem.errno not in (errno.ENOSPC, errno.EDQUOT)
         return True

@@ -19,7 +19,7 @@ from zactor.launchers.remote.connection import PODS, socket_of
 from zactor.launchers.remote.protocol import FILES, STATE_MODE
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import Tunnel, TunnelExchange
-from zactor.live.net.unixpath import reachable
+from zactor.system.sockets import reachable
 
 PURPOSES = ("", FILES, STATE_MODE)
 

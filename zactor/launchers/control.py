@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import select
 import socket
-import struct
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -30,10 +29,10 @@ from zactor.launchers.faults import between
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
-from zactor.live.net.unixpath import reachable
-from zactor.live.orphans import Pidfd
 from zactor.live.process import encode_line
 from zactor.storage.statefolder import STATE_FORMAT
+from zactor.system.processes import Pidfd, ProcessById, open_process
+from zactor.system.sockets import end_output, peer_pid, reachable
 from zactor.topology.model import Process, Topology
 from zactor.units import format_size
 
@@ -174,8 +173,6 @@ class Refusal(msgspec.Struct, frozen=True, tag="refusal"):
     because: str
     late: bool = False
 
-
-_peer_credentials = struct.Struct("3i")  # struct ucred of unix(7)
 
 _decode_request = msgspec.json.Decoder(Request).decode
 _decode_reply = msgspec.json.Decoder(ChangePlan | SnapshotNumber | ControlDone | Refusal).decode
@@ -411,14 +408,14 @@ def _with_image(home: Home, request: TakeImage, work: Callable[[int, IsThere], N
         def on_taken(reply: SnapshotNumber) -> None:
             left_out.update(reply.left_out)
             work(reply.number, lambda wait_s: not select.select([connection], [], [], wait_s)[0])
-            connection.shutdown(socket.SHUT_WR)
+            end_output(connection)
 
         outcome = _answer(connection, home, encode_line(request), on_taken)
     if outcome.failed:
         raise UserError("\n".join(f"{name}: {because}" for name, because in outcome.failed.items()))
 
 
-def ask_down(home: Home) -> Pidfd | None:
+def ask_down(home: Home) -> Pidfd | ProcessById | None:
     """Ask a launcher to stop the topology. Return its process, to wait for its end; None where the system cannot tell.
 
     The process is the one that answers on the socket: a process id from a file could belong to another process by now.
@@ -426,12 +423,10 @@ def ask_down(home: Home) -> Pidfd | None:
     """
     with _connected(home) as connection:
         launcher = None
-        peer, _user, _group = _peer_credentials.unpack(
-            connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _peer_credentials.size)
-        )
+        peer = peer_pid(connection)
         if peer:  # else it is in a container, whose processes are not visible here
             with contextlib.suppress(OSError):
-                launcher = Pidfd(peer)
+                launcher = open_process(peer)
         connection.settimeout(GRACE_S)
         _answer(connection, home, encode_line(DownRequest()), lambda _plan: None)
         return launcher

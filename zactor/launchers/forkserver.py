@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
 import re
 import resource
@@ -20,9 +19,8 @@ from contextlib import suppress
 from zactor.live import prepared
 from zactor.live.net.openfiles import raise_limit
 from zactor.plugins import shipped
+from zactor.system.own_process import adopt_orphans, adopts_orphans
 from zactor.values.text import readable
-
-_SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)
 
 _LIMITS = tuple(sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")}))
 
@@ -196,17 +194,7 @@ def _state(file: str) -> object:
     return about.st_ino, about.st_mtime_ns, about.st_size
 
 
-_prctl = getattr(ctypes.CDLL(None, use_errno=True), "prctl", None)
-
-
-def _adopts() -> int:
-    answer = ctypes.c_int()
-    if _prctl is not None:
-        _prctl(_GET_CHILD_SUBREAPER, ctypes.byref(answer), 0, 0, 0)
-    return answer.value
-
-
-_adopting = _adopts()
+_adopting = int(adopts_orphans())
 _counting = threading.Lock()
 
 
@@ -214,7 +202,5 @@ def _adopt(change: int) -> None:
     """Count the users of subreaping, by which this process adopts orphaned descendants. Raises `OSError`."""
     global _adopting
     with _counting:
+        adopt_orphans(adopts=_adopting + change > 0)
         _adopting += change
-        if _prctl is None or _prctl(_SET_CHILD_SUBREAPER, int(_adopting > 0), 0, 0, 0) != 0:
-            _adopting -= change
-            raise OSError(ctypes.get_errno(), "this system lets no process adopt others")

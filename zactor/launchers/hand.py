@@ -21,8 +21,9 @@ from zactor.errors import UserError
 from zactor.home.folders import AgentHome, AlreadyRunning
 from zactor.launchers.remote.agent import SOCKET, Agent
 from zactor.launchers.remote.protocol import FILES, SERVE, STATE_MODE
-from zactor.live.net.unixpath import reachable
 from zactor.storage.atomic import make_folders, write_whole
+from zactor.system.sockets import reachable
+from zactor.system.support import require_linux
 
 START_S = 10.0
 """Seconds for a new agent to listen."""
@@ -107,6 +108,7 @@ def main() -> None:
     name, folder, *serve = [*sys.argv[1:], ""][:3]
     home = _home_of(name, folder)
     try:
+        require_linux("a host of a topology", "choose another computer")
         if serve == [SERVE]:
             _serve(home)
         elif serve == [STATE_MODE]:

@@ -27,7 +27,7 @@ from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.live.loop import NodeLoop
-from zactor.live.platforms import require_linux
+from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
 from zactor.units import to_seconds
 
@@ -66,7 +66,7 @@ def launch(
         StartFailed: On entering, if a process or node did not start.
         AlreadyRunning: On entering, if somebody else runs this topology.
     """
-    require_linux()
+    require_linux_or_macos()
     if isinstance(overrides, str):
         raise UserError(f"overrides is a list of texts, such as overrides=[{overrides!r}]")
     with _reading:

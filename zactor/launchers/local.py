@@ -8,6 +8,7 @@ import itertools
 import os
 import secrets
 import signal
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -22,10 +23,12 @@ from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.listeners import Listeners
-from zactor.live.net.openfiles import first_limit
-from zactor.live.orphans import MARK, Pidfd, end_leftovers
+from zactor.live.net.openfiles import first_limit, raise_limit
+from zactor.live.orphans import MARK, end_leftovers
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
+from zactor.system.processes import ChildProcess, Pidfd
+from zactor.system.support import CAN_FORK
 from zactor.topology.model import Instance, Topology
 
 EXIT_UNKNOWN = 255
@@ -165,7 +168,7 @@ class Local(Engine):
     """Starts processes on this computer, in sessions of their own, so that only the launcher gets Ctrl-C.
 
     They are forked from a fork server, which is created for the first of them unless it is given. Processes whose
-    environment has other variables for the start of Python have another fork server.
+    environment has other variables for the start of Python have another fork server. On macOS each is a new Python.
     """
 
     def __init__(self, prepared: ForkServer | None = None) -> None:
@@ -222,6 +225,8 @@ class Local(Engine):
 
     async def _start(self, assignment: Assignment, mark: str, streams: Sequence[int]) -> int:
         process, variables = assignment.process, read_at_start(assignment.environment)
+        if not CAN_FORK:
+            return _spawn(process, mark, streams, variables)
         # An import may depend on the environment, so a process that has its own imports its kinds itself.
         kinds = () if assignment.environment else {each.kind for each in assignment.instances}
         if variables not in self._prepared or self._prepared[variables].is_outdated():
@@ -230,8 +235,7 @@ class Local(Engine):
             return await self._prepared[variables].start(process, mark, streams, kinds)
         except Gone:
             self.close()  # the next one has a new environment
-            environment = os.environ | dict(variables) | {MARK: mark}
-            return spawn("zactor.live.main", [process, str(os.getpid())], streams, environment)
+            return _spawn(process, mark, streams, variables)
         except asyncio.CancelledError:
             self.close()  # a late answer would be taken for that to the next request
             raise
@@ -247,23 +251,38 @@ class Local(Engine):
             self._prepared.popitem()[1].close()
 
 
+def _spawn(process: str, mark: str, streams: Sequence[int], variables: Variables) -> int:
+    """Start a process without a fork server."""
+    raise_limit()  # a launcher holds two pipes for each process
+    environment = os.environ | dict(variables) | {MARK: mark}
+    return spawn("zactor.live.main", [process, str(os.getpid())], streams, environment)
+
+
 def open_pipe() -> tuple[io.FileIO, io.FileIO]:
     """Return a pipe: its end for reading, and the one for writing."""
     read_end, write_end = os.pipe()
     return io.FileIO(read_end, "r"), io.FileIO(write_end, "w")
 
 
-async def until_ended(pid: int) -> None:
-    """Wait until a child of this process has ended, without reaping it."""
+async def until_ended(child: ChildProcess) -> None:
+    """Wait until a child of this process has ended."""
     loop = asyncio.get_running_loop()
+    ended = asyncio.Event()
+
+    def wait() -> None:
+        with suppress(ChildProcessError):
+            child.has_ended(waits=True)
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(ended.set)
+
     try:
-        process = Pidfd(pid)
+        process = Pidfd(child.pid)
     except ProcessLookupError:  # the application has waited for it already
         return
-    except OSError:  # an older system
-        await asyncio.to_thread(os.waitid, os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    except OSError:  # macOS, or an older Linux. A few children would take all threads of the loop's own pool.
+        threading.Thread(target=wait, name=f"child {child.pid}", daemon=True).start()
+        await ended.wait()
         return
-    ended = asyncio.Event()
     loop.add_reader(process.number, ended.set)
     try:
         await ended.wait()
@@ -286,6 +305,7 @@ class Child(SignalledProcess):
         sweep: Callable[[], Awaitable[None]],
     ) -> None:
         self.pid = pid
+        self._process = ChildProcess(pid)
         self._commands = commands
         self._reports = reports
         self._output = output
@@ -327,12 +347,10 @@ class Child(SignalledProcess):
     async def _wait(self) -> int:
         """Wait for its end. Reap it only when nothing here can signal it any more: its id is then free."""
         try:
-            await until_ended(self.pid)
-            os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222 - it has ended
-            self._has_ended = True
+            await until_ended(self._process)
+            self._has_ended = self._process.has_ended(waits=True)
             await self._sweep()
-            _, status = os.waitpid(self.pid, 0)  # noqa: ASYNC222 - it has ended
-            return os.waitstatus_to_exitcode(status)
+            return self._process.reap()
         except ChildProcessError:
             self._has_ended = True
             return EXIT_UNKNOWN
@@ -350,5 +368,4 @@ class Child(SignalledProcess):
     def signal(self, number: int) -> None:
         """Send it a signal, unless it has ended."""
         if not self._has_ended:
-            with suppress(ProcessLookupError):  # the application has waited for all its children
-                os.kill(self.pid, number)
+            self._process.signal(number)

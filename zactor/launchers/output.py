@@ -8,20 +8,16 @@ cut out of the file.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import time
 from pathlib import Path
 
 from zactor.clocks import hlc
 from zactor.live.logs import OUTPUT_BYTES, PRINTED, Lines
+from zactor.system.files import punch_hole
 
 PART_BYTES = 1 << 20
 """Bytes that are read at a time. As many may stay in the file after they were moved."""
-
-_KEEP_SIZE, _PUNCH_HOLE = 1, 2  # fallocate(2)
-
-_fallocate = getattr(ctypes.CDLL(None, use_errno=True), "fallocate", None)
 
 
 class Output:
@@ -73,10 +69,10 @@ class Output:
             self._forget()
 
     def _forget(self) -> None:
-        size = ctypes.c_int64(self._moved)
-        how = _KEEP_SIZE | _PUNCH_HOLE
-        if _fallocate is None or _fallocate(self._handle, how, ctypes.c_int64(0), size) != 0:
-            # This file system has no holes. Output that was written since the last check would be lost.
+        if not punch_hole(self._handle, self._moved):
+            # Without holes the file is emptied, which loses what is written at that moment. So a pause is awaited.
+            if os.fstat(self._handle).st_size > self._moved and self._moved < OUTPUT_BYTES:
+                return
             os.ftruncate(self._handle, 0)
             self._moved = 0
         self._cut = self._moved

@@ -29,6 +29,7 @@ from zactor.errors import DiskFailed, DiskFull
 from zactor.live.cow_snapshot import FolderSnapshot, forget_images
 from zactor.live.diskwarnings import DiskWarnings
 from zactor.storage.atomic import make_folders, sync
+from zactor.system.files import NO_WAIT, read_at, sync_data
 from zactor.world import (
     Append,
     DiskOperation,
@@ -67,7 +68,6 @@ UNSYNCED_FILES = 256
 used first. Of more than 256, the least recently used one is synced and closed."""
 
 READ = os.O_RDONLY | os.O_CLOEXEC
-NO_WAIT = getattr(os, "RWF_NOWAIT", 0)
 THREADS = 4
 
 Complete = Callable[[int, Any, BaseException | None], None]
@@ -459,8 +459,7 @@ class LiveFolder:
         handle = self._files.get(read.file)
         if handle is None:
             return None
-        buffer = bytearray(read.size)
-        return bytes(buffer) if os.preadv(handle, (buffer,), read.offset, flags) == read.size else None
+        return read_at(handle, read.size, read.offset, flags)
 
     def overwrite(self, file: str, data: bytes) -> None:
         """Write over an open file, beside all other operations. If that fails, the file says what it said before."""
@@ -479,7 +478,7 @@ class LiveFolder:
             handle = self._open(write.file)
             is_written = self._failure is None and os.pwrite(handle, write.data, write.offset) == len(write.data)
             if is_written:
-                os.fdatasync(handle)
+                sync_data(handle)
         except OSError as error:
             if is_written:
                 self._failure = error
@@ -572,7 +571,7 @@ class LiveFolder:
         """Close all files. Those of `overwrite` are synced now, so that a stop leaves them exact."""
         for file in self._notes & self._files.keys():
             with contextlib.suppress(OSError):
-                os.fdatasync(self._files[file])
+                sync_data(self._files[file])
         for handle in self._files.values():
             os.close(handle)
         self._files.clear()
@@ -590,7 +589,7 @@ def _sync_all(handles: list[int], folders: list[Path]) -> None:
     failure: OSError | None = None
     for handle in handles:
         try:
-            os.fdatasync(handle)
+            sync_data(handle)
         except OSError as error:
             failure = error
     _close_all(handles)

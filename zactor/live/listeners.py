@@ -13,18 +13,19 @@ import errno
 import os
 import secrets
 import socket
-import struct
 from collections.abc import AsyncIterator
 
 import msgspec
+
+from zactor.system.sockets import close_private, is_own_user, private_address
+from zactor.system.support import IS_LINUX, needs_linux
+from zactor.units import is_loopback
 
 KEEP_S = 15.0
 """Longer than the longest usual pause before a restart."""
 
 BACKLOG = 4096
 LINE_BYTES_MAX = 1024
-
-_CREDENTIALS = struct.Struct("iII")  # struct ucred: process, user, group
 
 Place = tuple[str, int, str]
 """Host and port, and for port 0 the node: each gets a port of its own, and the same one again. With another port, a
@@ -54,10 +55,10 @@ class Listeners:
     def __init__(self) -> None:
         self.address = f"zactor-listeners-{secrets.token_hex(8)}"
         self._kept: dict[Place, _KeptSocket] = {}
-        own = socket.create_server(f"\0{self.address}", family=socket.AF_UNIX)
+        own = socket.create_server(private_address(self.address), family=socket.AF_UNIX)
         own.setblocking(False)
         self._task = asyncio.create_task(self._serve(own))
-        self._task.add_done_callback(lambda _task: own.close())
+        self._task.add_done_callback(lambda _task: close_private(own))
 
     async def close(self) -> None:
         """Close all sockets."""
@@ -68,8 +69,7 @@ class Listeners:
         async with asyncio.TaskGroup() as loans:
             while True:
                 connection, _ = await asyncio.get_running_loop().sock_accept(own)
-                peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-                if _CREDENTIALS.unpack(peer)[1] == os.geteuid():
+                if is_own_user(connection):
                     loans.create_task(self._lend(connection))
                 else:
                     connection.close()
@@ -112,6 +112,8 @@ class Listeners:
 @contextlib.asynccontextmanager
 async def borrowed(lender: str, host: str, port: int, node: str) -> AsyncIterator[socket.socket]:
     """Yield a listening socket from the `Listeners` at that address, or without one a new socket. Raises OSError."""
+    if not IS_LINUX and not is_loopback(host):  # the guards against slow and unknown peers rely on Linux's TCP
+        raise OSError(errno.ENOTSUP, needs_linux("serving other computers", "listen on 127.0.0.1"))
     if not lender:
         with listen(host, port) as made:
             yield made
@@ -131,7 +133,7 @@ async def _borrow(stack: contextlib.ExitStack, lender: str, place: Place) -> soc
     """Return a listening socket that is borrowed until the stack is closed. Raises OSError."""
     connection = stack.enter_context(socket.socket(socket.AF_UNIX))
     connection.settimeout(KEEP_S)
-    connection.connect(f"\0{lender}")
+    connection.connect(private_address(lender))
     connection.sendall(msgspec.json.encode(place))
     answer, handles, _, _ = await asyncio.to_thread(socket.recv_fds, connection, LINE_BYTES_MAX, 1)
     if not handles:

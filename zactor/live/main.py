@@ -27,8 +27,9 @@ from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
 from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, end_leftovers
-from zactor.live.process import Assignment, Command, NodeProcess, ProcessReport, calm_allocator, die_with_parent
+from zactor.live.process import Assignment, Command, NodeProcess, ProcessReport, calm_allocator
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
+from zactor.system.own_process import die_with_parent
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -185,7 +186,8 @@ def _print(what: str) -> None:
 
 def main() -> NoReturn:
     """Run one process of a topology, and end it."""
-    die_with_parent(int(sys.argv[2]))
+    # Where no fork server ends the orphans of a killed launcher, each process ends its own.
+    die_with_parent(int(sys.argv[2]), before=partial(end_leftovers, {os.getpid(): os.environ.get(MARK, "none")}))
     ignore_interrupts()
     pipes = Pipes()
     assignment = msgspec.json.decode(pipes.first_line(), type=Assignment)

@@ -32,6 +32,7 @@ from zactor.live.net.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
 from zactor.live.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.system.sockets import abstract_address
 from zactor.units import parse_address
 from zactor.world import (
     PORT_NOTICE,
@@ -412,7 +413,7 @@ class _Place:
         self._file: tuple[int, int] | None = None
         self._limiter: AcceptLimiter | None = None
         if path[0] == "@":  # an abstract name, which is no file, as libzmq writes it
-            self.descriptor = listen(f"\0{path[1:]}").detach()
+            self.descriptor = listen(abstract_address(path[1:])).detach()
             return
         if _is_left_behind(path):
             self._path.unlink()

@@ -23,15 +23,15 @@ import socket
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import NoReturn
 
 from zactor.live import main as live
-from zactor.live.commandline import show_command_line
 from zactor.live.exit import end_after
-from zactor.live.orphans import MARK, end_all, is_marked, variable
-from zactor.live.process import die_with_parent
+from zactor.live.orphans import MARK, end_all, variable
 from zactor.plugins import registry
+from zactor.system.files import open_handles
+from zactor.system.own_process import die_with_parent, show_command_line
+from zactor.system.processes import command_line_of
 
 REQUEST_BYTES_MAX = 4096
 """Largest request in bytes: the name of a process, its mark, and some names of packages."""
@@ -54,7 +54,7 @@ def forget_all_but(channel: socket.socket) -> None:
         for stream in range(STREAMS):
             os.dup2(nothing.fileno(), stream)
     # Not `os.closerange`: where Python has no close_range(2), it tries each number up to the limit, which may be 2**30.
-    for handle in map(int, os.listdir("/proc/self/fd")):
+    for handle in open_handles():
         if handle >= STREAMS and handle != channel.fileno():
             with contextlib.suppress(OSError):  # that of the listing itself is closed already
                 os.close(handle)
@@ -125,11 +125,9 @@ def _end_with_launcher(started: Mapping[int, str]) -> None:
     marks = {variable(mark) for mark in started.values()}
 
     def belongs(pid: int) -> bool:
-        if is_marked(pid, marks):
-            return True
-        return os.getsid(pid) in started and live.__name__.encode() in Path(f"/proc/{pid}/cmdline").read_bytes()
+        return os.getsid(pid) in started and live.__name__ in command_line_of(pid)
 
-    end_all(belongs)
+    end_all(belongs, marks)
 
 
 def _fork() -> int:

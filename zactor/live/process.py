@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import gc
 import os
-import signal
 import threading
 import time
 from collections.abc import Callable
@@ -44,6 +43,7 @@ from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
 from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, durable_folder
+from zactor.system.own_process import keep_freed_memory
 from zactor.topology.instances import add_instance
 from zactor.topology.interfaces import interface_of
 from zactor.topology.model import Instance
@@ -522,26 +522,7 @@ def calm_allocator() -> None:
     It would return the memory, and the system would have to provide every page again. For a block of 256 KiB that takes
     three times as long as copying it.
     """
-    import ctypes
-
-    m_trim_threshold, m_mmap_threshold = -1, -3  # malloc.h; setting one of them stops glibc from adapting the other
-    with contextlib.suppress(AttributeError):
-        mallopt = ctypes.CDLL(None).mallopt
-        mallopt(m_trim_threshold, KEEP_BYTES)
-        mallopt(m_mmap_threshold, KEEP_BYTES)
-
-
-def die_with_parent(parent: int, number: int = signal.SIGKILL) -> None:
-    """Get a signal when the launcher ends, even if it could not close this process's standard input. Linux only."""
-    try:
-        import ctypes
-
-        pr_set_pdeathsig = 1
-        ctypes.CDLL(None).prctl(pr_set_pdeathsig, number)
-    except (OSError, AttributeError):
-        return  # not Linux: only the end of standard input tells
-    if os.getppid() != parent:
-        os._exit(1)
+    keep_freed_memory(KEEP_BYTES)
 
 
 def encode_line(value: Any) -> bytes:

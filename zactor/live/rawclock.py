@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import time
-from functools import partial
 
-raw_ns = partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC_RAW)
-"""Nanoseconds of a clock that no daemon adjusts."""
-
-boot_ns = partial(time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC_RAW))
-"""Nanoseconds of a clock that goes on while the machine sleeps. Only Linux has it."""
+from zactor.system.machine import boot_ns
+from zactor.system.machine import raw_ns as raw_ns
 
 TRIES = 3
 

@@ -24,6 +24,7 @@ from zactor.live.statenote import leave_setback, prepare_folder
 from zactor.storage.atomic import sync
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import STATE_NOTE, durable_folder
+from zactor.system.files import sync_data, sync_file
 from zactor.topology.model import Instance
 from zactor.topology.statekinds import state_kind
 
@@ -206,12 +207,12 @@ class Stamps:
                 sync(path)
             self._report(Stamped(folder, stamp, held.inode, setback))
 
-    def _write(self, folder: str, handle: int, sync_file: Callable[[int], None] = os.fsync) -> int:
+    def _write(self, folder: str, handle: int, sync_stamp: Callable[[int], None] = sync_file) -> int:
         before = os.pread(handle, DIGITS, 0)
         known = self.expected.get(folder, Expected(folder)).stamp
         stamp = max(time.time_ns(), known + 1, int(before) + 1 if before.isdigit() else 0)
         os.pwrite(handle, b"%0*d\n" % (DIGITS, stamp), 0)
-        sync_file(handle)
+        sync_stamp(handle)
         return stamp
 
     def release(self, folder: str) -> None:
@@ -252,7 +253,7 @@ class Stamps:
         for folder in folders:
             with self._lock, contextlib.suppress(OSError):
                 if (held := self._held.get(folder)) is not None:
-                    self._report(Stamped(folder, self._write(folder, held.handle, os.fdatasync), held.inode))
+                    self._report(Stamped(folder, self._write(folder, held.handle, sync_data), held.inode))
 
     def close(self) -> None:
         """Stamp all folders for the last time, after the last write."""

@@ -29,6 +29,7 @@ from zactor.live.logs import Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
+from zactor.system.machine import steady_clock_id
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
 
@@ -49,12 +50,9 @@ def own_generators() -> None:
 def _boot() -> int:
     """Return a number that changes with the steady clock: at each boot, and in each namespace of time."""
     try:
-        name = Path("/proc/sys/kernel/random/boot_id").read_bytes()
+        return zlib.crc32(steady_clock_id())
     except OSError:
         return random.SystemRandom().getrandbits(32)
-    with contextlib.suppress(OSError):
-        name += Path("/proc/self/timens_offsets").read_bytes()
-    return zlib.crc32(name)
 
 
 class LiveWorld:

@@ -18,7 +18,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "nodes.kv.connection": {"nodes.kv.retired": "KvDoor"},
     "zactor.sim.escapes": {"zactor.sim.stand_ins": "stand_in"},
     "zactor.cell": {"zactor.kernel.asking.asks": "asking"},
-    "zactor.cli.doctor": {"zactor.live.net.unixpath": "SOCKET_PATH_MAX"},
+    "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
     "zactor.cli.commands.help": {"zactor.cli.retired": "FIRST SURE LIKELY about"},
     "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES"},
     "zactor.cli.metrics": {"zactor.live.http": "TEXT REQUEST_SIZE_MAX REQUEST_S"},
@@ -73,6 +73,10 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     },
     "zactor.live.doorkeeper": {"zactor.live.net.transport": "INTRODUCED_S STRANGERS_MAX"},
     "zactor.live.host": {"zactor.storage.statefolder": "STATE_FORMAT STATE_NOTE StateNote"},
+    "zactor.live.net.unixpath": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
+    "zactor.live.orphans": {"zactor.system.processes": "Pidfd is_marked"},
+    "zactor.live.process": {"zactor.system.own_process": "die_with_parent"},
+    "zactor.storage.atomic": {"zactor.system.files": "sync_all=sync_tree"},
     "zactor.live.sockets": {
         "zactor.live.net.tcp": "DRAIN_FRAMES BORROWED_BYTES SHUT_OUT OUTCASTS_MAX"
         " SOCKETS_MAX HANDSHAKE_MS NOBLOCK Socket",

@@ -2,7 +2,8 @@
 
 A file may print, set variables, start threads and programs, and open ports when it is imported. `apart` first tries the
 work here, since the kinds that ship with zactor do none of this. When the registry is about to import other code, the
-work is given up, and begun again in a fork. Only its result or its error comes back, as JSON.
+work is given up, and begun again in a fork, or on macOS in a new Python. Only its result or its error comes back, as
+JSON.
 """
 
 from __future__ import annotations
@@ -19,11 +20,16 @@ import threading
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, NoReturn, TypeVar, get_type_hints
 
 import msgspec
 
 from zactor.errors import Refused, UserError, ZactorError
+from zactor.system.files import open_handles
+from zactor.system.processes import ChildProcess
+from zactor.system.sockets import leave_the_network
+from zactor.system.support import CAN_FORK, IS_LINUX
 from zactor.values.text import readable
 from zactor.values.words import encode
 
@@ -41,6 +47,14 @@ _lacked_port = False
 
 _NO_PORT = re.compile("address already in use|failed to bind", re.IGNORECASE)
 """What libraries say of a port that is taken: the words of the system, and those of gRPC."""
+
+_SPAWNED = """
+import pickle, sys
+sys.path[:] = pickle.load(sys.stdin.buffer)
+from zactor.plugins.apart import _work
+_work(*pickle.load(sys.stdin.buffer), is_offline=False)
+"""
+"""The program of a throwaway process that is no fork."""
 
 
 class ForeignCode(BaseException):
@@ -64,16 +78,17 @@ def apart(function: Callable[..., T], *arguments: Any) -> T:
 
     The function may be called twice, so it must change nothing before its first import. Its result must fit its return
     annotation as JSON. What it prints is discarded. Its errors come back as `UserError`, `Refused` or `ZactorError`.
+    For macOS, function and arguments must be picklable, and must need no state of this process.
     """
     if _is_throwaway:
         return function(*arguments)
     with contextlib.suppress(ForeignCode), only_shipped():
         return function(*arguments)
-    outcome = _in_a_fork(lambda: function(*arguments), is_offline=False)
-    if outcome.lacked_port:
+    outcome = _in_a_child(partial(function, *arguments), is_offline=False)
+    if outcome.lacked_port and IS_LINUX:
         # A library in C has opened a port that the running node holds. In an empty network all ports are free.
         with contextlib.suppress(UserError):
-            outcome = _in_a_fork(lambda: function(*arguments), is_offline=True)
+            outcome = _in_a_child(partial(function, *arguments), is_offline=True)
     if outcome.error:
         raise _ERRORS[outcome.error](outcome.text)
     result: T = msgspec.json.decode(outcome.result, type=get_type_hints(function)["return"])
@@ -175,8 +190,8 @@ def _free_ports() -> Iterator[None]:
         socket.socket.bind = bind  # type: ignore[method-assign]
 
 
-def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
-    """Do the work in a fork, and end it with all that it has started. Raises `UserError` if it gives no outcome."""
+def _in_a_child(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
+    """Do the work in a child, and end it with all that it has started. Raises `UserError` if it gives no outcome."""
     _flush()
     if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:  # inherited; the system would then reap the child at once
         with contextlib.suppress(ValueError):  # this is not the main thread
@@ -185,22 +200,23 @@ def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     # Python drops a KeyboardInterrupt that comes in the hooks of a fork. So Ctrl-C waits until the child can be ended.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
-        child = os.fork()
+        pid = os.fork() if CAN_FORK else _spawn(work, outcome_end, printed_end, alive_end)
     except OSError as problem:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         raise UserError(f"no process can be started to import the kinds: {problem.strerror}") from None
-    for handle in (outcome, printed, alive) if child == 0 else (outcome_end, printed_end, alive_end):
+    for handle in (outcome, printed, alive) if pid == 0 else (outcome_end, printed_end, alive_end):
         os.close(handle)
-    if child == 0:
+    if pid == 0:
         _work(work, outcome_end, printed_end, alive_end, is_offline=is_offline)
+    child = ChildProcess(pid)
     try:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         line, last_words = _receive(child, outcome, printed)
     finally:
-        for kill in (os.kill, os.killpg):  # it is not reaped yet, so the number is still its own
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                kill(child, signal.SIGKILL)
-        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        child.signal(signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(pid, signal.SIGKILL)
+        code = child.reap()
         for handle in (outcome, printed, alive):
             os.close(handle)
     if not line.endswith(b"\n"):
@@ -210,21 +226,39 @@ def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     return msgspec.json.decode(line, type=_Outcome)
 
 
-def _receive(child: int, outcome: int, printed: int) -> tuple[bytes, bytes]:
+def _spawn(work: Callable[[], object], outcome: int, printed: int, alive: int) -> int:
+    """Start a new Python that gets what a fork would have: the work, the path of imports, and open files."""
+    import pickle
+    import subprocess
+
+    order = pickle.dumps(sys.path) + pickle.dumps((work, outcome, printed, alive))
+    inherited = [outcome, printed, alive]
+    for handle in open_handles():  # such as that of `--set token=@<(pass shop)`
+        with contextlib.suppress(OSError):
+            if handle > 2 and os.get_inheritable(handle):
+                inherited.append(handle)
+    command = [sys.executable, "-P", "-c", _SPAWNED]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=printed, stderr=printed, pass_fds=inherited)  # noqa: S603
+    process.returncode = 0  # else `Popen` would wait for it, too
+    assert process.stdin is not None
+    with contextlib.suppress(BrokenPipeError), process.stdin:  # its output says why it has ended
+        process.stdin.write(order)
+    return process.pid
+
+
+def _receive(child: ChildProcess, outcome: int, printed: int) -> tuple[bytes, bytes]:
     """Return the line with the outcome of a throwaway process, as far as it came, and the end of its output."""
     line, last_words = bytearray(), b""
     pipes = select.poll()
     for handle in (outcome, printed):
         pipes.register(handle, select.POLLIN)
-    is_open = {outcome, printed}
     while not line.endswith(b"\n"):
-        has_ended = _has_ended(child) if hasattr(os, "waitid") else not is_open
+        has_ended = child.has_ended()
         ready = [handle for handle, _ in pipes.poll(0 if has_ended else LOOK_S * 1000)]
         for handle in ready:
             part = os.read(handle, 1 << 20)
             if not part:
                 pipes.unregister(handle)
-                is_open.remove(handle)
             elif handle == outcome:
                 line += part
             else:
@@ -232,10 +266,6 @@ def _receive(child: int, outcome: int, printed: int) -> tuple[bytes, bytes]:
         if has_ended and outcome not in ready:
             break
     return bytes(line), last_words
-
-
-def _has_ended(child: int) -> bool:
-    return os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
 def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *, is_offline: bool) -> NoReturn:
@@ -249,7 +279,7 @@ def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *,
         for stream in (1, 2):
             os.dup2(printed, stream)
         if is_offline:
-            _leave_the_network()
+            leave_the_network()
         threading.Thread(target=_end_with_parent, args=(alive,), daemon=True).start()
         with _free_ports(), open(outcome, "wb") as pipe:
             pipe.write(msgspec.json.encode(_outcome_of(work)) + b"\n")
@@ -271,22 +301,3 @@ def _end_with_parent(alive: int) -> None:
     with contextlib.suppress(OSError):  # the imported code has closed the pipe
         os.read(alive, 1)
         os.killpg(0, signal.SIGKILL)
-
-
-def _leave_the_network() -> None:
-    """Enter a network of this process's own, which has only a loopback device. Raises where that is not allowed."""
-    import ctypes
-    import fcntl
-    import struct
-
-    new_user, new_network, set_flags, is_up = 0x10000000, 0x40000000, 0x8914, 1  # sched.h, sockios.h, if.h
-    user, group = os.geteuid(), os.getegid()
-    unshare = ctypes.CDLL(None, use_errno=True).unshare
-    if unshare(new_network) != 0:
-        if unshare(new_user | new_network) != 0:
-            raise OSError(ctypes.get_errno(), "this system gives no process a network of its own")
-        for name, text in (("uid_map", f"{user} {user} 1"), ("setgroups", "deny"), ("gid_map", f"{group} {group} 1")):
-            with open(f"/proc/self/{name}", "w") as file:
-                file.write(text)
-    with socket.socket() as device:
-        fcntl.ioctl(device, set_flags, struct.pack("16sH22x", b"lo", is_up))

@@ -55,7 +55,7 @@ static inline uint64_t big(Reader *reader, unsigned size)
     const uint8_t *bytes = take(reader, size);
     uint64_t value = 0;
     if (bytes && size == 8)
-        return memcpy(&value, bytes, 8), be64toh(value);
+        return memcpy(&value, bytes, 8), big_endian(value);
     while (bytes && size--)
         value = value << 8 | *bytes++;
     return value;
@@ -129,8 +129,10 @@ static void grow(Scan *scan, Table *table, size_t room)
     table->bytes = PyByteArray_Resize(table->array, table->room = room) ? NULL : PyByteArray_AS_STRING(table->array);
     PyGILState_Release(state);
     got(scan, table->bytes);
+#ifdef MADV_HUGEPAGE
     if (room >> 22) /* else the faults of new pages take longer than the scan */
         madvise((void *)((uintptr_t)table->bytes & ~(uintptr_t)4095), room + 1, MADV_HUGEPAGE);
+#endif
 }
 
 static inline uint64_t add(Scan *scan, Table *table, const void *row, size_t size)

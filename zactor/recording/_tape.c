@@ -6,8 +6,13 @@
 
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
-#include <endian.h>
 #include <structmember.h>
+
+#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__ /* macOS has no <endian.h> */
+#define big_endian(number) (number)
+#else
+#define big_endian(number) __builtin_bswap64(number)
+#endif
 
 #define HEADER 8 /* checksum and size, 4 bytes each; as many zeros stand behind the last record */
 #define RECORD_BYTES 32768 /* of a record that is encoded here; others are few */
@@ -81,7 +86,7 @@ static int put_number(Record *record, uint8_t kind, uint64_t number, unsigned si
 {
     if (record->size + size >= RECORD_BYTES)
         return -1;
-    number = htobe64(number << (64 - 8 * size) % 64);
+    number = big_endian(number << (64 - 8 * size) % 64);
     record->bytes[record->size] = kind;
     memcpy(record->bytes + record->size + 1, &number, 8);
     record->size += 1 + size;

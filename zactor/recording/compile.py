@@ -22,7 +22,10 @@ SOURCE = Path(__file__).with_name("_tape.c")
 NAMES = ("_tape", "_scan")
 """The modules. The second includes the source of the first, so the same trial fits both."""
 
-FLAGS = ("-std=gnu11", "-O2", "-fPIC", "-shared")
+FLAGS: tuple[str, ...] = ("-std=gnu11", "-O2", "-fPIC", "-shared")
+
+if sys.platform == "darwin":  # its linker must be told that the functions of Python are found at the import
+    FLAGS += ("-undefined", "dynamic_lookup")
 
 COMPILE_S = 60
 

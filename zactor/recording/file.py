@@ -13,8 +13,6 @@ from __future__ import annotations
 
 import bisect
 import contextlib
-import ctypes
-import errno
 import fcntl
 import mmap
 import os
@@ -33,6 +31,7 @@ from zactor.errors import DiskFull, UserError
 from zactor.message import encode
 from zactor.recording.tape import END, HEADER, new_tape
 from zactor.recording.values import Payload, decode_entries
+from zactor.system.files import allocate, populate, populates_once
 from zactor.values.secret import blanked, has_secret
 
 FORMAT = 2
@@ -82,12 +81,6 @@ HEAD_BYTES = 1 << 20
 
 PREPARE_BYTES = 256 << 10
 """Bytes of a segment that are made ready for writing at a time."""
-
-_MADV_POPULATE_WRITE = 23  # asm-generic/mman-common.h; Python has no name for it
-
-_IN_PLACE = (0xEF53, 0x58465342, 0x01021994)
-"""Ext4, XFS and tmpfs, by linux/magic.h: a page that was written once has its place. Others, as btrfs, may write each
-change to a new place, for which the disk may have no room."""
 
 _START = struct.Struct("<8sQQI")
 _RECORD = re.compile(rb"(?=.{8}[\x91-\x9f\xdc])", re.DOTALL)
@@ -181,7 +174,7 @@ class Mapped:
         self.keep = self._tape.keep
         self._ready = 0  # bytes of the segment whose pages can be written without a fault
         self._handle = _create(path)
-        self._in_place = _file_system(self._handle) in _IN_PLACE
+        self._in_place = populates_once(self._handle)
 
     def append(self, payload: bytes, frame: bytes = b"") -> None:
         """Keep a record that is encoded. Raises `DiskFull` when there is no room for the next segment."""
@@ -252,7 +245,7 @@ class Mapped:
         if free < FREE_BYTES_MIN + self.segment_bytes:
             raise DiskFull(f"{free >> 20} MiB are left on the disk")
         try:
-            os.posix_fallocate(self._handle, offset, self.segment_bytes)
+            allocate(self._handle, offset, self.segment_bytes)
         except OSError as error:
             raise DiskFull(f"{error.strerror}") from error
         place = mmap.mmap(self._handle, self.segment_bytes, offset=offset)
@@ -295,20 +288,12 @@ def is_being_written(path: Path) -> bool:
         return False
 
 
-def _file_system(handle: int) -> int:
-    """The number of the file system of a file: `f_type` of statfs(2), which Python does not show."""
-    about = (ctypes.c_long * 32)()  # struct statfs begins with it, and is smaller
-    ctypes.CDLL(None).fstatfs(handle, about)
-    return about[0] & 0xFFFFFFFF
-
-
 def _populate(place: mmap.mmap, start: int, end: int) -> None:
     """Have pages ready to be written. Raises `DiskFull` where to write them would be a signal."""
     try:
-        place.madvise(_MADV_POPULATE_WRITE, start, end - start)
+        populate(place, start, end)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # older than Linux 5.14
-            raise DiskFull("the file system has no free space to write a page again") from error
+        raise DiskFull("the file system has no free space to write a page again") from error
 
 
 class NothingRecorded(UserError):

@@ -11,6 +11,8 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
+from zactor.system.files import is_descriptor, sync_file
+
 
 def write_whole(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o666) -> None:
     """Write a file so that readers see the old one or the new one. Raises OSError.
@@ -64,7 +66,7 @@ def is_no_file(path: Path) -> bool:
     except OSError:
         return False
     if stat.S_ISREG(mode):
-        return path.is_symlink() and path.parent.resolve().parts[1:2] in (("dev",), ("proc",))
+        return is_descriptor(path)
     return not stat.S_ISDIR(mode)
 
 
@@ -80,26 +82,10 @@ def make_folders(path: Path) -> None:
         sync(each.parent)
 
 
-def sync_all(path: Path) -> None:
-    """Wait until all that was written to the file system of a path is on the disk. Raises OSError.
-
-    For many files that takes a small part of the time that `sync` of each would take.
-    """
-    import ctypes
-
-    handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        if ctypes.CDLL(None, use_errno=True).syncfs(handle):
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(path))
-    finally:
-        os.close(handle)
-
-
 def sync(path: Path) -> None:
     """Wait until a file, or the names in a folder, are on the disk. Raises OSError."""
     handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        os.fsync(handle)
+        sync_file(handle)
     finally:
         os.close(handle)

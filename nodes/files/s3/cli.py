@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import sys
 from pathlib import Path
@@ -14,6 +13,8 @@ import typer
 from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, to_json
 from zactor.errors import UserError
 from zactor.storage.atomic import is_no_file
+from zactor.system.files import file_in_memory
+from zactor.system.support import require_linux
 from zactor.units import format_size
 from zactor.values.secret import Secret
 from zactor.values.text import decode_text
@@ -110,6 +111,5 @@ def _read_pipes(keys: Path | None, *pems: Path | None) -> dict[Path | None, str]
 
 def _in_memory(text: str) -> Path:
     """Return the path of a file with this text that is on no disk. OpenSSL takes certificates only from files."""
-    descriptor = os.memfd_create("zactor-pem")
-    os.write(descriptor, text.encode())
-    return Path(f"/proc/self/fd/{descriptor}")
+    require_linux("a certificate or private key from a pipe", "give it as a file")
+    return file_in_memory(text.encode())

@@ -11,7 +11,6 @@ import importlib.metadata
 import mmap
 import os
 import platform
-import re
 import resource
 import shutil
 import sys
@@ -35,6 +34,9 @@ from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.recording.file import RING_BYTES
 from zactor.recording.tape import not_compiled
+from zactor.system.files import file_system_name
+from zactor.system.machine import clock_sources
+from zactor.system.processes import own_processes
 from zactor.units import format_size
 
 app = typer.Typer()
@@ -205,7 +207,7 @@ def _open_files(_folder: Path) -> Iterator[Finding]:
 
 def _disk(folder: Path) -> Iterator[Finding]:
     free = shutil.disk_usage(folder).free
-    system = _file_system(folder)
+    system = file_system_name(folder)
     said = f"{folder}: {format_size(free)} free"
     elsewhere = "keep topologies elsewhere: --dir DIR or ZACTOR_DIR"
     if not os.access(folder, os.W_OK):
@@ -218,17 +220,6 @@ def _disk(folder: Path) -> Iterator[Finding]:
         yield Finding("disk", "note", text, elsewhere)
     else:
         yield Finding("disk", "ok", said)
-
-
-def _file_system(folder: Path) -> str:
-    """The type of the file system of a folder; nothing where the system does not tell."""
-    try:
-        lines = Path("/proc/self/mounts").read_text().splitlines()
-    except OSError:
-        return ""
-    mounts = [line.split(" ") for line in lines]
-    above = [mount for mount in mounts if folder.resolve().is_relative_to(re.sub(r"\\040", " ", mount[1]))]
-    return max(above, key=lambda mount: len(mount[1]))[2] if above else ""  # the last of those on one another
 
 
 def _recordings(folder: Path) -> Iterator[Finding]:
@@ -253,7 +244,7 @@ def _clock(_folder: Path) -> Iterator[Finding]:
     began_ns = time.perf_counter_ns()
     seen = [time.monotonic_ns() for _ in range(CLOCK_READS)]
     cost_ns = (time.perf_counter_ns() - began_ns) // CLOCK_READS
-    source = _read(Path("/sys/devices/system/clocksource/clocksource0/current_clocksource"))
+    source, known = clock_sources()
     said = f"{cost_ns} ns to read it" + (f", {source}" if source else "")
     if seen != sorted(seen):
         yield Finding("clock", "wrong", f"{said}; it goes back", "choose another clock source in the kernel")
@@ -261,7 +252,6 @@ def _clock(_folder: Path) -> Iterator[Finding]:
         text = f"{said}; it says that it is {time.strftime('%Y-%m-%d')}"
         yield Finding("clock", "wrong", text, "set the date, for instance with: timedatectl set-ntp true")
     elif cost_ns > CLOCK_NS_MAX:
-        known = _read(Path("/sys/devices/system/clocksource/clocksource0/available_clocksource"))
         mend = f"choose a faster clock source of {known}" if known else "let the virtual machine have its host's clock"
         yield Finding("clock", "note", f"{said}: each turn reads it, and is that much slower", mend)
     else:
@@ -300,25 +290,20 @@ def _dead_sockets() -> Iterator[Finding]:
 
 def _orphans() -> list[Finding]:
     """Processes whose parent is not their launcher. In a container the same numbers mean others: it is left out."""
-    found = []
-    for entry in Path("/proc").glob("[0-9]*"):
-        words = _read(entry / "cmdline").rstrip("\0 ").split("\0")
-        if "zactor.live.main" not in words[:-2] or not _shares_numbers(entry):
-            continue
-        process, parent = words[words.index("zactor.live.main") + 1 :][:2]
-        status = dict(line.split(":\t", 1) for line in _read(entry / "status").splitlines() if ":\t" in line)
-        if status.get("PPid") not in (parent, None) and status.get("Uid", "").split("\t")[0] == str(os.getuid()):
-            text = f"process {process} (pid {entry.name}) has outlived its launcher (pid {parent})"
-            found.append(Finding("left behind", "wrong", text, f"kill -9 {entry.name}"))
-    return found
-
-
-def _shares_numbers(process: Path) -> bool:
-    """Whether the numbers that a process knows are those that are known here."""
     try:
-        return os.readlink(process / "ns/pid") == os.readlink("/proc/self/ns/pid")
-    except OSError:  # it has ended, or is none of ours
-        return False
+        listed = own_processes()
+    except OSError as problem:
+        text = f"processes cannot be listed, so subprocesses may outlive their nodes: {problem.strerror}"
+        return [Finding("left behind", "note", text, "run zactor outside of this sandbox")]
+    found = []
+    for pid, parent, words in listed:
+        if "zactor.live.main" not in words[:-2]:
+            continue
+        process, launcher, *_ = words[words.index("zactor.live.main") + 1 :]
+        if parent and launcher.isdigit() and parent != int(launcher):
+            text = f"process {process} (pid {pid}) has outlived its launcher (pid {launcher})"
+            found.append(Finding("left behind", "wrong", text, f"kill -9 {pid}"))
+    return found
 
 
 # --- what can be put into a topology

@@ -39,13 +39,13 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
 from zactor.home.folders import command_name, make_folder
-from zactor.live.process import die_with_parent
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle, is_bundle, read_bundle
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import shrink
 from zactor.sim.world import Log
+from zactor.system.own_process import die_with_parent
 from zactor.topology.environment import shared
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology

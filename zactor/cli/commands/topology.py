@@ -45,6 +45,7 @@ from zactor.cli.common import (
 from zactor.errors import UserError
 from zactor.home.discovery import running
 from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name
+from zactor.system.support import CAN_FORK
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
@@ -117,14 +118,13 @@ def up(
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
     is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
-    given = given_file(file, set_ or ()) if is_piped else None  # before a detached launcher gives up standard input
-    apart = part() if detach and not dry_run else None
+    apart = part(reads_input=is_piped) if detach and not dry_run else None
     if isinstance(apart, int):
         raise typer.Exit(apart)
     # It gets ready while the topology is read.
-    prepared = None if dry_run or inline else ForkServer.forked()
+    prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
-        topology = with_notices_said((given or given_file(file, set_ or ())).load(inline=inline))
+        topology = with_notices_said(given_file(file, set_ or ()).load(inline=inline))
     _check_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)

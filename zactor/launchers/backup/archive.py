@@ -24,8 +24,9 @@ from zactor.errors import UserError
 from zactor.home.folders import UNFINISHED, Home, make_folder
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.live.statenote import read_note
-from zactor.storage.atomic import sync, sync_all
+from zactor.storage.atomic import sync
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
+from zactor.system.files import sync_file, sync_tree
 from zactor.topology.model import Topology
 from zactor.version import VERSION
 
@@ -105,10 +106,10 @@ class SaveWriter:
 
     def finish(self) -> SaveTrailer:
         """Write the last line, after everything else is on the disk."""
-        sync_all(self._folder)
+        sync_tree(self._folder)
         end = SaveTrailer(self._files, self._bytes, crc32c((self._folder / ABOUT).read_bytes()))
         self._line(end)
-        os.fsync(self._about.fileno())
+        sync_file(self._about.fileno())
         return end
 
     def _line(self, value: Any) -> None:
@@ -252,7 +253,7 @@ class Replacement:
         """Replace the state. `is_part`: other hosts have theirs, and it cannot be used until `done` is called."""
         if is_part:
             (self._part / UNFINISHED).touch()
-        sync_all(self._part)
+        sync_tree(self._part)
         self._part.rename(self._home.restored)
         sync(self._home.folder)
         self._home.settle()

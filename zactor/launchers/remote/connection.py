@@ -26,7 +26,7 @@ from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
 from zactor.launchers.remote.ssh import FIRST as FIRST
 from zactor.launchers.remote.ssh import SSH as SSH
 from zactor.launchers.remote.stream import Garbled, ReliableStream
-from zactor.live.net.unixpath import reachable
+from zactor.system.sockets import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode
 

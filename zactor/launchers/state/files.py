@@ -28,10 +28,11 @@ from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
 from zactor.live.statenote import leave_setback, prepare_folder, read_note
 from zactor.message import encode
-from zactor.storage.atomic import make_folders, sync, sync_all, write_whole
+from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import DURABLE, STATE_NOTE, StateNote
 from zactor.storage.statefolder import note_for as note_for
+from zactor.system.files import sync_tree
 
 MOVING, ARRIVING, LEAVING = "@renaming", "@arriving", "@leaving"
 """Folders in the state for a node's files while it is renamed, comes from another place, or is removed."""
@@ -221,7 +222,7 @@ class StateFiles:
         _remove(part)
         make_folders(part)
         write_imported(part, homefiles.read_states(self._state, {name: home})[name])
-        sync_all(part)
+        sync_tree(part)
         self._give(part, note)
         homefiles.write_home(self._state, {}, (name,))
 
@@ -280,7 +281,7 @@ class StateFiles:
         if durable:
             part.rmdir()
             return self._receive_durable(durable)
-        sync_all(part)
+        sync_tree(part)
         self._give(part, note)
         return {note.node: FoundState(note.node)}
 

@@ -1,7 +1,7 @@
 """The transport between processes of one computer: Unix sockets that speak ZMTP, and that the event loop reads itself.
 
 To others the inbox is a ROUTER and each lane a DEALER, as by tcp. No thread is in between, so an ask costs each side
-four system calls instead of 30. All connections are in one epoll, which the loop watches. So the kernel runs once for
+four system calls instead of 30. All connections are in one poller, which the loop watches. So the kernel runs once for
 all frames that came together, and one sync of a journal serves many clients.
 """
 
@@ -10,10 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import select
 import socket
-import struct
-import sys
 import time
 from abc import ABC, abstractmethod
 from collections import deque
@@ -26,7 +23,8 @@ from zactor.kernel.formats.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses, transport, zmtp
 from zactor.live.net.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
 from zactor.live.net.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
-from zactor.live.net.unixpath import reachable
+from zactor.system.polling import HUP, IN, OUT, Poller
+from zactor.system.sockets import QUIET, peer_pid, reachable
 
 SCHEME = "ipc://"
 
@@ -45,9 +43,6 @@ PIECES_MAX = 1024
 ACCEPTS_MAX = 64
 """Connections that are accepted before the others are read again."""
 
-IN, OUT, HUP = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP
-QUIET = int(socket.MSG_NOSIGNAL)
-
 
 class UnixConnection(ABC):
     """One Unix socket, with the messages that the system has not taken yet. `source` is its name for the kernel."""
@@ -64,10 +59,10 @@ class UnixConnection(ABC):
         self._timer: asyncio.TimerHandle | None = None
 
     def _begin(self, connected: socket.socket, kind: bytes, identity: bytes = b"") -> None:
-        connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
         self._socket, self._decoder = connected, zmtp.Decoder(kind, SOCKET_SIZE_MAX, PARTS_MAX + 2)
         self._ipc.watch(connected, self._on_events)
         with contextlib.suppress(OSError):  # reading shows its end
+            connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)  # macOS fails it after the end
             connected.send(zmtp.opening(kind, identity), QUIET)
 
     # --- out
@@ -113,7 +108,7 @@ class UnixConnection(ABC):
                 self._socket.shutdown(socket.SHUT_RDWR)
         if self._is_stuck != bool(unsent):
             self._is_stuck = bool(unsent)
-            self._ipc.epoll.modify(self._socket, IN | OUT if unsent else IN)
+            self._ipc.poller.modify(self._socket, IN | OUT if unsent else IN)
         if self._is_closed and not unsent:
             self.close(0)
 
@@ -165,8 +160,7 @@ class UnixConnection(ABC):
     def shut(self, reason: str, detail: str) -> None:
         """End the connection of an unauthenticated peer, and count it."""
         if self._socket is not None:
-            pid, _, _ = struct.unpack("3i", self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-            self._ipc.owner.note_rejection(f"pid {pid}", reason, detail)
+            self._ipc.owner.note_rejection(f"pid {peer_pid(self._socket)}", reason, detail)
             self._end()
 
     def _hang_up(self) -> None:
@@ -204,7 +198,7 @@ class Dialled(UnixConnection):
         self._timer = made = None
         try:
             made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            made.setblocking(False)  # a socket of gevent overlooks SOCK_NONBLOCK
+            made.setblocking(False)
             made.connect(reachable(self._path))
         except OSError:  # nobody listens, too many wait, or no file is left here
             if made is not None:
@@ -276,21 +270,13 @@ class InboundConnection(UnixConnection):
         self.close(0)
 
 
-def _new_epoll() -> select.epoll:
-    """Return an epoll, also where gevent has removed that class: a client runs in a real thread, and may use it."""
-    if hasattr(select, "epoll"):
-        return select.epoll()
-    epoll: select.epoll = sys.modules["gevent.monkey"].get_original("select", "epoll")()
-    return epoll
-
-
 class Ipc:
     """All Unix sockets of a process: see `Transport`."""
 
     def __init__(self, owner: Owner) -> None:
         self.owner = owner
         self.loop = asyncio.get_running_loop()
-        self.epoll = _new_epoll()
+        self.poller = Poller(partial(owner.take_in, self._drain))
         self.connections: set[UnixConnection] = set()
         self.unauthenticated: dict[
             InboundConnection, int
@@ -301,10 +287,9 @@ class Ipc:
         self._looks = 0
         self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
         self._files_max, self._pid = raise_limit(), os.getpid()
-        self.loop.add_reader(self.epoll.fileno(), owner.take_in, self._drain)
 
     def _drain(self, wait_s: float = 0) -> None:
-        for descriptor, events in self.epoll.poll(wait_s):
+        for descriptor, events in self.poller.poll(wait_s):
             handler = self._handlers.get(descriptor)
             if handler is not None:
                 handler(events)
@@ -319,13 +304,13 @@ class Ipc:
     def watch(self, watched: socket.socket, handler: Callable[[int], None]) -> None:
         """Call a function with the events of a socket, until `release`."""
         self._handlers[watched.fileno()] = handler
-        self.epoll.register(watched, IN)
+        self.poller.register(watched, IN)
 
     def release(self, watched: socket.socket) -> None:
         """Stop watching a socket, and close it."""
         del self._handlers[watched.fileno()]
-        if os.getpid() == self._pid:  # a fork shares the epoll with its parent
-            self.epoll.unregister(watched)
+        if os.getpid() == self._pid:  # a fork shares the poller with its parent
+            self.poller.unregister(watched)
         watched.close()
 
     def dial(self, address: str, identity: bytes, to: ConnectionRoute) -> Dialled:
@@ -337,7 +322,8 @@ class Ipc:
     def bind(self, address: str) -> tuple[str, str]:
         """Listen at an address. Return it for small messages and for bulk. Raises OSError."""
         path = Path(address.removeprefix(SCHEME))
-        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        listener.setblocking(False)
         try:
             path.unlink(missing_ok=True)  # left by a process that was killed
             listener.bind(reachable(path))
@@ -365,13 +351,13 @@ class Ipc:
             self._later(transport.LOOK_S, self._look)
         else:
             return
-        self.epoll.modify(listener, 0)
+        self.poller.modify(listener, 0)
         self._later(CLOSED_S, self._accept_again)
 
     def _accept_again(self) -> None:
         del self._timers[self._accept_again]
         for listener in self._listeners:
-            self.epoll.modify(listener, IN)
+            self.poller.modify(listener, IN)
 
     def _look(self) -> None:
         """Close connections that were silent for too long. Time in which a handler here was busy does not count."""
@@ -393,7 +379,6 @@ class Ipc:
 
     def close(self) -> None:
         """Let the last messages be sent, for at most `LINGER_MS`, and free everything."""
-        self.loop.remove_reader(self.epoll.fileno())
         for timer in self._timers.values():
             timer.cancel()
         for listener, path in self._listeners.items():
@@ -406,4 +391,4 @@ class Ipc:
             self._drain(left_s)
         for connection in list(self.connections):
             connection.close(0)
-        self.epoll.close()
+        self.poller.close()

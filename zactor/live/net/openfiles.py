@@ -11,16 +11,18 @@ import contextlib
 import functools
 import os
 import resource
-import select
 import socket
 import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from zactor.system.files import OPEN_FILES_MAX, open_count
+from zactor.system.polling import arrivals
+
 PLENTY = 16_384
 """A limit that the largest number of clients and processes does not reach, so that no check is needed."""
 
-ENOUGH = 65_536
+ENOUGH = min(65_536, OPEN_FILES_MAX)
 """The most to which a process raises its limit, though containers often allow a billion. Some programs that it starts
 first close each possible descriptor."""
 
@@ -60,7 +62,7 @@ def raise_limit() -> int:
 
 def count() -> int:
     """Return the number of files that this process has open."""
-    return os.stat("/proc/self/fd").st_size or len(os.listdir("/proc/self/fd"))  # the size says it since Linux 6.2
+    return open_count()
 
 
 def listen(path: str) -> socket.socket:
@@ -97,14 +99,14 @@ class AcceptLimiter(threading.Thread):
     def run(self) -> None:
         """Hide and show the sockets, until `close` is called."""
         is_open = True
-        with select.epoll() as events:
-            events.register(self._waking, select.EPOLLIN)
-            for each in self._sockets.values():
-                events.register(each, select.EPOLLIN | select.EPOLLET)
-            while self._waking not in dict(events.poll(None if is_open else CLOSED_S)):
-                if self._is_full() == is_open:
-                    is_open = not is_open
-                    self._move(is_open)
+
+        def wait_s() -> float | None:
+            return None if is_open else CLOSED_S
+
+        for _ in arrivals(self._sockets.values(), self._waking, wait_s):
+            if self._is_full() == is_open:
+                is_open = not is_open
+                self._move(is_open)
         self._move(True)
 
     def _move(self, is_open: bool) -> None:

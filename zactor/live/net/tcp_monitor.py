@@ -8,7 +8,6 @@ ever.
 
 from __future__ import annotations
 
-import array
 import asyncio
 import contextlib
 import os
@@ -23,6 +22,7 @@ from zmq.backend import Socket as _Bare
 from zactor.live.net import addresses, transport
 from zactor.live.net.handshakes import FAILED, explain
 from zactor.live.net.transport import LOOK_S, REFUSED_MAX, UNKNOWN_BYTES_MAX
+from zactor.system.sockets import drop_input, tcp_counters
 
 BEHIND_S = 30.0
 """Replaces `INTRODUCED_S` while the inbox has unread messages: one of them may introduce the connection."""
@@ -41,11 +41,6 @@ Bare: Any = _Bare  # without pyzmq's Python layer, which would slow down the hot
 EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
 
 _event = struct.Struct("=hi")
-_tcp_info = struct.Struct("128xQ")  # linux/tcp.h: tcpi_bytes_received
-
-SO_ATTACH_FILTER = 26
-_DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
-_DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
 
 
 class Monitor:
@@ -90,9 +85,7 @@ def _end_input(connection: socket.socket) -> None:
     Else the peer connects again before that queue is read. ROUTER_HANDOVER then ends the queue, and libzmq 4.3.5 waits
     for room in it for ever, with the descriptor open.
     """
-    try:
-        connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, _DROP_ALL)
-    except OSError:  # the system allows no filter
+    if not drop_input(connection):
         _end(connection)
         return
     # Close with a reset: the filter would drop the ACK of a FIN.
@@ -180,12 +173,7 @@ class TcpMonitor:
         with contextlib.suppress(OSError):
             # This runs for hundreds of connections, ten times a second. `_ours` costs four times as much, and is called
             # only for those that send too much.
-            connection = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
-            try:
-                about = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _tcp_info.size)
-            finally:
-                connection.detach()
-            count = int(_tcp_info.unpack(about)[0])
+            count = tcp_counters(descriptor).received_bytes
             if count > UNKNOWN_BYTES_MAX:
                 self._ours(descriptor).close()
             return count

@@ -1,0 +1,39 @@
+"""Calls functions of the C library for which Python has no name."""
+
+from __future__ import annotations
+
+import errno
+import functools
+import os
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import ctypes
+
+
+def call(name: str, *arguments: int | bytes | bytearray) -> int:
+    """Call a function, which may write into a `bytearray`. Raises OSError if the function fails or is missing."""
+    import ctypes  # most commands do without it
+
+    function = getattr(_library(), name, None)
+    if function is None:
+        raise OSError(errno.ENOSYS, f"this system has no {name}")
+    values: list[object] = []
+    for each in arguments:
+        if isinstance(each, int):
+            values.append(ctypes.c_long(each))
+        elif isinstance(each, bytearray):
+            values.append((ctypes.c_char * len(each)).from_buffer(each))
+        else:
+            values.append(each)
+    answer: int = function(*values)
+    if answer < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return answer
+
+
+@functools.cache
+def _library() -> ctypes.CDLL:
+    import ctypes
+
+    return ctypes.CDLL(None, use_errno=True)

@@ -1,0 +1,48 @@
+"""The clocks of this computer, and the identity of its present boot."""
+
+from __future__ import annotations
+
+import contextlib
+import struct
+import time
+from functools import partial
+from pathlib import Path
+
+from zactor.system import libc
+from zactor.system.support import IS_LINUX
+
+# `CLOCK_MONOTONIC_RAW` stands still while Linux sleeps, and goes on while macOS sleeps: clock_gettime(3) of each.
+raw_ns = partial(time.clock_gettime_ns, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC_RAW))
+"""Nanoseconds of a clock that no daemon adjusts, and that stands still while the computer sleeps."""
+
+boot_ns = partial(time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC_RAW))
+"""Nanoseconds of a clock that goes on while the computer sleeps."""
+
+
+def boot_id() -> bytes:
+    """Return a text that all processes get until the next boot, and no other computer. Raises OSError."""
+    if IS_LINUX:
+        return Path("/proc/sys/kernel/random/boot_id").read_bytes()
+    value = bytearray(64)  # a UUID as a text has 37 bytes
+    size = bytearray(struct.pack("N", len(value)))
+    libc.call("sysctlbyname", b"kern.bootsessionuuid", value, size, 0, 0)
+    return bytes(value).rstrip(b"\0")
+
+
+def steady_clock_id() -> bytes:
+    """Return a text that changes with the steady clock: at each boot, and in each namespace of time. Raises OSError."""
+    name = boot_id()
+    with contextlib.suppress(OSError):
+        name += Path("/proc/self/timens_offsets").read_bytes()
+    return name
+
+
+def clock_sources() -> tuple[str, str]:
+    """Return the kernel's source of time, and the sources that it could use; "" where the system does not tell."""
+    folder = Path("/sys/devices/system/clocksource/clocksource0")
+    try:
+        current = (folder / "current_clocksource").read_text()
+        available = (folder / "available_clocksource").read_text()
+    except OSError:
+        return "", ""
+    return current.strip(), available.strip()

@@ -1,0 +1,105 @@
+"""Waits for many sockets at once: by epoll(7) on Linux, else by poll(2) beside the event loop's own selector."""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+IN = 0x01
+OUT = 0x04
+HUP = 0x10
+"""Events of a socket: it can be read, it can be written, its peer has gone. Epoll and poll have the same numbers."""
+
+_BETWEEN_ARRIVALS_S = 0.001
+"""Poll reports a connection until another thread has accepted it. This pause gives that thread the time."""
+
+
+def _original(name: str) -> Any:
+    """Return a name of `select`, also where gevent has removed or replaced it: a client runs in a real thread."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(select, name) if monkey is None else monkey.get_original("select", name)
+
+
+if sys.platform == "linux":
+
+    class Poller:
+        """A set of sockets. The running loop calls `on_ready` while one of them has events, and `poll` says which."""
+
+        def __init__(self, on_ready: Callable[[], object]) -> None:
+            self._loop = asyncio.get_running_loop()
+            self._epoll: select.epoll = _original("epoll")()
+            # Not wrapped in methods: each message would pay for one more call.
+            self.register = self._epoll.register
+            self.modify = self._epoll.modify
+            self.unregister = self._epoll.unregister
+            self.poll = self._epoll.poll
+            self._loop.add_reader(self._epoll.fileno(), on_ready)
+
+        def close(self) -> None:
+            """Free the set, after its last socket was unregistered."""
+            self._loop.remove_reader(self._epoll.fileno())
+            self._epoll.close()
+
+    def arrivals(listeners: Iterable[socket.socket], end: int, wait_s: Callable[[], float | None]) -> Iterator[None]:
+        """Yield at each new connection, and after `wait_s()` without one, until `end` is readable. Accept none."""
+        with select.epoll() as events:
+            events.register(end, IN)
+            for each in listeners:
+                events.register(each, IN | select.EPOLLET)
+            while end not in dict(events.poll(wait_s())):
+                yield
+
+else:
+
+    class Poller:
+        """A set of sockets. The running loop calls `on_ready` while one of them has events, and `poll` says which."""
+
+        def __init__(self, on_ready: Callable[[], object]) -> None:
+            self._loop = asyncio.get_running_loop()
+            self._on_ready = on_ready
+            self._poll: select.poll = _original("poll")()
+
+        def register(self, watched: socket.socket, events: int) -> None:
+            """Watch a socket for these events, and for no others."""
+            descriptor = watched.fileno()
+            self._poll.register(descriptor, events)
+            if events & IN:
+                self._loop.add_reader(descriptor, self._on_ready)
+            else:
+                self._loop.remove_reader(descriptor)
+            if events & OUT:
+                self._loop.add_writer(descriptor, self._on_ready)
+            else:
+                self._loop.remove_writer(descriptor)
+
+        modify = register
+
+        def unregister(self, watched: socket.socket) -> None:
+            """Stop watching a socket."""
+            self.modify(watched, 0)
+            self._poll.unregister(watched)
+
+        def poll(self, wait_s: float) -> list[tuple[int, int]]:
+            """Return the descriptors that have events, each with its events."""
+            return self._poll.poll(wait_s * 1000)
+
+        def close(self) -> None:
+            """Do nothing: without sockets, the set holds nothing of the system."""
+
+    def arrivals(listeners: Iterable[socket.socket], end: int, wait_s: Callable[[], float | None]) -> Iterator[None]:
+        """Yield while connections wait, and after `wait_s()` without one, until `end` is readable. Accept none."""
+        events = select.poll()
+        events.register(end, IN)
+        for each in listeners:
+            events.register(each, IN)
+        while True:
+            timeout_s = wait_s()
+            if end in dict(events.poll(None if timeout_s is None else timeout_s * 1000)):
+                return
+            yield
+            time.sleep(_BETWEEN_ARRIVALS_S)

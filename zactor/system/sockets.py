@@ -1,0 +1,215 @@
+"""Addresses and peers of Unix sockets, and options and counters of TCP."""
+
+from __future__ import annotations
+
+import array
+import contextlib
+import errno
+import os
+import socket
+import stat
+import struct
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.system import libc
+from zactor.system.support import IS_LINUX, needs_linux
+
+SOCKET_PATH_MAX = 107 if IS_LINUX else 103
+"""The longest path of a socket in bytes: `sun_path` without the zero at its end."""
+
+QUIET = int(getattr(socket, "MSG_NOSIGNAL", 0))
+"""The flag of a send that causes no SIGPIPE. Some builds for macOS lack it; by default Python ignores that signal."""
+
+_SOL_LOCAL = 0  # sys/un.h of macOS
+_LOCAL_PEERPID = 2
+_TCP_KEEPALIVE = 0x10  # netinet/tcp.h of macOS
+_TCP_CONNECTION_INFO = 0x106
+_connection_info = struct.Struct("64xQQ8xQ")  # there: tcpi_txbytes, tcpi_txretransmitbytes, tcpi_rxbytes
+
+_tcp_info = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
+_credentials = struct.Struct("iII")  # struct ucred of unix(7): process, user, group
+
+_SO_ATTACH_FILTER = 26
+_DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
+_DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
+
+_open_folders: dict[str, int] = {}
+
+
+# --- addresses of Unix sockets
+def reachable(path: str | Path) -> str:
+    """Return a path for this socket that is short enough to bind or to connect to, in this process. Raises OSError."""
+    if len(os.fsencode(path)) <= SOCKET_PATH_MAX:
+        return str(path)
+    folder, name = os.path.split(path)
+    if sys.platform == "linux":
+        handle = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        known = _open_folders.get(folder)
+        if known is not None and _is_same(known, handle):
+            os.close(handle)
+        else:  # it stays open, since the caller uses the path later
+            _open_folders[folder] = handle
+        return f"/proc/self/fd/{_open_folders[folder]}/{name}"
+    else:
+        return str(_link_to(os.path.abspath(folder)) / name)
+
+
+def _is_same(known: int, handle: int) -> bool:
+    try:
+        return os.path.samestat(os.fstat(known), os.fstat(handle))
+    except OSError:  # other code has closed it
+        return False
+
+
+def _link_to(folder: str) -> Path:
+    """Return a symbolic link to a folder, which all processes of this user share. The system empties /tmp at a boot."""
+    import hashlib
+
+    link = _short_folder() / hashlib.blake2b(os.fsencode(folder), digest_size=6).hexdigest()
+    with contextlib.suppress(FileExistsError):
+        link.symlink_to(folder)
+    return link
+
+
+def _short_folder() -> Path:
+    """Return a folder that only this user can enter. `$TMPDIR` of macOS would take half of a socket's path."""
+    folder = Path(f"/tmp/zactor.{os.geteuid()}")  # noqa: S108 - its owner and mode are checked
+    folder.mkdir(mode=0o700, exist_ok=True)
+    status = folder.lstat()
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
+        raise PermissionError(errno.EACCES, "it must be a folder of yours alone (mode 0700); remove it", str(folder))
+    return folder
+
+
+def abstract_address(name: str) -> str:
+    """Return the address of a socket that is no file. Raises OSError off Linux."""
+    if not IS_LINUX:
+        raise OSError(errno.EAFNOSUPPORT, needs_linux(f"the abstract socket @{name}", "give it a path"))
+    return f"\0{name}"
+
+
+def private_address(name: str) -> str:
+    """Return the address of a socket for this user's processes. Its server must ask `is_own_user`. Raises OSError."""
+    return abstract_address(name) if IS_LINUX else str(_short_folder() / name)
+
+
+def close_private(listener: socket.socket) -> None:
+    """Close a socket that listens at a `private_address`, and leave no file behind."""
+    if not IS_LINUX:
+        Path(listener.getsockname()).unlink(missing_ok=True)
+    listener.close()
+
+
+# --- peers of Unix sockets
+def is_own_user(connection: socket.socket) -> bool:
+    """Return whether a connection to a `private_address` comes from this user."""
+    if sys.platform == "linux":
+        about = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _credentials.size)
+        _pid, user, _group = _credentials.unpack(about)
+        return bool(user == os.geteuid())
+    else:
+        return True  # no other user can enter the socket's folder
+
+
+def peer_pid(connection: socket.socket) -> int:
+    """Return the process at the other end; 0 if it is in another container, or on macOS has closed its end."""
+    if sys.platform == "linux":
+        about = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _credentials.size)
+        pid, _user, _group = _credentials.unpack(about)
+        return int(pid)
+    else:
+        try:
+            return connection.getsockopt(_SOL_LOCAL, _LOCAL_PEERPID)
+        except OSError:
+            return 0
+
+
+def end_output(connection: socket.socket) -> None:
+    """Tell the peer that no more bytes come. A peer that has gone is no error, though macOS reports one."""
+    try:
+        connection.shutdown(socket.SHUT_WR)
+    except OSError as error:
+        if error.errno != errno.ENOTCONN:
+            raise
+
+
+# --- TCP
+class TcpCounters(NamedTuple):
+    """The bytes that a connection has delivered to the peer's system, and those that it has received."""
+
+    delivered_bytes: int = 0
+    received_bytes: int = 0
+
+
+def tcp_counters(descriptor: int) -> TcpCounters:
+    """Return the counters of a connection, which may belong to libzmq; zeros if the connection has ended."""
+    try:
+        connection = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)  # the family does not matter
+    except OSError:
+        return TcpCounters()
+    try:
+        return counters_of(connection)
+    finally:
+        connection.detach()
+
+
+def counters_of(connection: socket.socket) -> TcpCounters:
+    """Return the counters of a connection; zeros if the connection has ended."""
+    try:
+        if sys.platform == "linux":
+            about = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _tcp_info.size)
+            return TcpCounters(*_tcp_info.unpack(about))
+        else:
+            about = connection.getsockopt(socket.IPPROTO_TCP, _TCP_CONNECTION_INFO, _connection_info.size)
+            sent_bytes, repeated_bytes, received_bytes = _connection_info.unpack(about)
+            return TcpCounters(sent_bytes - repeated_bytes, received_bytes)  # on loopback, sent is delivered
+    except (OSError, struct.error):
+        return TcpCounters()
+
+
+def cork(connection: socket.socket, is_on: bool) -> None:
+    """Hold small writes back, so that they leave as one packet when this is switched off. Off Linux, do nothing."""
+    if sys.platform == "linux":
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
+
+
+def keep_alive(connection: socket.socket, idle_s: int, interval_s: int, count: int) -> None:
+    """Have the system probe a silent peer, and end the connection after `count` lost probes. Raises OSError."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPIDLE", _TCP_KEEPALIVE), idle_s)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, count)
+
+
+def drop_input(connection: socket.socket) -> bool:
+    """Have the system drop all packets that come for a connection. Return False if the system allows no filter."""
+    if IS_LINUX:
+        with contextlib.suppress(OSError):
+            connection.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, _DROP_ALL)
+            return True
+    return False
+
+
+# --- networks
+def leave_the_network() -> None:
+    """Enter a network of this process's own, which has only a loopback device. Raises OSError, always off Linux."""
+    import fcntl
+
+    if not IS_LINUX:
+        raise OSError(errno.ENOSYS, "this system gives no process a network of its own")
+    new_user = 0x10000000  # sched.h
+    new_network = 0x40000000
+    set_flags = 0x8914  # sockios.h
+    is_up = 1  # if.h
+    user = os.geteuid()
+    group = os.getegid()
+    try:
+        libc.call("unshare", new_network)
+    except OSError:
+        libc.call("unshare", new_user | new_network)
+        for name, text in (("uid_map", f"{user} {user} 1"), ("setgroups", "deny"), ("gid_map", f"{group} {group} 1")):
+            Path(f"/proc/self/{name}").write_text(text)
+    with socket.socket() as device:
+        fcntl.ioctl(device, set_flags, struct.pack("16sH22x", b"lo", is_up))

@@ -1,0 +1,43 @@
+"""The systems that zactor runs on, and its refusals on others. Windows can import this module."""
+
+from __future__ import annotations
+
+import sys
+
+from zactor.errors import UserError
+
+IS_LINUX = sys.platform == "linux"
+
+CAN_FORK = IS_LINUX
+"""Whether Python may go on in a fork. On macOS, system frameworks crash there: a look-up of the proxy is enough."""
+
+CONTAINER = 'docker run --rm -it --init -v "$PWD:/src:ro" python:3.11 bash'
+"""A command that gives a Linux with Python."""
+
+SYSTEM_NAME = {"linux": "Linux", "darwin": "macOS", "win32": "Windows", "cygwin": "Windows"}.get(
+    sys.platform, sys.platform
+)
+
+
+def require_unix() -> None:
+    """Raise `UserError` on Windows, which cannot even import the modules of commands, clients and launchers."""
+    if SYSTEM_NAME == "Windows":
+        raise UserError("on Windows, install and run zactor inside WSL, which `wsl --install` sets up")
+
+
+def require_linux_or_macos() -> None:
+    """Raise `UserError` unless topologies run on this system."""
+    require_unix()
+    if SYSTEM_NAME not in ("Linux", "macOS"):
+        raise UserError(f"topologies run on Linux and macOS, and this is {SYSTEM_NAME}: use a container: {CONTAINER}")
+
+
+def require_linux(feature: str = "this", instead: str = "use a container") -> None:
+    """Raise `UserError` unless this is Linux. `instead` says what the user can do."""
+    if not IS_LINUX:
+        raise UserError(needs_linux(feature, instead))
+
+
+def needs_linux(feature: str, instead: str) -> str:
+    """Return the sentence that refuses a feature on another system."""
+    return f"{feature} needs Linux, and this is {SYSTEM_NAME}: {instead}"
