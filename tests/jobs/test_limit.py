@@ -355,3 +355,16 @@ def test_queued_steps_follow_their_link_to_another_limit(site):
     site.stage.kill("a")
 
     site.finish(1, within=5)
+
+
+@pytest.mark.parametrize("site", ["durable"], indirect=True)
+def test_the_rate_holds_and_is_used_while_the_disk_of_the_limit_is_slow_and_afterwards(site):
+    site.begin(rate="4/s")
+    disk = site.stage.kernel("crm").world._machine
+    disk.slowness = 200
+    site.submit_many(40)
+    site.finish(20, within=15)
+    disk.slowness = 1
+    site.finish(40)
+
+    assert min(outside.gaps_s()) > 0.18
