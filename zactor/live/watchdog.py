@@ -12,9 +12,7 @@ import contextlib
 import os
 import sys
 import threading
-import traceback
 from collections.abc import Callable
-from types import FrameType
 from typing import TYPE_CHECKING
 
 from zactor.kernel.cell import Cell
@@ -22,6 +20,7 @@ from zactor.kernel.delivery.busy import SIGN_EVERY_NS
 from zactor.kernel.formats.wire import CONTROL
 from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
+from zactor.live.stacks import StackEntry, stack_of
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -56,7 +55,7 @@ class LoopWatchdog:
         self._closing = threading.Event()
         self._is_asked = False  # the loop has not run the last callback yet
         self._waiting: tuple[Cell, int] | None = None  # the last actor in the kernel's queue, and its time so far
-        self._place: tuple[FrameType, int] | None = None  # of the loop's thread, at the last look
+        self._stack: list[StackEntry] = []  # of the loop's thread, at the last look
         self._has_moved = True  # since the look before
         self._looks = self._since_ns = 0
         self._warned_ns: dict[str, int] = {}
@@ -81,16 +80,16 @@ class LoopWatchdog:
         """Look once. Return whether the loop, or an actor in the kernel's queue, has waited since the last look."""
         waiting, self._waiting = self._waiting, None
         is_busy = self._is_asked or (waiting is not None and waiting[0].queued and waiting[0].busy_ns == waiting[1])
-        frame = sys._current_frames().get(self._world.thread)
-        if frame is not None and frame.f_globals.get("__name__") != "selectors" and not self._is_asked:
+        stack = stack_of(self._world.thread, sys.getrecursionlimit() if is_busy else 1)
+        if stack and stack[0].module != "selectors" and not self._is_asked:
             self._is_asked = True
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._world.loop.call_soon_threadsafe(setattr, self, "_is_asked", False)
         with contextlib.suppress(IndexError):
             cell = waiting[0] if is_busy and waiting is not None else self._kernel.queue[-1]
             self._waiting = cell, cell.busy_ns
-        before, self._place = self._place, None if frame is None else (frame, frame.f_lasti)
-        self._has_moved = before != self._place
+        self._has_moved = stack[:1] != self._stack[:1]
+        self._stack = stack
         self._looks = self._looks + 1 if is_busy else 0
         if self._looks == 1:
             self._since_ns = self._world.now_ns() - SIGN_EVERY_NS
@@ -98,18 +97,18 @@ class LoopWatchdog:
 
     def _cause(self) -> str:
         """Name what the loop does: the outermost function that is not zactor's or Python's, or else the node."""
-        if self._place is None:
+        if not self._stack:
             return "its loop is busy"
-        if not self._has_moved and self._place[0].f_globals.get("__name__", "").startswith(DISK_MODULES):
+        if not self._has_moved and self._stack[0].module.startswith(DISK_MODULES):
             return DISK
         cause, cell = "", self._kernel.turning
-        for frame, _ in traceback.walk_stack(self._place[0]):
-            if frame.f_code is asyncio.Handle._run.__code__:
+        for entry in self._stack:
+            code = entry.frame.f_code
+            if code is asyncio.Handle._run.__code__:
                 break
-            package = frame.f_globals.get("__name__", "").partition(".")[0]
+            package = entry.module.partition(".")[0]
             if package not in ("zactor", "nodes") and package not in sys.stdlib_module_names:
-                code = frame.f_code
-                cause = f"{code.co_qualname} ({os.path.basename(code.co_filename)}:{frame.f_lineno})"
+                cause = f"{code.co_qualname} ({os.path.basename(code.co_filename)}:{entry.line})"
         if cause:
             return f"its loop is blocked by {cause}"
         return "its loop is busy" if cell is None else f"its loop is busy with the state or the messages of {cell.name}"
