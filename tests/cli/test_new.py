@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from zactor.cli.commands.new import FOR_TESTS
 from zactor.cli.main import run
 
 pytestmark = pytest.mark.live
@@ -32,6 +33,7 @@ def test_a_new_project_passes_its_checks(project: Path, words: list[str]) -> Non
     done = subprocess.run([sys.executable, "-m", *words], cwd=project, capture_output=True, text=True, timeout=300)
 
     assert done.returncode == 0, done.stdout + done.stderr
+    assert "skipped" not in done.stdout
 
 
 def test_in_a_fresh_checkout_it_installs_pytest_first_and_names_commands_that_exist(
@@ -49,3 +51,7 @@ def test_in_a_fresh_checkout_it_installs_pytest_first_and_names_commands_that_ex
     monkeypatch.chdir("sums")
     lines = [line for line in Path("README.md").read_text().splitlines() if line.startswith("    ")]
     assert [shutil.which(shlex.split(line)[0]) is not None for line in lines] == [True] * 6
+
+
+def test_it_names_the_uvicorn_that_the_gateway_needs() -> None:
+    assert f'"{FOR_TESTS["uvicorn"]}"' in (Path(__file__).parents[2] / "pyproject.toml").read_text()

@@ -33,14 +33,23 @@ from zactor.values.text import harmless
 
 
 def change_running(
-    topology: Topology, home: Home, lock: LockFile, timeout_s: float, *, consent: Consent = NO_CONSENT
+    topology: Topology,
+    home: Home,
+    lock: LockFile,
+    timeout_s: float,
+    *,
+    consent: Consent = NO_CONSENT,
+    loads_code: bool = True,
 ) -> int:
-    """Have a launcher run this topology from here on. Returns an exit code when that is done."""
+    """Have a launcher run this topology from here on. Returns an exit code when that is done.
+
+    Without `loads_code`, workflows keep their old code, too: the caller restarts all that has changed.
+    """
     hide_overrides()
     started_s = time.monotonic()
     planned: list[NodeChange] = []
     wanted = _preview(topology, home, lock, timeout_s, consent).changes
-    reloads, note = new_code(home, topology)
+    reloads, note = new_code(home, topology) if loads_code else ([], "")
     wanted += _beside(reloads, wanted)
     if wanted:
         warn(home, topology, {change.node for change in wanted if change.sign != "-"})
@@ -65,7 +74,7 @@ def change_running(
         failed = f"{len(outcome.failed)} failed" if outcome.failed else ""
         what = _counted(done, {"+": "{} started", "-": "{} stopped", "~": "{} restarted", "=": "{} relinked"}, failed)
         _say(f"changed: {what} in {time.monotonic() - started_s:.2f} s")
-    else:
+    elif loads_code:
         _say_no_change(home, lock)
     return exit_code(outcome)
 
@@ -95,6 +104,13 @@ def show_changes(
     elif lock is not None:
         _say_no_change(home, lock)
     return OK
+
+
+def checked_changes(topology: Topology, home: Home, lock: LockFile, timeout_s: float) -> tuple[NodeChange, ...]:
+    """Return what the file changes in the topology that runs. Raises where `up` would refuse that."""
+    changes = _preview(topology, home, lock, timeout_s, NO_CONSENT).changes
+    _check_states(topology, home, changes, timeout_s, NO_CONSENT)
+    return changes
 
 
 def _beside(reloads: Sequence[NodeChange], changes: Sequence[NodeChange]) -> tuple[NodeChange, ...]:

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
@@ -38,6 +39,9 @@ from zactor.system.support import CAN_FORK
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.text import harmless
+
+if TYPE_CHECKING:
+    from zactor.cli.watch.watcher import ProjectWatcher
 
 _ORDER = "ZACTOR_DETACHED"
 """The variable with the arguments of a launcher that is no fork. On its command line, all users would see them."""
@@ -126,6 +130,7 @@ def run_up(
     *,
     yes: bool = False,
     consent: Consent = NO_CONSENT,
+    watcher: ProjectWatcher | None = None,
 ) -> int:
     """Bring a topology up, and keep it up. Returns an exit code when it is down again.
 
@@ -136,19 +141,19 @@ def run_up(
     if left is not None:
         topology = left.topology
     with occupied(home, topology, run="" if left is None else left.run) as run:
-        _say(f"{topology.name}: run {run}")
-        _say(f"  state  {shown(home.state)}")
-        _say(f"  logs   {shown(home.run_folder(run))}")
+        announce(f"{topology.name}: run {run}")
+        announce(f"  state  {shown(home.state)}")
+        announce(f"  logs   {shown(home.run_folder(run))}")
         if topology.metrics is not None:
-            _say(f"  metrics  http://{LOOPBACK}:{topology.metrics}{PATH}")
+            announce(f"  metrics  http://{LOOPBACK}:{topology.metrics}{PATH}")
         if topology.hosts and apart is None:
-            _say(f"  hosts  {', '.join(topology.hosts)}; what runs there ends {ALONE_S:g} s after this launcher")
-        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent)
+            announce(f"  hosts  {', '.join(topology.hosts)}; what runs there ends {ALONE_S:g} s after this launcher")
+        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent, watcher)
         with asyncio.Runner(loop_factory=NodeLoop) as runner:
             return runner.run(while_serving(topology.metrics, home, work))
 
 
-def _say(line: str) -> None:
+def announce(line: str) -> None:
     """Write a line where the topology was launched. That it cannot be written is no reason to end it."""
     try:
         sys.stdout.write(harmless(line) + "\n")
@@ -169,18 +174,18 @@ def _banner(topology: Topology, pids: dict[str, int | None], degraded: dict[str,
         where = (f"pid {pids[process]}" if pids.get(process) else "away") + (
             "" if process == name else f", process {process}"
         )
-        _say(f"  {name.ljust(wide)}  {kind.ljust(wide_kind)}  {where}")
+        announce(f"  {name.ljust(wide)}  {kind.ljust(wide_kind)}  {where}")
     count = sum(bool(pids.get(process)) for _, _, process in rows)
     away = f"; {len(rows) - count} away" if count < len(rows) else ""
     count, others = count - len(degraded), (f"; {len(degraded)} degraded" if degraded else "") + away
-    _say(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{others}")
+    announce(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{others}")
     for name, because in degraded.items():
-        _say(f"{name} is degraded: {because}")
+        announce(f"{name} is degraded: {because}")
     if topology.try_:
-        _say("try:")
+        announce("try:")
         for command in topology.try_:
             words = command.split(" ", 1)
-            _say("  " + " ".join([command_name() if words[0] == "zactor" else words[0], *words[1:]]))
+            announce("  " + " ".join([command_name() if words[0] == "zactor" else words[0], *words[1:]]))
 
 
 def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
@@ -202,17 +207,17 @@ async def _apply(
 ) -> None:
     """Change what runs to what the file says, if that is wanted, or else show what it says."""
     for change in changes:
-        _say(str(change))
+        announce(str(change))
     if wanted is None:
-        _say(f"the file says otherwise, and nothing of that was done: {command_name()} up applies it")
+        announce(f"the file says otherwise, and nothing of that was done: {command_name()} up applies it")
         return
     try:
         outcome = await launcher.run.change(wanted, lambda _changes: None, timeout_s, consent)
     except UserError as problem:  # no reason to end what was taken over
-        _say(str(problem))
+        announce(str(problem))
         return
     for node, because in outcome.failed.items():
-        _say(f"{node}: {because}")
+        announce(f"{node}: {because}")
 
 
 async def _serve(
@@ -225,12 +230,13 @@ async def _serve(
     left: Left | None,
     wanted: Topology | None,
     consent: Consent,
+    watcher: ProjectWatcher | None,
 ) -> int:
     started_s = time.monotonic()
 
     def tell(event: str, name: str, state: str, because: str) -> None:
         is_note = (event, state) == ("state", "noted")
-        _say(because if is_note else f"{time.strftime('%H:%M:%S')} {event} {name} {state}: {because}")
+        announce(because if is_note else f"{time.strftime('%H:%M:%S')} {event} {name} {state}: {because}")
 
     asked = asyncio.Event()
     alone_s = ALONE_S if apart is None else None
@@ -261,17 +267,22 @@ async def _serve(
             notify("READY=1")
             if apart is not None:
                 apart.ready(home.folder / "up.out")
-            if await launcher.ended():
-                _say(f"{topology.name}: nothing is left running")
+            if watcher is not None:
+                watcher.start()
+                await asked.wait()  # also when no node is left: the next save may fix them
+            elif await launcher.ended():
+                announce(f"{topology.name}: nothing is left running")
                 code = FAILED
     except StartFailed as problem:
         sys.stderr.write(f"zactor: {harmless(problem.explained(topology.name, shown(home.run_folder(run))))}\n")
         code = FAILED
     finally:
+        if watcher is not None:
+            watcher.stop()
         if launcher.replaced:
-            _say(f"{topology.name}: {launcher.replaced}; what runs goes on")
+            announce(f"{topology.name}: {launcher.replaced}; what runs goes on")
         elif asked.is_set():
-            _say(f"{topology.name}: stopping")
+            announce(f"{topology.name}: stopping")
         await launcher.stop()
         if apart is not None:
             home.release()  # others may run it before a host is back that did not answer

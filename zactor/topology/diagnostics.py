@@ -90,6 +90,11 @@ class Diagnostics:
         """Add the text of another file, in which a `Position` can be."""
         self._lines[name] = _LINE_BREAK.split(text)
 
+    @property
+    def sources(self) -> list[str]:
+        """The names of the included files, and of the other texts that were added."""
+        return [name for name in self._lines if name]
+
     def add_value(self, file: str, value: WrittenValue) -> None:
         """Note where a value stands, so that it can be blanked if it turns out to be secret."""
         self._written.setdefault(file, []).append(value)

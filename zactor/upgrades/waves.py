@@ -33,7 +33,7 @@ def waves_of(topology: Topology, names: Collection[str]) -> list[list[str]]:
         return [list(names)]
     # A sender reaches all that its receivers reach, so it never has a lower rank.
     nodes = {name.partition("/")[0] for name in names}
-    ranks = {node: (len(_reached(topology, node) & rolling), node not in rolling) for node in nodes}
+    ranks = {node: (len(reached_from(topology, node) & rolling), node not in rolling) for node in nodes}
     waves: dict[tuple[int, bool], list[str]] = {}
     for process in topology.processes:
         chosen = [each for each in process.instances if each.name in names]
@@ -43,7 +43,7 @@ def waves_of(topology: Topology, names: Collection[str]) -> list[list[str]]:
     return [waves[rank] for rank in sorted(waves)]
 
 
-def _reached(topology: Topology, node: str) -> set[str]:
+def reached_from(topology: Topology, node: str) -> set[str]:
     """Return a node, and all nodes to which its links lead, directly or through others."""
     found = {node}
     waiting = [node]

@@ -23,7 +23,11 @@ from zactor.plugins.apart import apart
 app = typer.Typer()
 
 _NAME = re.compile(r"[a-z]([a-z0-9_-]{0,30}[a-z0-9])?")
-_WORD = re.compile("NAME|MODULE|PYTHON|ZACTOR|INSTALL")
+_WORD = re.compile("NAME|MODULE|PYTHON|ZACTOR|INSTALL|PACKAGES")
+
+FOR_TESTS = {name: name for name in ("pytest", "fastapi", "httpx", "httptools", "websockets")}
+"""The packages that the tests of a new project need, by their modules."""
+FOR_TESTS["uvicorn"] = "uvicorn>=0.58,<0.59"  # as in the extra `http`
 
 
 @app.command()
@@ -44,6 +48,7 @@ def new(
     words = {  # the README is read inside the new folder
         "NAME": name,
         "MODULE": module,
+        "PACKAGES": shlex.join(FOR_TESTS.values()),
         "PYTHON": "python" if _python() == "python" else shlex.quote(sys.executable),
         "ZACTOR": shlex.quote(os.path.abspath(command)) if os.sep in command else command,
     }
@@ -59,8 +64,8 @@ def new(
         typer.echo(f"{folder / file.replace('MODULE', module)}")
     python = shlex.quote(_python())
     typer.echo("try:")
-    if importlib.util.find_spec("pytest") is None:
-        typer.echo(f"  {_installer(python)} pytest")
+    if missing := [each for each in FOR_TESTS if importlib.util.find_spec(each) is None]:
+        typer.echo(f"  {_installer(python)} {shlex.join(FOR_TESTS[each] for each in missing)}")
     typer.echo(f"  {python} -m pytest {folder}\n  {command} up {folder}/topology.yaml")
 
 
@@ -170,6 +175,7 @@ try: [zactor ask front AddToAll amount=5, zactor logs, zactor why front]
 
 from pathlib import Path
 
+import pytest
 from zactor.testing import Simulated, Stage
 
 from MODULE import Add, AddToAll, Counter
@@ -191,6 +197,15 @@ def test_the_front_has_all_of_them_count(virtual: Stage) -> None:
     assert virtual.ask("front", AddToAll(amount=5)) == 30
 
 
+def test_a_route_reaches_the_actors(virtual: Stage) -> None:
+    pytest.importorskip("fastapi", reason="README.md names the packages for the app")
+    virtual.add_topology(TOPOLOGY.with_name("web.yaml"))
+    web = virtual.asgi("web")
+
+    assert web.post("/add", params={"amount": 5}).json() == {"total": 30}
+    assert web.post("/add", params={"amount": "five"}).status_code == 422
+
+
 def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None:
     """Run it under many seeds with --zactor-seeds 100."""
     simulated.add_topology(TOPOLOGY)
@@ -206,6 +221,29 @@ def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None
     for name in ("counter/0", "counter/1"):
         assert 10 <= simulated.actor(name).total <= 15
 ''',
+    "MODULE_web.py": '''"""An app of FastAPI in front of the actors."""
+
+from fastapi import FastAPI
+
+from MODULE import AddToAll
+
+app = FastAPI()
+
+
+@app.post("/add")
+async def add(amount: int = 1) -> dict[str, int]:
+    return {"total": await app.state.zactor.ask("front", AddToAll(amount=amount))}
+''',
+    "web.yaml": """\
+# The same nodes, with the app at http://localhost:8000.
+include: topology.yaml
+nodes:
+  web:
+    kind: gateway.asgi
+    links: {nodes: front}
+    settings: {app: "./MODULE_web.py:app"}
+try: [curl -X POST localhost:8000/add]
+""",
     "pyproject.toml": """\
 [build-system]
 requires = ["setuptools>=77"]
@@ -226,6 +264,7 @@ py-modules = ["MODULE"]
 [tool.pytest.ini_options]
 pythonpath = ["."]
 testpaths = ["tests"]
+addopts = ["-ra"]
 
 [tool.mypy]
 strict = true
@@ -236,13 +275,14 @@ files = ["."]
 
 A front and two counters, to begin with: `MODULE.py` has the messages and the actors, `topology.yaml` wires them.
 
-    INSTALL pytest mypy
+    INSTALL mypy PACKAGES
     PYTHON -m pytest                       # in virtual time, in one process
     PYTHON -m pytest --zactor-seeds 100    # under faults that 100 seeds draw
     PYTHON -m mypy
-    ZACTOR up                              # in processes of their own; then, in a second terminal:
+    ZACTOR up --watch                      # in processes that load each save; then, in a second terminal:
     ZACTOR ask front AddToAll amount=5
 
+`ZACTOR up --watch web.yaml` also serves the routes of `MODULE_web.py`.
 `INSTALL -e .` makes the kinds known by name: `ZACTOR kinds MODULE.counter`.
 `ZACTOR help plugins` goes on from here.
 """,

@@ -62,6 +62,9 @@ FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="The topology
 def up(
     file: FileArgument = DEFAULT_FILE,
     detach: Annotated[bool, typer.Option("-d", "--detach", help="Return when all nodes are ready.")] = False,
+    watch: Annotated[
+        bool, typer.Option("--watch", help="Check and load each file that is saved; state stays.")
+    ] = False,
     inline: Annotated[bool, typer.Option("--inline", help="Everything in this one process, for a debugger.")] = False,
     record: RecordOption = None,
     set_: Annotated[
@@ -103,6 +106,7 @@ def up(
     It stays up until Ctrl-C or `down`. When it runs already, the file's changes are shown and applied: added nodes are
     started, removed ones stopped with their state kept, changed ones restarted; all others go on untouched. New code is
     such a change only for a workflow, and has to replay its waiting runs first. `restart --changed` loads it for all.
+    With `--watch`, both happen whenever a Python file, the topology or an env_file is saved.
     """
     if pods:
         from zactor.cli.pods import run_launcher
@@ -118,6 +122,11 @@ def up(
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
     is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
+    if watch and (detach or inline or dry_run):
+        raise UserError("--watch stays in this terminal and restarts processes; leave out -d, --inline and --dry-run")
+    if watch and is_piped:
+        raise UserError("--watch reads the topology and its secrets after each save; name files instead of -")
+    began_ns = time.time_ns()
     apart = part(reads_input=is_piped) if detach and not dry_run else None
     if isinstance(apart, int):
         raise typer.Exit(apart)
@@ -125,15 +134,24 @@ def up(
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
         topology = with_notices_said(given_file(file, set_ or ()).load(inline=inline))
-    _check_hosts(topology)
+    check_file_on_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
     lock = home.running()
+    watcher = None
+    if watch:
+        from zactor.cli.watch.orders import ReloadOrder
+        from zactor.cli.watch.watcher import ProjectWatcher
+
+        order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout)
+        watcher = ProjectWatcher(order, topology, began_ns)
     if take:
         from zactor.cli.takeover import find_left
 
         left = find_left(topology, home, may_start=yes)
-        raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent))
+        raise typer.Exit(
+            run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent, watcher=watcher)
+        )
     if lock is not None or dry_run:
         from zactor.cli.apply import change_running, show_changes
         from zactor.cli.environment import check_launcher, warn_of_launcher
@@ -153,10 +171,11 @@ def up(
         warn_of_launcher(home, lock, topology)
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
-        raise typer.Exit(change_running(topology, home, lock, startup_s, consent=consent))
+        code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch)
+        raise typer.Exit(code if watcher is None else watcher.accompany(home, lock.run))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
-    raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent))
+    raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent, watcher=watcher))
 
 
 @contextlib.contextmanager
@@ -381,7 +400,7 @@ def check(
     from zactor.topology.subscriptions import doubtful_patterns
 
     topology = load_file(file)
-    _check_hosts(topology)
+    check_file_on_hosts(topology)
     if determinism:
         _check_determinism(topology)
     for line in (*costs(topology), *differences(topology), *without_effect(topology), *doubtful_patterns(topology)):
@@ -405,7 +424,7 @@ def graph(
     write_out(FORMATS[form](load_file(file)), output)
 
 
-def _check_hosts(topology: Topology) -> None:
+def check_file_on_hosts(topology: Topology) -> None:
     """Raise `UserError` with each file that another host would lack, and warn of what is not sure."""
     if topology.hosts:
         from zactor.launchers.remote.shipping import check_hosts

@@ -1,0 +1,274 @@
+"""`up --watch`: which saves are noticed, and what a reload does to a topology that runs."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.cli.transcript import TIMEOUT_S, Place, lines_until
+from tests.docs.pages import ROOT
+from tests.support.ports import free_port
+from zactor.cli.watch import files
+from zactor.cli.watch.files import ProjectFiles
+from zactor.errors import UserError
+
+NEVER_NS = 1 << 63
+
+TELLER = """
+import os
+from zactor import Actor, Message, on
+
+class Say(Message[str]):
+    pass
+
+class Teller(Actor):
+    mark: str = ""
+
+    def on_start(self) -> None:
+        self.word = "one"
+
+    @on
+    def say(self, message: Say) -> str:
+        return self.word + os.environ["SIGN"] + self.mark
+"""
+
+WEB = """
+from fastapi import FastAPI
+from shop import Add, Approve, Buy, Restock, Track
+
+app = FastAPI()
+
+@app.post("/buy/{order}")
+async def buy(order: str):
+    await app.state.zactor.ask("stock:tea", Restock(), 60)
+    await app.state.zactor.ask("carts:ada", Add(item="tea"), 60)
+    await app.state.zactor.ask("carts:ada", Buy(order=order), 60)
+"""
+
+NEW_ROUTE = """
+@app.post("/approve/{order}")
+async def approve(order: str):
+    await app.state.zactor.send(f"checkouts:{order}", Approve())
+    return await app.state.zactor.result(f"checkouts:{order}")
+"""
+
+SITE = """
+include: shop.yaml
+nodes:
+  web:
+    kind: gateway.asgi
+    links: {nodes: [carts, stock, orders, checkouts]}
+    settings: {app: "./web.py:app", listen: "127.0.0.1:0"}
+"""
+
+
+def write(path: Path, text: str = "") -> str:
+    """Save as editors do: by renaming."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draft = path.with_name(f"{path.name}.tmp")
+    draft.write_text(text)
+    draft.replace(path)
+    return str(path)
+
+
+def test_only_sources_and_named_files_count(tmp_path: Path) -> None:
+    folder = tmp_path / "project"
+    removed = write(folder / "old.py")
+    project = ProjectFiles(folder, folder / "own", NEVER_NS)
+    project.add([str(tmp_path / "password")], NEVER_NS)
+
+    for name in ("own/a.yaml", ".zactor/a.py", "env/pyvenv.cfg", "env/a.py", "up.log", ".#a.py", "a.py~", "shop.db"):
+        write(folder / name)
+    saved = [write(tmp_path / "password"), write(folder / "new/a.py"), write(folder / ".env"), removed]
+    os.unlink(removed)
+
+    assert project.take_saved(threading.Event()) == sorted(saved)
+    assert project.take_saved(threading.Event()) == []
+
+
+def test_a_checkout_with_pauses_is_one_save(tmp_path: Path) -> None:
+    lock = write(tmp_path / ".git/index.lock")
+    project = ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS)
+    written = [write(tmp_path / "0.py")]
+    git = iter([str, str, lambda: written.append(write(tmp_path / "1.py")), str, lambda: os.unlink(lock)])
+
+    class GitGoesOn(threading.Event):
+        def wait(self, timeout: float | None = None) -> bool:
+            next(git)()
+            return False
+
+    assert project.take_saved(GitGoesOn()) == written
+    assert len(written) == 2
+
+
+def test_too_many_folders_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(files, "FOLDERS_MAX", 2)
+    write(tmp_path / "a/b/c.py")
+
+    with pytest.raises(UserError, match="at most 2 folders"):
+        ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS)
+
+
+@pytest.mark.live
+def test_a_folder_that_is_new_or_made_again_is_watched(tmp_path: Path) -> None:
+    saves = ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS).saves(stop := threading.Event())
+    giving_up = threading.Timer(TIMEOUT_S, stop.set)
+    giving_up.start()
+    file = tmp_path / "new/a.py"
+    try:
+        for size in range(4):
+            if size == 2:
+                shutil.rmtree(file.parent)
+            if size % 2:
+                threading.Timer(0.6, write, [file, "#" * size]).start()  # only an event can tell of this one
+            else:
+                write(file, "#" * size)
+            assert next(saves) == [str(file)]
+    finally:
+        giving_up.cancel()
+
+
+@pytest.fixture
+def place() -> Iterator[Place]:
+    made = Place(has_own_code=True)
+    write(made.folder / "teller.py", TELLER)
+    write(made.base / "outside/signs", "SIGN=.")
+    write(made.base / "outside/base.yaml", "name: watched\nenv_file: signs\n")
+    write(
+        made.folder / "topology.yaml", "include: ../outside/base.yaml\nnodes:\n  teller: {kind: ./teller.py:Teller}\n"
+    )
+    yield made
+    made.close()
+
+
+class Watching:
+    def __init__(self, place: Place, words: str = "") -> None:
+        self._place = place
+        self.process = place.start(f"exec zactor up --watch {words} 2>&1")
+        self._until("watching ")
+
+    def _until(self, *beginnings: str) -> str:
+        lines = lines_until(self.process, lambda lines: lines[-1].startswith(beginnings))
+        print(*lines, sep="\n")
+        assert lines[-1].startswith(beginnings)
+        return "\n".join(lines)
+
+    def edit(self, name: str, *old_and_new: str, is_loaded: bool = True) -> str:
+        """Save a file with some texts replaced, and return what the reload has printed."""
+        path = self._place.folder / name
+        text = path.read_text()
+        for old, new in zip(old_and_new[::2], old_and_new[1::2], strict=True):
+            assert old in text
+            text = text.replace(old, new)
+        draft = write(path.with_name("draft"), text)
+        shutil.copystat(path, draft)  # as if it were saved within the same second
+        os.replace(draft, path)
+        said = self._until("up to date", "not loaded")
+        assert re.findall(r"saved: (?:\S*/)?(.*)", said) == [path.name]
+        assert ("up to date" in said) == is_loaded
+        return said
+
+
+def said_by(place: Place) -> str:
+    return place.shell("zactor ask teller Say --timeout 50s").out.strip().strip('"')
+
+
+@pytest.mark.live
+def test_a_typo_keeps_the_old_code_and_its_fix_is_loaded(place: Place) -> None:
+    place.environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    watching = Watching(place)
+
+    assert "teller.py" in watching.edit("teller.py", '"one"', '"two ', is_loaded=False)
+    assert said_by(place) == "one."
+    watching.edit("teller.py", '"two ', '"two"')
+    assert said_by(place) == "two."
+
+    watching.process.send_signal(signal.SIGINT)
+    assert watching.process.communicate(timeout=TIMEOUT_S)[0] == b"watched: stopping\n"
+    assert watching.process.returncode == 130
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_topology_environment_and_a_node_that_does_not_start(place: Place) -> None:
+    watching = Watching(place, "--set teller.mark=m")
+
+    watching.edit("../outside/signs", ".", "!")
+    assert said_by(place) == "one!m"
+    assert "the file names other" in watching.edit("../outside/base.yaml", "watched", "other", is_loaded=False)
+    watching.edit("../outside/base.yaml", "other", "watched")
+    watching.edit("topology.yaml", "Teller}", "Teller, settings: {more: x}}", is_loaded=False)
+    watching.edit("teller.py", "    mark:", "    more: str\n    mark:", '"one"', "self.more")
+    assert said_by(place) == "x!m"
+    assert "AttributeError" in watching.edit("teller.py", "self.more", "self.mroe", is_loaded=False)
+    watching.edit("teller.py", "self.mroe", '"three"')
+    assert said_by(place) == "three!m"
+    watching.edit("teller.py", "(Actor)", "(Actor, durable=True)")
+    assert "three" in place.shell("zactor state get teller").out
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_it_watches_a_topology_that_runs_already_until_that_stops(place: Place) -> None:
+    assert place.shell("zactor up -d").code == 0
+    write(place.folder / "teller.py", TELLER.replace('"one"', '"earlier"'))
+    watching = Watching(place)
+    assert said_by(place) == "earlier."
+
+    watching.edit("teller.py", "earlier", "two")
+
+    assert said_by(place) == "two."
+    place.shell("zactor down")
+    assert watching.process.wait(TIMEOUT_S) == 0
+
+
+@pytest.mark.parametrize("words", ["-d", "--inline", "--dry-run", "-", "--set a.b=@-"])
+def test_what_cannot_be_watched_is_refused(place: Place, words: str) -> None:
+    outcome = place.command(f"zactor up --watch {words}")
+
+    assert (outcome.code, outcome.err[:16]) == (2, "zactor: --watch ")
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_the_shop_is_edited_while_checkouts_wait_and_none_is_lost(place: Place) -> None:
+    def post(path: str) -> httpx.Response:
+        return httpx.post(address + path, timeout=TIMEOUT_S, trust_env=False)
+
+    def buy_some() -> None:
+        for _ in range(10):
+            orders.append(str(len(orders)))
+            assert post(f"/buy/{orders[-1]}").is_success
+
+    for name in ("shop.py", "shop.yaml"):
+        shutil.copy(ROOT / "configs/shop" / name, place.folder)
+    write(place.folder / "web.py", WEB)
+    write(place.folder / "site.yaml", SITE.replace(":0", f":{(port := free_port())}"))
+    address = f"http://127.0.0.1:{port}"
+    orders: list[str] = []
+    watching = Watching(place, "site.yaml --set port=0 --timeout 90s")
+
+    buy_some()
+    assert re.findall(r"(\w+): restarted\n", watching.edit("web.py", WEB, WEB + NEW_ROUTE)) == ["web"]
+    buy_some()
+    place_is = 'the receipt."""\n\n    '
+    renamed = (f"{place_is}items: list[str]", f'{place_is}goods: list[str] = field(was="items")')
+    uses = ("order.items", "order.goods", "Place(items=", "Place(goods=", "Workflow, on", "Workflow, field, on")
+    watching.edit("shop.py", *renamed, *uses)
+    buy_some()
+    assert "Wrokflow" in watching.edit("shop.py", "(Workflow)", "(Wrokflow)", is_loaded=False)
+    buy_some()
+    stranding = ("await self.receive(", "await self.sleep(1)\n            await self.receive(")
+    assert "sleep" in watching.edit("shop.py", "(Wrokflow)", "(Workflow)", *stranding, is_loaded=False)
+    buy_some()
+    watching.edit("shop.py", *reversed(stranding), "free-", "gift-")
+
+    assert [post(f"/approve/{order}").json() for order in orders] == [f"gift-{order}" for order in orders]

@@ -1,0 +1,156 @@
+"""Notices which files of a project were saved.
+
+Events of the system are a poor account of that: an editor renames and deletes, and events are lost while a new folder
+has no watch yet. So events only wake us. Saved are the files whose size or times differ from those of the last look.
+
+Folders are watched one by one. A recursive watch would also cover environments, which use up the system's watches,
+and the topology's own state, which changes with each message.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import watchfiles
+
+from zactor.errors import UserError
+
+STEP_MS = 25
+"""Milliseconds between two looks at the events."""
+
+QUIET_S = 0.08
+"""Seconds without a further change after which a save is complete."""
+
+SETTLE_S_MAX = 10.0
+"""Seconds after which a save counts as complete all the same: a git that has crashed leaves its lock behind."""
+
+FOLDERS_MAX = 5_000
+"""Folders of a project. Each takes a watch of the system, and time after each save."""
+
+_SUFFIXES = (".py", ".yaml", ".yml", ".env")
+_NO_SOURCES = frozenset(("__pycache__", "node_modules", "site-packages"))
+_OF_ENVIRONMENTS = frozenset(("pyvenv.cfg", "conda-meta"))
+
+
+class _Stamp(NamedTuple):
+    size: int
+    modified_ns: int
+    changed_ns: int
+
+
+class ProjectFiles:
+    """The sources below `folder`, but for those in `own`, and the files that were added by name.
+
+    Files that have changed after `since_ns` count as saved. Raises `UserError` for too many folders.
+    """
+
+    def __init__(self, folder: Path, own: Path, since_ns: int) -> None:
+        self._folder = folder.resolve()
+        self._own = str(own.resolve())
+        self._named: set[str] = set()
+        self._folders: set[str] = set()
+        self._git_lock = _git_lock(self._folder)
+        self._stamps = {path: stamp for path, stamp in self._look().items() if stamp.changed_ns < since_ns}
+
+    def add(self, paths: Iterable[str], since_ns: int) -> None:
+        """Watch these files, too, wherever they are. They were read after `since_ns`."""
+        for path in set(map(os.path.realpath, paths)) - self._named:
+            self._named.add(path)
+            if (stamp := _stamp_of(path)) is not None and stamp.changed_ns < since_ns:
+                self._stamps.setdefault(path, stamp)
+
+    def saves(self, stop: threading.Event) -> Iterator[list[str]]:
+        """Yield the files of each save, until `stop` is set. Raises OSError and `UserError`."""
+        while not stop.is_set():
+            self._look()
+            with contextlib.suppress(FileNotFoundError):  # a folder has gone since that look
+                yield from self._saves_in(self._folders, stop)
+
+    def _saves_in(self, folders: set[str], stop: threading.Event) -> Iterator[list[str]]:
+        """Yield saves until other folders have to be watched."""
+        must_look = True  # at what was saved before the watch began
+        for events in watchfiles.watch(
+            *folders,
+            watch_filter=None,
+            debounce=STEP_MS,
+            step=STEP_MS,
+            stop_event=stop,
+            rust_timeout=10 * STEP_MS,
+            yield_on_timeout=True,
+            recursive=False,
+            ignore_permission_denied=True,
+        ):
+            if must_look or any(self._matters(path) for _, path in events):
+                while saved := self.take_saved(stop):
+                    yield saved
+            must_look = False
+            # A folder that was removed and made again has lost its watch.
+            has_lost_watch = any(what == watchfiles.Change.deleted and path in folders for what, path in events)
+            if has_lost_watch or self._folders != folders:
+                return
+
+    def take_saved(self, stop: threading.Event) -> list[str]:
+        """Return the files that were written or removed since the last call, when no more of them follow."""
+        stamps = self._look()
+        until_s = time.monotonic() + SETTLE_S_MAX
+        while stamps != self._stamps and time.monotonic() < until_s:
+            if stop.wait(QUIET_S):
+                return []
+            is_git_busy = self._git_lock is not None and self._git_lock.exists()
+            before = stamps
+            stamps = self._look()
+            if stamps == before and not is_git_busy:
+                break
+        saved = {path for path, _ in stamps.items() ^ self._stamps.items()}
+        self._stamps = stamps
+        return sorted(saved)
+
+    def _matters(self, path: str) -> bool:
+        is_known = path in self._named or path in self._folders
+        return is_known or _is_source(os.path.basename(path)) or os.path.isdir(path)
+
+    def _look(self) -> dict[str, _Stamp]:
+        paths = set(self._named)
+        folders = {each for each in set(map(os.path.dirname, paths)) if os.path.isdir(each)}
+        for folder, inner, names in os.walk(self._folder):
+            is_environment = folder != str(self._folder) and not _OF_ENVIRONMENTS.isdisjoint(names + inner)
+            if is_environment or folder == self._own:
+                inner.clear()
+                continue
+            inner[:] = [name for name in inner if not name.startswith(".") and name not in _NO_SOURCES]
+            folders.add(folder)
+            paths.update(os.path.join(folder, name) for name in names if _is_source(name))
+            if len(folders) > FOLDERS_MAX:
+                hint = "give the topology and its code a folder of their own"
+                raise UserError(f"--watch takes at most {FOLDERS_MAX:,} folders, and {self._folder} has more; {hint}")
+        self._folders = folders
+        return {path: stamp for path in paths if (stamp := _stamp_of(path)) is not None}
+
+
+def _is_source(name: str) -> bool:
+    return name == ".env" or (name.endswith(_SUFFIXES) and not name.startswith("."))
+
+
+def _stamp_of(path: str) -> _Stamp | None:
+    try:
+        about = os.stat(path)
+    except OSError:
+        return None
+    return _Stamp(about.st_size, about.st_mtime_ns, about.st_ctime_ns)
+
+
+def _git_lock(folder: Path) -> Path | None:
+    """Return the file that exists while git writes into this folder."""
+    for each in (folder, *folder.parents):
+        git = each / ".git"
+        if os.path.isfile(git):  # in a further work tree, or in a submodule
+            git = each / os.fsdecode(git.read_bytes()).removeprefix("gitdir:").strip()
+        if os.path.isdir(git):
+            return git / "index.lock"
+    return None

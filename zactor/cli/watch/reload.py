@@ -1,0 +1,170 @@
+"""The process that loads one save, with the checks of `restart --changed` and `up`.
+
+Calling both commands in a row would not do. `up` imports the code of all nodes, which is slow, and would change some
+nodes before `restart --changed` refuses the others. So the topology's file is read first only if a save needs that, and
+all checks come before the first change. The flags that give up state count only for the launch.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import importlib.util
+import os
+import sys
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NoReturn
+
+import msgspec
+
+from zactor.cli.apply import change_running, checked_changes
+from zactor.cli.commands.topology import check_file_on_hosts
+from zactor.cli.common import DEFAULT_TIMEOUT, OK, given_file, load_file, recorded, say, seconds, with_stops
+from zactor.cli.environment import check_launcher
+from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
+from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
+from zactor.errors import Refused, UserError, ZactorError
+from zactor.home.folders import Home, NotRunning
+from zactor.launchers.control import Nodes
+from zactor.live.exit import end_after
+from zactor.topology.diagnostics import Diagnostics, TopologyError
+from zactor.topology.model import Topology, path_in
+from zactor.topology.read import composed
+from zactor.upgrades.new_code import CodeSurvey, survey_code
+from zactor.upgrades.waves import reached_from
+
+
+def main() -> NoReturn:
+    """Wait for an order on standard input, and carry it out."""
+    importlib.import_module("zactor.upgrades.trial")  # now, while nobody waits for it
+    end_after(_serve)
+
+
+def _serve() -> None:
+    content = sys.stdin.buffer.read()
+    if not content:  # the watcher has ended
+        return
+    importlib.invalidate_caches()
+    order = msgspec.json.decode(content, type=ReloadOrder)
+    is_loaded = False
+    files: set[str] = set()
+    try:
+        is_loaded = not order.saved or _Reload(order).run()
+    except TopologyError as problem:
+        print(problem)
+    except (ZactorError, OSError) as problem:
+        say(str(problem))
+    with contextlib.suppress(ZactorError, OSError):  # the watcher keeps the files that it knows
+        files.update(_Reload(order).files())
+    sys.stdout.flush()
+    sys.stdout.buffer.write(REPORT_MARK + msgspec.json.encode(ReloadReport(is_loaded, tuple(files))) + b"\n")
+
+
+class _Reload:
+    def __init__(self, order: ReloadOrder) -> None:
+        self._order = order
+        self._home = Home(Path(order.home), order.name)
+        lock = self._home.running()
+        if lock is None:
+            raise NotRunning(f"{order.name} is not running")
+        self._lock = lock
+        self._running = self._home.read_run(lock.run)
+        self._timeout_s = seconds(order.timeout or DEFAULT_TIMEOUT)
+        self._change_s = self._timeout_s if order.timeout else with_stops(self._timeout_s, self._running)
+
+    def run(self) -> bool:
+        """Load the saved files, and return whether all nodes have taken them. Raises `ZactorError`."""
+        _remove_bytecode(self._order.saved)
+        survey = survey_code(self._home, self._timeout_s)
+        gone = {name for name, state in survey.unknown.items() if state == "gone"}
+        survey.unknown = {name: state for name, state in survey.unknown.items() if name not in gone}
+        changed = set(changed_nodes(self._running, survey))
+        if gone or not all(path.endswith(".py") for path in self._order.saved):
+            return self._apply(self._read_file(), changed, survey)
+        try:
+            check_restart(self._home, self._running, changed, survey, self._timeout_s, is_strict=True)
+        except Refused as refusal:
+            try:
+                wanted = self._read_file()
+            except UserError:
+                raise refusal from None
+            if not self._has_other_instances(wanted):
+                raise
+            return self._apply(wanted, changed, survey)
+        if not changed:
+            return True
+        if not self._restart(self._running, changed):
+            return False
+        wanted = self._read_file()  # only now, while the new code answers already
+        return not self._has_other_instances(wanted) or self._change(wanted)
+
+    def files(self) -> Iterator[str]:
+        """Yield the files that the topology and its processes have read."""
+        yield self._order.file
+        yield from self._running.secret_sources
+        survey = survey_code(self._home)
+        for process in self._running.processes:
+            yield from (str(path_in(self._running.folder, name)) for layer in process.env for name in layer.files)
+            if not process.host:
+                yield from survey.reports.get(process.name, {}).get("files", ())
+        given = given_file(Path(self._order.file), self._order.overrides)
+        report = Diagnostics(str(given.path), given.text)
+        composed(given.text, given.path, given.overrides, report)
+        yield from filter(os.path.isfile, report.sources)
+
+    def _has_other_instances(self, wanted: Topology) -> bool:
+        """Return whether new code has changed what the topology knows of a class, such as that it is durable."""
+        running = {each.name: each for process in self._running.processes for each in process.instances}
+        return any(running.get(each.name) != each for process in wanted.processes for each in process.instances)
+
+    def _read_file(self) -> Topology:
+        wanted = recorded(load_file(Path(self._order.file), overrides=self._order.overrides), self._order.record)
+        if wanted.name != self._order.name:
+            hint = "for another topology, end this command and call it again"
+            raise UserError(f"nothing was changed: {self._order.name} runs, and the file names {wanted.name}; {hint}")
+        check_file_on_hosts(wanted)
+        check_launcher(self._home, self._lock, wanted)
+        return wanted
+
+    def _apply(self, wanted: Topology, changed: set[str], survey: CodeSurvey) -> bool:
+        """Apply the topology's file, and restart the other instances whose code has changed."""
+        if not changed:
+            return self._change(wanted)
+        planned = checked_changes(wanted, self._home, self._lock, self._timeout_s)
+        starting = {each.node for each in planned if each.sign in "+~"}
+        changed -= {each.node for each in planned if each.sign == "-"}
+        check_restart(self._home, wanted, changed, survey, self._timeout_s, is_strict=True)
+        # Receivers get their code before their senders, so that a new message finds its handler.
+        receivers = {node for name in starting for node in reached_from(wanted, name.partition("/")[0])}
+        first: set[str] = set()
+        for process in self._running.processes:
+            if any(each.node in receivers for each in process.instances):
+                first.update(each.name for each in process.instances)
+        others = changed - starting
+        return (
+            self._restart(self._running, others & first)
+            and self._change(wanted)
+            and self._restart(self._home.read_run(self._lock.run), others - first)
+        )
+
+    def _change(self, wanted: Topology) -> bool:
+        return change_running(wanted, self._home, self._lock, self._change_s, loads_code=False) == OK
+
+    def _restart(self, topology: Topology, names: Collection[str]) -> bool:
+        if not names:
+            return True
+        request = Nodes("restart", tuple(sorted(names)), self._change_s)
+        outcome = restart_in_waves(self._home, self._lock, topology, request.nodes, request)
+        for node, word in outcome.done.items():
+            print(f"{node}: {word}", flush=True)
+        for node, because in (outcome.unfinished() | outcome.failed).items():
+            say(f"{node}: {because}")
+        return not outcome.failed
+
+
+def _remove_bytecode(paths: Collection[str]) -> None:
+    """Python trusts its cache by a file's size and second. After two saves in one second, the old code would run."""
+    for path in (each for each in paths if each.endswith(".py")):
+        with contextlib.suppress(OSError):
+            os.unlink(importlib.util.cache_from_source(path))

@@ -1,0 +1,140 @@
+"""`ProjectWatcher` has each save loaded, by a process of its own.
+
+A process that lasted would remember kinds and modules from earlier saves. A new one needs half of a restart's time for
+its imports. So the process for the next save is started in advance, and waits for its order.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import msgspec
+
+from zactor.cli.common import FAILED, OK, shown
+from zactor.cli.launch import announce
+from zactor.cli.watch.files import ProjectFiles
+from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
+from zactor.errors import UserError
+from zactor.home.folders import Home
+from zactor.launchers.changes import listing
+from zactor.topology.model import Topology
+from zactor.topology.placement import is_inline
+
+LOOK_S = 0.5
+"""Seconds between two looks at a topology that another command has launched."""
+
+
+class ProjectWatcher:
+    """Watches in a thread. The topology was read after `since_ns`. Raises `UserError`."""
+
+    def __init__(self, order: ReloadOrder, topology: Topology, since_ns: int) -> None:
+        if is_inline(topology):
+            raise UserError(f"--watch restarts processes, and {topology.name} runs inline; give its nodes processes")
+        self._order = order
+        self._folder = Path(topology.folder)
+        self._since_ns = since_ns
+        self._unloaded: set[str] = set()
+        self._files = ProjectFiles(self._folder, Path(order.home), since_ns)
+        self._stop = threading.Event()
+        self._lock = threading.Lock()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
+
+    def start(self) -> None:
+        """Begin to watch, once the topology is ready."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """End the watch, and a reload that is under way. The launcher finishes what it was asked for already."""
+        with self._lock:
+            self._stop.set()
+            if self._process is not None:
+                self._process.kill()
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def accompany(self, home: Home, run: str) -> int:
+        """Watch for a topology that another command has launched, until it stops. Return an exit code."""
+        announce(f"{home.name} runs already, so Ctrl-C ends only the watch")
+        self._unloaded.add(self._order.file)  # its nodes may run older code than the files have
+        self.start()
+        try:
+            while (lock := home.running()) is not None and lock.run == run:
+                time.sleep(LOOK_S)
+                if not self._thread.is_alive():
+                    return FAILED
+        finally:
+            self.stop()
+        announce(f"{home.name}: stopped")
+        return OK
+
+    def _run(self) -> None:
+        try:
+            self._watch()
+        except (OSError, RuntimeError, UserError) as problem:  # watchfiles raises the first two
+            hint = "if the system has no watches left, set WATCHFILES_FORCE_POLLING=1"
+            announce(f"zactor: saves are no longer loaded: {problem}; {hint}")
+        finally:
+            if self._process is not None:
+                self._process.communicate()
+
+    def _watch(self) -> None:
+        self._load(self._since_ns)
+        announce(f"watching {self._folder}")
+        for saved in self._files.saves(self._stop):
+            announce(f"{time.strftime('%H:%M:%S')} saved: {listing([shown(Path(each)) for each in saved])}")
+            began_ns = time.time_ns()
+            self._unloaded.update(saved)
+            if self._load(began_ns):
+                announce(f"up to date in {(time.time_ns() - began_ns) / 1e9:.2f} s")
+            elif not self._stop.is_set():
+                announce("not loaded: the next save is tried again")
+
+    def _load(self, began_ns: int) -> bool:
+        """Load all files that were saved since the last reload that went well. Return whether this one did."""
+        report = self._reload(tuple(sorted(self._unloaded)))
+        self._files.add(report.files, began_ns)
+        if report.is_loaded:
+            self._unloaded.clear()
+        return report.is_loaded
+
+    def _reload(self, saved: tuple[str, ...]) -> ReloadReport:
+        """Give the waiting process its order, and show its lines. Then start the next one."""
+        report = ReloadReport(is_loaded=False)
+        process = self._waiting_process()
+        if process is None:
+            return report
+        with contextlib.suppress(BrokenPipeError), process:
+            assert process.stdin is not None, "it is a pipe"
+            assert process.stdout is not None, "it is a pipe"
+            process.stdin.write(msgspec.json.encode(msgspec.structs.replace(self._order, saved=saved)))
+            process.stdin.close()
+            for line in process.stdout:
+                if line.startswith(REPORT_MARK) and line.endswith(b"\n"):
+                    report = msgspec.json.decode(line.removeprefix(REPORT_MARK), type=ReloadReport)
+                else:
+                    announce(line.decode(errors="replace").rstrip())
+        with self._lock:
+            self._process = None
+        self._waiting_process()
+        return report
+
+    def _waiting_process(self) -> subprocess.Popen[bytes] | None:
+        """Return the process for the next order; None after `stop`."""
+        with self._lock:
+            if self._stop.is_set():
+                return None
+            if self._process is None or self._process.poll() is not None:
+                self._process = subprocess.Popen(
+                    [sys.executable, "-P", "-c", "from zactor.cli.watch.reload import main; main()"],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT,
+                    start_new_session=True,  # Ctrl-C is for the launcher
+                )
+            return self._process
