@@ -13,13 +13,23 @@ nodes:
     links: {numbers: proposer, index: kv, files: metadata, tally: tally}
     restart: *often
 
-  # Paxos with its roles apart
-  acceptor: {kind: paxos.acceptor, replicas: 3, links: &paxos {acceptors: acceptor, peers: [proposer, learner]}, restart: *often}
-  proposer: {kind: paxos.proposer, replicas: 2, links: *paxos, settings: {machine: kv.store}, restart: *often}
-  learner: {kind: paxos.learner, links: {acceptors: acceptor, peers: proposer}, settings: {machine: kv.store}, restart: *often}
+  # Paxos with its roles apart. Slow heartbeats spare a laptop's battery; a leader that hangs is replaced later.
+  acceptor:
+    kind: paxos.acceptor
+    replicas: 3
+    links: &paxos {acceptors: acceptor, peers: [proposer, learner]}
+    settings: {heartbeat: 250ms, election_timeout: 750ms}
+    restart: *often
+  proposer:
+    kind: paxos.proposer
+    replicas: 2
+    links: *paxos
+    settings: &store {machine: kv.store, heartbeat: 250ms, election_timeout: 750ms}
+    restart: *often
+  learner: {kind: paxos.learner, links: {acceptors: acceptor, peers: proposer}, settings: *store, restart: *often}
 
   # Raft with the key-value store
-  kv: {kind: raft.peer, replicas: 3, links: {peers: kv}, settings: {machine: kv.store}, restart: *often}
+  kv: {kind: raft.peer, replicas: 3, links: {peers: kv}, settings: *store, restart: *often}
 
   # The file system
   metadata: {kind: files.metadata, links: {servers: store}, restart: *often}

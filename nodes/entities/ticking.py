@@ -22,7 +22,11 @@ class CopyTimer(CoreTimer):
     """The timer of one copy."""
 
     _member: ShardCopy
-    _watches_disk = False  # the timer that is set is that of a group of one
+
+    def __init__(self, copy: ShardCopy) -> None:
+        super().__init__(copy)
+        self._may_rest = False  # a copy has no leases or watches, and `arm` has its own rule for a group of one
+        self._watches_disk = False  # the timer that is set is that of a group of one
 
     def arm(self, core: Raft) -> None:  # type: ignore[override]
         """Set the timer at the end of a turn, as the copy's role demands."""

@@ -131,6 +131,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             if not is_invited or node in regrouping.leaving:
                 raise NotInvited(f"{node} is no member of this group; say: zactor raft add {node}")
             self._check_removal(node)
+            self._actor.core_timer.end_rest()
             self._change(raft, *with_newcomer(raft.members, message.identity, self._actor.roster.node_of))
             self._actor.log.info("peer_replaced", identity=message.identity, because="its folder is new to the group")
         later: Later[Joined] = self._actor.later()

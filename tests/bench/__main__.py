@@ -15,6 +15,7 @@ from tests.bench.durable import rows as durable
 from tests.bench.entities import rows as entities
 from tests.bench.files import rows as files
 from tests.bench.gateway import rows as gateway
+from tests.bench.idle import rows as idle
 from tests.bench.kernel import rows as kernel
 from tests.bench.logs import rows as logs
 from tests.bench.paxos import rows as paxos
@@ -35,6 +36,7 @@ BENCHES = {
     "entities": entities.BENCH,
     "files": files.BENCH,
     "gateway": gateway.BENCH,
+    "idle": idle.BENCH,
     "kernel": kernel.BENCH,
     "logs": logs.BENCH,
     "paxos": paxos.BENCH,

@@ -31,6 +31,7 @@ from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, OutcomeUnknown, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
+from zactor.home.address_books import LOOK_S as LOOK_S  # programs of 0.1.0 may import it from here
 from zactor.home.discovery import find_running
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.kernel.asking.mapping import AsyncMap, MapOptions, TaskWindow
@@ -50,8 +51,6 @@ from zactor.workflows.messages import GetResult
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
 
-LOOK_S = 0.02
-"""Seconds between two looks at the book. A restart of a process takes longer."""
 
 STALE_NS = 200_000_000
 """The age of the last look from which on a call looks first. The loop was blocked then, perhaps by `down` and `up`."""
@@ -113,6 +112,7 @@ class AsyncClient(AsyncRunCalls):
         self._lost: Counter[str] = Counter()  # the tells to entities that earlier runs have not confirmed
         self._held: list[RoutedAskFuture] = []  # asks of entities that wait for the next run
         self._looked_ns = 0
+        self._new_book = asyncio.Event()  # wakes its waiters at each new book
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
         self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
 
@@ -128,7 +128,7 @@ class AsyncClient(AsyncRunCalls):
             while self._joined is None:
                 if not self._run:
                     raise NotRunning(f"{self._books.name} was stopped before its processes were there")
-                await asyncio.sleep(LOOK_S)
+                await self._books.wait()
                 self._look()
         except BaseException:
             self._books.close()
@@ -596,8 +596,9 @@ class AsyncClient(AsyncRunCalls):
 
     # --- the book
     async def _follow(self) -> None:
+        assert self._books is not None, "it was entered"
         while True:
-            await self._next_look()
+            await self._books.wait()
             self._look_safely()
 
     def _look_safely(self) -> None:
@@ -610,9 +611,6 @@ class AsyncClient(AsyncRunCalls):
             self._joined.end(str(problem))
         if self._held:
             self._held = [ask for ask in self._held if not ask.done()]
-
-    async def _next_look(self) -> None:
-        await asyncio.sleep(LOOK_S)
 
     def _look(self) -> None:
         """Follow the book: the run is over, there is another one, or the book is newer."""
@@ -629,6 +627,8 @@ class AsyncClient(AsyncRunCalls):
         else:
             self._joined.use(content)
         self._follow_replicas(content)
+        self._new_book.set()
+        self._new_book.clear()
 
     def _follow_replicas(self, book: Book) -> None:
         """Let subscriptions follow the replicas of their nodes, as far as this program may watch them."""

@@ -102,14 +102,7 @@ def folder() -> Path:
 
 
 class _SidecarClient(AsyncClient):
-    """A client in the process of a node. The process tells it of each new book, so it does not poll."""
-
-    def __init__(self, books: _OwnBooks) -> None:
-        super().__init__(books)
-        self._has_news = books.has_news
-
-    async def _next_look(self) -> None:
-        await self._has_news.wait()
+    """A client in the process of a node. The process tells it of each new book."""
 
     def _look(self) -> None:
         super()._look()
@@ -240,6 +233,9 @@ class _OwnBooks:
         self.has_news.clear()
         before, self._seen = self._seen, self._world.book
         return self.name, None if self._seen is before else self._seen
+
+    async def wait(self) -> None:
+        await self.has_news.wait()
 
     def close(self) -> None:
         self._world.book_readers.discard(self.has_news)

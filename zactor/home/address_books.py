@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home.book_signal import BookSignalReceiver
 from zactor.live.book import Book
 
 if TYPE_CHECKING:
     from zactor.home.folders import Home
 
 BOOK = "book.json"
+
+LOOK_S = 0.02
+"""Seconds between two looks at a book whose launcher sends no signal. A restart of a process takes longer."""
+
+STOPPED_LOOK_S = 0.15
+"""Seconds between two looks while the topology is down. A launcher needs longer to start its processes."""
 
 
 class Books(Protocol):
@@ -27,8 +36,11 @@ class Books(Protocol):
         Raises `UserError` when there will be no book, and OSError when a later check may succeed.
         """
 
+    async def wait(self) -> None:
+        """Wait until `look` may have news. Call `look` after each wait."""
+
     def close(self) -> None:
-        """Stop polling."""
+        """Free the connections."""
 
 
 class BookFile:
@@ -44,10 +56,20 @@ class BookFile:
         self._path = path
         self._has_run = False  # whether the run of `path` was seen to hold the lock
         self._seen: tuple[Path, int, int] | None = None  # path, time of change, inode
+        self._is_stopped = False
+        self._receiver: BookSignalReceiver | None = None
 
     def look(self) -> tuple[str, Book | None]:
         """See `Books`."""
+        try:
+            return self._look()
+        except OSError:
+            self.close()  # the news is unread, and no further signal may come
+            raise
+
+    def _look(self) -> tuple[str, Book | None]:
         path = self._present_path()
+        self._is_stopped = path is None
         if path is None:
             self._seen = None  # a launcher that takes the run over may leave its book as it is
             return "", None
@@ -74,8 +96,21 @@ class BookFile:
             return self._path
         return None if self._has_run else self._path
 
+    async def wait(self) -> None:
+        """See `Books`."""
+        if self._receiver is not None:
+            await self._receiver.received.wait()
+            self._receiver = None
+            return
+        await asyncio.sleep(STOPPED_LOOK_S if self._is_stopped else LOOK_S)
+        if self._home is not None and not self._is_stopped:
+            with contextlib.suppress(OSError, UserError):  # the launcher starts or ends, or is of an older version
+                self._receiver = BookSignalReceiver(self._home.sockets)
+
     def close(self) -> None:
-        """Do nothing: a file needs no closing."""
+        """See `Books`."""
+        if self._receiver is not None:
+            self._receiver.close()
 
 
 def _read(path: Path) -> Book:

@@ -143,6 +143,10 @@ class ReceivedBooks:
         self._keep(book)
         return self._run, book
 
+    async def wait(self) -> None:
+        """See `Books`."""
+        await self._inquiry.wait()
+
     def _complain(self) -> None:
         """Raise `UserError` if all processes refuse the key, and `NotRunning` if none has ever answered."""
         silent_s = time.monotonic() - (self._inquiry.heard_s or self._began_s)

@@ -11,7 +11,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from zactor.home.address_books import BOOK
+from zactor.home.book_signal import BookSignal
 from zactor.storage.atomic import write_whole
+from zactor.system.machine import boot_id
 from zactor.values.words import encode
 
 RETRY_S = 1.0
@@ -22,10 +25,13 @@ class RunFiles:
     can again.
 
     They are not synced: a power failure also ends their run. Only their user can read them: they hold secrets.
+    With the topology's folder of `sockets`, each new book wakes the clients.
     """
 
-    def __init__(self, folder: Path, trouble: Callable[[str], None]) -> None:
+    def __init__(self, folder: Path, trouble: Callable[[str], None], sockets: Path | None = None) -> None:
         self.folder = folder
+        self._sockets = sockets
+        self._signal: BookSignal | None = None
         self._trouble = trouble
         self.newest: dict[str, Any] = {}
         """The last value of each file, written or not."""
@@ -39,11 +45,14 @@ class RunFiles:
 
     def _write(self) -> None:
         was_waiting = self._timer is not None
-        self.close()
+        self._stop_retrying()
         try:
             for name, data in list(self._waiting.items()):
                 write_whole(self.folder / name, data, durable=False, mode=0o600)
                 del self._waiting[name]
+                if name == BOOK and self._sockets is not None:
+                    self._signal = self._signal or BookSignal(self._sockets)
+                    self._signal.send()
         except OSError as problem:
             self._timer = asyncio.get_running_loop().call_later(RETRY_S, self._write)
             if not was_waiting:
@@ -53,7 +62,13 @@ class RunFiles:
                 self._trouble("")
 
     def close(self) -> None:
-        """Stop retrying."""
+        """Stop retrying, and wake the clients for the last time."""
+        self._stop_retrying()
+        self._sockets = None
+        if self._signal is not None:
+            self._signal.close()
+
+    def _stop_retrying(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -63,6 +78,6 @@ def folder_identity(folder: Path) -> str:
     """Return a text that no other folder on any computer has; "" if it is missing."""
     try:
         found = folder.stat()
-        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {found.st_dev} {found.st_ino}"
+        return f"{boot_id().decode().strip()} {found.st_dev} {found.st_ino}"
     except OSError:
         return ""

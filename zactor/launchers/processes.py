@@ -84,7 +84,7 @@ class Processes:
         self._engine = engine
         self._receive = tell
         self._lines = Lines(home.run_folder(run) / LOG)
-        self._files = RunFiles(home.run_folder(run), self._on_files)
+        self._files = RunFiles(home.run_folder(run), self._on_files, home.sockets)
         self._reporter = Reporter(home.run_folder(run), self._on_unreported)
         self._version = 0
         self._changes_count = 0  # of `_publish_soon`, in this pass of the loop

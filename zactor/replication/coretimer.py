@@ -3,6 +3,9 @@
 A core takes silence for the death of its leader. But the silence may be the member's own fault: a process that was
 paused finds its deadline passed, while the leader's heartbeats lie unread in its mailbox. So a tick that comes late
 first lets the mail in. A member that must not run for leader gets no ticks at all, and its core never times out.
+
+A leader without peers has nobody to send heartbeats to, and nobody can depose it. So it *rests*: its timer is set only
+for a lease or a watch that is going to end. Each turn checks that the rest may go on.
 """
 
 from __future__ import annotations
@@ -11,7 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.message import Message
 
+from .former_rules import replays_former_rules
 from .protocols import Core
+from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
@@ -21,6 +26,9 @@ TICK_NS = 1_000_000
 
 LOOK_NS = 500_000_000
 """The time between two looks at the group, and at the reads that wait."""
+
+PERIODIC_HOOKS = ("beat", "look_around", "look_at_the_group", "on_turn_end", "tick")
+"""A user's subclass that overrides one of these may rely on regular calls, and so never rests."""
 
 
 class Tick(Message[None]):
@@ -38,11 +46,23 @@ class CoreTimer:
         self._next_look_ns = 0
         self._is_late = False  # a late tick is being repeated, behind the mail
         self._is_patient = False  # no election may begin before the next tick
+        self._may_rest = not replays_former_rules(member.disk) and not _has_periodic_hook(type(member))
+        self._resting: object | None = None  # the leadership under which the member rests
+        self._is_beat_paused = False
 
     def arm(self, core: Core) -> None:
         """Set the timer at the end of a turn, unless an earlier timer is set."""
         member = self._member
-        due_ns = core.deadline_ns if self._may_tick(core) else member.now_ns() + member.heartbeat
+        if self._resting is not None and (self._resting is not core.leadership or member.regrouping.leaving):
+            self.end_rest()
+        if self._resting is None:
+            due_ns = core.deadline_ns if self._may_tick(core) else member.now_ns() + member.heartbeat
+        else:
+            if self._is_beat_paused and member.log_service.replica.has_sessions:
+                self._resume_beat()
+            due_ns = min(member.log_service.due_ns, max(member.log_service.reads.due_ns, self._next_look_ns))
+            if due_ns >= NEVER_NS:
+                return
         if self._timer and self._due_ns <= due_ns:
             return  # each heartbeat moves the deadline, and an early tick costs less than a new timer each time
         if self._timer:
@@ -67,7 +87,32 @@ class CoreTimer:
             self._next_look_ns = now_ns + LOOK_NS
             member.log_service.reads.beat()
             member.look_at_the_group(now_ns)
+            if self._may_rest and member.regrouping.is_alone:
+                self._resting = core.leadership
         member.log_service.keep_time()
+
+    def on_beat(self) -> None:
+        """End the sessions whose leases are over. A resting member without sessions sets no further timer."""
+        service = self._member.log_service
+        self._is_beat_paused = self._resting is not None and not service.replica.has_sessions
+        if not self._is_beat_paused:
+            service.replica.beat(ends=service.is_serving)
+
+    def end_rest(self) -> None:
+        """Tick regularly again. Call this before a peer is added: the core would find the peer silent for long."""
+        if self._resting is None:
+            return
+        member = self._member
+        self._resting = None
+        member.group_health.led_ns = member.now_ns()
+        if member.core.leadership is not None:
+            member.core.tick(member.now_ns())
+        if self._is_beat_paused:
+            self._resume_beat()
+
+    def _resume_beat(self) -> None:
+        self._is_beat_paused = False
+        self._member.log_service.replica.start_beating()
 
     def _tick(self, core: Core, now_ns: int, *, was_late: bool) -> None:
         pace = self._member.saving.pace
@@ -93,3 +138,8 @@ class CoreTimer:
     def _leave_to_faster_disks(self, because: str) -> None:
         self._member.log.warning("leader_too_slow", because=because, rule="a leader that cannot write hands over")
         self._member.let_another_lead()
+
+
+def _has_periodic_hook(kind: type) -> bool:
+    users = [each for each in kind.__mro__ if not each.__module__.startswith(("zactor.", "nodes."))]
+    return any(name in vars(each) for each in users for name in PERIODIC_HOOKS)

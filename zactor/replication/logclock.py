@@ -39,3 +39,9 @@ class LogClock:
         drawn_ns_max = passed_ns // DRAWN
         self._time_ns += max(-drawn_ns_max, min(drawn_ns_max, wall_ns - self._time_ns))
         return self._time_ns
+
+    def reaches_at(self, time_ns: int) -> int:
+        """Return the earliest time of the monotonic clock at which `read` can return `time_ns`."""
+        if self._at_ns is None:
+            return 0
+        return self._at_ns + (time_ns - self._time_ns) * DRAWN // (DRAWN + 1)

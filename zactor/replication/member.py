@@ -246,7 +246,7 @@ class Member(Actor, Generic[C]):
     @on
     def beat(self, message: Beat) -> None:  # noqa: ARG002
         """End the sessions whose leases are over."""
-        self.log_service.replica.beat(ends=self.log_service.is_serving)
+        self.core_timer.on_beat()
 
     @on(interleave=True)
     async def work_beside(

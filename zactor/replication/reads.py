@@ -14,7 +14,7 @@ each query into the log would be correct, but costs a sync. So a query waits onl
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -63,6 +63,9 @@ class _Waiting:
 
     def __len__(self) -> int:
         return len(self._heap)
+
+    def __iter__(self) -> Iterator[_Parked]:
+        return (parked for _, _, parked in self._heap)
 
     def add(self, awaited: int, parked: _Parked) -> None:
         """Let a request wait for the number `awaited`."""
@@ -117,6 +120,8 @@ class Reads:
         self._for_commands = _Waiting()
         self._watches: dict[int, _Parked] = {}  # by the token that the machine was given
         self._watch_token = 0
+        self.due_ns = NEVER_NS
+        """No wait ends before this time."""
 
     # --- queries
     def query(self, message: Query) -> Later[bytes]:
@@ -127,7 +132,7 @@ class Reads:
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
-            self._for_commands.add(message.at_least, _Parked(self._actor.now_ns() + WAIT_NS, message, later))
+            self._for_commands.add(message.at_least, self._park(self._actor.now_ns() + WAIT_NS, message, later))
         elif message.level in ("session", "eventual") or (message.level == "bounded" and self._is_fresh(message)):
             self._answer(message, later)
         elif self._is_crowded:
@@ -135,7 +140,7 @@ class Reads:
         elif self._actor.is_serving:
             self._turn.append((message, later))
         else:
-            self._to_fetch.append(_Parked(self._actor.now_ns() + WAIT_NS, message, later))
+            self._to_fetch.append(self._park(self._actor.now_ns() + WAIT_NS, message, later))
             self._fetch()
         return later
 
@@ -228,6 +233,7 @@ class Reads:
             self._known = asked_ns, index
             for parked in queries:
                 self._for_index.add(index, parked)
+                self.due_ns = min(self.due_ns, parked.until_ns)
             self.on_applied()
         self._is_fetching = False
         if self._to_fetch:
@@ -242,6 +248,10 @@ class Reads:
         return leader, actor.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
 
     # --- waiting for the state machine
+    def _park(self, until_ns: int, message: Query | Watch, later: Later[bytes]) -> _Parked:
+        self.due_ns = min(self.due_ns, until_ns)
+        return _Parked(until_ns, message, later)
+
     def on_applied(self) -> None:
         """Answer the queries that waited for the entries just applied."""
         waited = self._for_index.take(self._actor.applied_index) + self._for_commands.take(self._actor.applied)
@@ -267,6 +277,8 @@ class Reads:
             assert isinstance(self._machine, Watched), "it took the watch"
             self._machine.unwatch(token)
             self._watches.pop(token).later.reply(b"")
+        waiting = (*self._for_index, *self._for_commands, *self._watches.values())
+        self.due_ns = min([parked.until_ns for parked in waiting], default=NEVER_NS)
 
     # --- watches
     def watch(self, message: Watch) -> Later[bytes]:
@@ -280,7 +292,7 @@ class Reads:
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
         elif self._actor.applied < (at_least := max(message.at_least, self._actor.lineage_guard.floor)):
-            self._for_commands.add(at_least, _Parked(until_ns, message, later))
+            self._for_commands.add(at_least, self._park(until_ns, message, later))
         else:
             self._watch(message, until_ns, later)
         return later
@@ -296,7 +308,7 @@ class Reads:
         if answer is not None:
             later.reply(answer)
         else:
-            self._watches[self._watch_token] = _Parked(until_ns, message, later)
+            self._watches[self._watch_token] = self._park(until_ns, message, later)
 
     def on_events(self, events: Iterable[object]) -> None:
         """Pass the machine's answers to watches on to their clients."""

@@ -169,6 +169,14 @@ class Regrouping(Generic[A]):
         """The nodes that are to become members."""
         return ((self.eligible - self.followed) | self._welcomed) - self.leaving
 
+    @property
+    def is_alone(self) -> bool:
+        """Whether this peer serves as the only node of both group and topology, and `look` has nothing left to do."""
+        actor = self._actor
+        if actor.roster.refs or self.leaving or not actor.is_serving:
+            return False
+        return self.members == self.followed == {actor.own_name} and self._is_settled and not self._lack(actor.own_name)
+
     def may_found(self, founders: Collection[str]) -> bool:
         """Return whether these nodes are enough to begin the group: a majority of its voters, with valid quorums."""
         voters = self.eligible.intersection(founders)

@@ -211,6 +211,11 @@ class RequestHandler:
 
     # --- leases
     @property
+    def has_sessions(self) -> bool:
+        """Whether there is a lease to watch."""
+        return bool(self._heard)
+
+    @property
     def _beat_every_ns(self) -> int:
         return max(self._lease_ns // 8, 1)
 

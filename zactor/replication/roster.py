@@ -51,6 +51,7 @@ class Roster:
             if name not in self.refs:
                 member.unwatch(other)
         if member.has_group:
+            member.core_timer.end_rest()
             member.regrouping.on_linked(self.refs.keys() - before.keys())
 
     def node_of(self, identity: str) -> str:

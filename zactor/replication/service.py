@@ -21,7 +21,7 @@ from .lineage import floor_above
 from .logclock import LogClock
 from .messages import Deposed, NoSpace
 from .protocols import InstalledHead
-from .reads import Reads
+from .reads import NEVER_NS, Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
 from .sessions import Sessions, encode_skip
 
@@ -128,6 +128,14 @@ class Service:
         """Propose an empty change if a lease or the like is due: the machine learns the time only from entries."""
         if self.is_serving and self._timed is not None and self._is_due(self._timed.due_ns):
             self.replica.propose(b"", _nothing)
+
+    @property
+    def due_ns(self) -> int:
+        """The time for the next `keep_time`, or `NEVER_NS`. That is at least a heartbeat away."""
+        expiry_ns = 0 if self._timed is None else self._timed.due_ns
+        if not expiry_ns:
+            return NEVER_NS
+        return max(self._clock.reaches_at(expiry_ns), self._actor.now_ns() + self._actor.heartbeat)
 
     def _is_due(self, due_ns: int) -> bool:
         return 0 < due_ns <= self._clock.read(self._actor.now_ns(), self._actor.wall_ns())

@@ -30,8 +30,6 @@ A = TypeVar("A")
 
 KIND = "files.metadata"
 
-FOLLOW_S = 0.5
-"""The interval at which a client checks its address book for other replicas of the metadata server."""
 
 LIST_AT_ONCE = 1_000
 """Items that one call to the client's thread fetches."""
@@ -378,13 +376,10 @@ class _Session:
         return [Ref(name) for name in self._client.names(self._node)]
 
     async def _follow(self) -> None:
-        seen = None
         while True:
-            await asyncio.sleep(FOLLOW_S)
             with suppress(UserError):  # while the node is not in the topology, its old replicas are asked
-                if self._client.book is not seen:
-                    seen = self._client.book
-                    self.files.follow(self._replicas())
+                self.files.follow(self._replicas())
+            await self._client._new_book.wait()
 
     async def close(self) -> None:
         for task in self._tasks:

@@ -35,9 +35,9 @@ from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
 from zactor.live.book import Book
-from zactor.live.net.unixpath import reachable
 from zactor.live.process import Assignment, ProcessReport
 from zactor.storage.atomic import make_folders, write_whole
+from zactor.system.sockets import reachable
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.stopping import stop_seconds
 from zactor.values.words import encode
@@ -285,12 +285,16 @@ class Agent:
             if name in self._children:
                 self._children[name].push(book)
         self._home.note(book.run, self._file, self.state.who)
-        if self._home.has_launcher():
-            return  # the launcher writes them in the same folder
         folder = self._home.run_folder(book.run)
+        has_launcher = self._home.has_launcher()
+        if self._files is not None and (has_launcher or self._files.folder != folder):
+            self._files.close()
+            self._files = None
+        if has_launcher:
+            return  # the launcher writes them in the same folder
         self._home.make_run(book.run)
-        if self._files is None or self._files.folder != folder:
-            self._files = RunFiles(folder, lambda _trouble: None)
+        if self._files is None:
+            self._files = RunFiles(folder, lambda _trouble: None, self._home.sockets)
         self._files.write("run.json", msgspec.Raw(self.state.topology.encode()))
         self._files.write("book.json", book)
 

@@ -1,17 +1,19 @@
 """The book client asks a running topology for its address book, for a client that has its own key.
 
 Any process answers (`book_server.py`). So several are asked at a time, and one that is lost is replaced by another.
-There is no thread and no event loop: `look` reads the answers, sends the querys that are due, and never waits.
+There is no thread: `look` reads the answers, sends the queries that are due, and never blocks. `wait` sleeps until
+`look` has something to do.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import secrets
 import threading
 import time
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import zmq
@@ -26,7 +28,7 @@ LINES = 3
 """The number of processes that are asked at a time: two may be lost without a gap."""
 
 ASK_S = 1.0
-"""Seconds between two querys to a process. News comes without a query; this notices dead connections."""
+"""Seconds between two queries to a process. News comes without a query; this notices dead connections."""
 
 SILENT_S = 2.5
 """Seconds without an answer after which another process is asked."""
@@ -57,10 +59,28 @@ class _Line:
         secure(self._socket, pair, is_bound=False, server=server)
         self._events = self._socket.get_monitor_socket(WATCHED)
         self._socket.connect(address)
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    @property
+    def due_s(self) -> float:
+        """The time of the next query, or at which the process counts as silent."""
+        return min(self._asked_s + ASK_S, self.since_s + SILENT_S)
+
+    def wake_by(self, wake: Callable[[], None]) -> None:
+        """Let the running loop call `wake` whenever something arrives."""
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+            self._loop.add_reader(self._socket.fileno(), wake)
+            self._loop.add_reader(self._events.fileno(), wake)
 
     def look(self) -> tuple[bytes | None, str]:
         """Return the last news that has come, and the reason if this connection has ended."""
         now_s = time.monotonic()
+        # The query comes before the reading: a send may use up ZeroMQ's only signal for an answer that has arrived.
+        if now_s - self._asked_s > ASK_S:
+            self._asked_s = now_s
+            with contextlib.suppress(zmq.Again):  # the connection has just ended
+                self._socket.send(greeting(0, BOOK, None), zmq.NOBLOCK)
         answer: bytes | None = None
         while self._socket.get(zmq.EVENTS) & zmq.POLLIN:
             answer, self.since_s, self.has_heard = self._socket.recv() or answer, now_s, True
@@ -72,14 +92,13 @@ class _Line:
             return answer, explain(number, code, has_keys=True)[1]
         if now_s - self.since_s > SILENT_S:
             return answer, SILENCE
-        if now_s - self._asked_s > ASK_S:
-            self._asked_s = now_s
-            with contextlib.suppress(zmq.Again):  # the connection has just ended
-                self._socket.send(greeting(0, BOOK, None), zmq.NOBLOCK)
         return answer, ""
 
     def close(self) -> None:
         """Close the connection."""
+        if self._loop is not None:
+            self._loop.remove_reader(self._socket.fileno())
+            self._loop.remove_reader(self._events.fileno())
         self._socket.disable_monitor()
         self._events.close(0)
         self._socket.close()
@@ -99,6 +118,7 @@ class Inquiry:
         self._waiting = deque((address, 0.0) for address in self._given)  # with the time of the next try
         self._lines: list[_Line] = []
         self._lock = threading.Lock()
+        self._woken = asyncio.Event()
         self.problems: dict[str, str] = {}
         self.heard_s = 0.0
 
@@ -106,6 +126,7 @@ class Inquiry:
         """Return the news since the last check, or None."""
         answer = None
         with self._lock:
+            before = list(self._lines)
             self._dial()
             for line in list(self._lines):
                 said, ended = line.look()
@@ -118,7 +139,25 @@ class Inquiry:
                     self._lines.remove(line)
                     line.close()
                     self._waiting.append((line.address, time.monotonic() + AGAIN_S))
+            if answer is not None or self._lines != before:
+                self._woken.set()  # a `wait` in progress does not know the new connections and addresses
         return answer
+
+    async def wait(self) -> None:
+        """Wait until something arrives, or until a query or a new connection is due."""
+        self._woken.clear()
+        for line in self._lines:
+            line.wake_by(self._woken.set)
+        now_s = time.monotonic()
+        times_s = [line.due_s for line in self._lines]
+        if len(self._lines) < LINES and self._waiting:
+            _address, dial_s = self._waiting[0]
+            times_s.append(dial_s)
+        timer = asyncio.get_running_loop().call_later(min(times_s, default=now_s + ASK_S) - now_s, self._woken.set)
+        try:
+            await self._woken.wait()
+        finally:
+            timer.cancel()
 
     def refused(self) -> str:
         """Return why all processes that answer refuse the key, or "". Silence is no refusal."""
