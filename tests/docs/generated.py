@@ -178,7 +178,7 @@ def _verb(name: str, command: Any, shared: set[tuple[str, str]]) -> Iterator[str
     words = " ".join(_argument(each) for each in arguments)
     yield f"`zactor {name}{' ' if words else ''}{words}`"
     yield ""
-    yield " ".join((command.help or "").split())
+    yield "\n\n".join(" ".join(paragraph.split()) for paragraph in (command.help or "").split("\n\n"))
     own = [each for each in command.params if _is_flag(each) and (_flag(each), each.help) not in shared]
     if arguments or own:
         yield ""

@@ -26,6 +26,7 @@ def edit(example: Example, folder: Path) -> None:
     if named is None:
         return
     file, rest = folder / named[1], example.text[named.end() :]
+    file.parent.mkdir(parents=True, exist_ok=True)
     if example.language == "diff":
         file.write_text(patched(file.read_text(), rest))
     else:

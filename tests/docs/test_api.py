@@ -14,7 +14,7 @@ from tests.docs.generated import API
 from tests.docs.pages import DOCS, links
 from zactor.cli import api
 from zactor.cli.api_markdown import entry_text
-from zactor.cli.commands.help import FORMER_NAMES, found
+from zactor.cli.commands.help import FORMER_NAMES, SYNONYMS, found
 from zactor.errors import UserError
 
 GENERATE = "call: python -m tests.docs.generated"
@@ -106,6 +106,17 @@ def test_a_docstring_becomes_paragraphs_examples_and_lists():
         "shards": "Shard (glossary)",
         "topologies links": "Links (topologies)",
         "asks.md#retry": "Retry (asks)",
+        "Workflow.should_continue_as_new": "Workflow.should_continue_as_new",  # declared for type checkers
+        "cron": "Schedules (timers)",
+        "Cron": "Cron",
+        "queue": "Background jobs: limits and web applications",
+        "GDPR": "Erasing personal data (GDPR)",
+        "plugin": "Plugins",
+        "reload": "Deploy new code",
+        "recipes": "Recipes",
+        "troubleshooting": "Troubleshooting",
+        "webhooks": "A webhook that comes twice (recipes)",
+        "zactor: AskTimeout: hello.Greet 1.2.3 to greeter: no answer\n in time": "`no answer in time`",
     }.items(),
 )
 def test_help_finds_a_topic_as_people_write_it(topic, title):
@@ -124,6 +135,10 @@ def test_a_class_names_the_bases_whose_members_it_has():
 
 def test_the_former_name_of_a_page_shows_it():
     assert [found(old) for old in FORMER_NAMES] == [found(new) for new in FORMER_NAMES.values()]
+
+
+def test_each_synonym_leads_to_a_page_or_a_section():
+    assert [word for word in SYNONYMS if not found(word).startswith("#")] == []
 
 
 def test_a_word_that_is_like_a_title_is_not_taken_for_it(capsys):

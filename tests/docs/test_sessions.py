@@ -86,12 +86,13 @@ def install(place: Place) -> None:
     folder = place.folder / f"{project['name']}-{project['version']}.dist-info"
     folder.mkdir()
     (folder / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {project['name']}\nVersion: {project['version']}\n")
-    groups = project["entry-points"].items()
+    groups = project.get("entry-points", {}).items()
     lines = [
         f"[{group}]\n" + "".join(f"{name} = {value}\n" for name, value in table.items()) for group, table in groups
     ]
     (folder / "entry_points.txt").write_text("".join(lines))
-    place.environment["PYTHONPATH"] = str(place.folder)
+    source = place.folder / "src"
+    place.environment["PYTHONPATH"] = str(source if source.exists() else place.folder)
 
 
 def steps(block: str) -> Iterator[tuple[str, list[str]]]:

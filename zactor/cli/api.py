@@ -225,7 +225,9 @@ def _class(name: str, module: str, source: str, statement: ast.ClassDef, is_resu
     init = scope.get("__init__", [(None, "")])[-1][0]
     has_fields = init is None and name != "ClusterClock"  # the annotations of other classes are for type checkers
     members, aliases = [], {}
-    for key, statements in scope.items():
+    for key, bound in scope.items():
+        # A method that is declared for type checkers has the docstring, and the descriptor in its `else` has none.
+        statements = [(each, doc) for each, doc in bound if isinstance(each, _Function)] or bound
         last, doc = statements[-1]
         if key.startswith("_") or (is_kind and isinstance(last, _Function)):
             continue

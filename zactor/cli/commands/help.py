@@ -1,6 +1,7 @@
 """`help` shows a page of the manual, one section, the README of a kind, or an entry of the public API.
 
-It shows only what has the name that was typed. For any other word it says so, and lists the sections that contain it.
+It shows only what has the name that was typed, or the advice for an error that was pasted. For any other word it says
+so, and lists the sections that contain it.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ FORMER_NAMES = {
     "pictures": "viewer",
     "programs": "clients",
     "where": "deployment",
+    "a-state-that-went-back": "state adopt",
     "cause-faults": "disturb a running topology",
     "judge-a-history": "judges",
     "libraries-and-slow-code": "libraries",
@@ -38,11 +40,26 @@ FORMER_NAMES = {
     "run-as-a-service": "deployment",
     "simulate-a-topology": "simulation",
     "state-in-recordings": "replay checkpoints",
+    "steps-of-durable-actors": "durable call the outside world",
 }
 """The present topic for each name that a page or a section had in an earlier version."""
 
-SYNONYMS = {"gdpr": "erasing"}
-"""The page for each word that people look for, and that is the name of no page or section."""
+SYNONYMS = {
+    "choose": "choosing",
+    "cron": "timers schedules",
+    "deploy": "new-code",
+    "faq": "troubleshooting",
+    "gdpr": "erasing",
+    "queue": "jobs",
+    "rate-limit": "recipes a rate limit",
+    "reload": "new-code",
+    "saga": "recipes a saga",
+    "src": "recipes a project with src",
+    "upgrade": "upgrading",
+    "webhook": "recipes a webhook that comes twice",
+    "which": "choosing",
+}
+"""The topic for each word that people look for, and that is the name of no page or section."""
 
 WIDTH_MAX = 110
 """Characters of a line, however wide the window is."""
@@ -94,7 +111,10 @@ def found(topic: str) -> str:
     """Return the text for a topic, in Markdown. Raises `UserError` when there is nothing about it."""
     known = pages()
     word = topic.strip("`").removesuffix("()").removeprefix("@")
-    name = SYNONYMS.get(slug(word), word.removesuffix(".md"))
+    name = word.removesuffix(".md")
+    meant = SYNONYMS.get(slug(word).removesuffix("s"))
+    if meant and not api.named(word):  # `Cron` is the class, and `cron` the guide
+        return found(meant)
     if slug(name) in FORMER_NAMES:
         return found(FORMER_NAMES[slug(name)])
     if name in known:
@@ -107,11 +127,20 @@ def found(topic: str) -> str:
     for other in spellings:
         if text := titled(other, _sections(known)):
             return text
+    if text := _advice_for(topic, known["troubleshooting"]):
+        return text
     shown = topic[: registry.WORD_LENGTH_MAX]
     if rows := mentions(topic, _sections(known)):
         say(f"no page, section or name of the API is called {shown!r}; these sections contain it")
         return _table(rows)
     raise UserError(f"there is nothing about {shown!r}.{_hint(word, known) or ' `zactor help` lists the pages.'}")
+
+
+def _advice_for(error: str, page: str) -> str:
+    """Return the sections on troubleshooting whose titles quote words of this error."""
+    one_line = " ".join(error.split())
+    quoting = [each for each in sections_of(page) if each.title.startswith("`")]
+    return "\n".join(line for each in quoting if each.title.strip("`") in one_line for line in each.lines)
 
 
 def _in_page(topic: str, known: dict[str, str]) -> str:

@@ -1,0 +1,30 @@
+"""The page "Troubleshooting" quotes only words that zactor really says."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+from tests.docs.pages import DOCS, ROOT
+
+
+def says(source: str, words: str) -> bool:
+    """Whether a text of this source has the words. Comments and docstrings reach no user."""
+    if words not in source:
+        return False
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
+    return any(words in str(each.value) for each in nodes if isinstance(each, ast.Constant) and each not in docstrings)
+
+
+def test_the_words_of_each_error_are_in_the_source() -> None:
+    titles = re.findall(r"^### (.+)", (DOCS / "troubleshooting.md").read_text(), re.MULTILINE)
+    sources = [path.read_text() for top in ("zactor", "nodes") for path in (ROOT / top).rglob("*.py")]
+
+    assert titles
+    assert [title for title in titles if not any(says(source, title.strip("`")) for source in sources)] == []
+
+
+def test_words_of_a_comment_or_a_docstring_do_not_count() -> None:
+    assert says('raise Overloaded(f"{name} is full")', "is full")
+    assert not says('"""It is full."""  # it is full', "is full")
