@@ -435,6 +435,14 @@ class Actor:
             A `def` runs in a thread, and an `async def` on the loop of the process. The function stands at the top of
             a file, and its arguments can be stored. If it has a parameter `idempotency_key`, that gets the step's key.
 
+            A handler that raises makes no step. The arguments lie in the attribute `_steps`. While a step may be
+            unfinished, keep the handler of `then`, and keep the function's name or declare it `renamed`: a deploy
+            refuses code that lacks either, and of entities it tries a sample. `zactor lost retry` makes a parked step
+            again.
+
+            The steps of a handler that calls `self.erase()` get all their attempts, and no `then` comes. One that fails
+            is parked. The unfinished steps of earlier handlers are cancelled, with the warning `steps_cancelled`.
+
             Args:
                 then: The message that this actor gets once, or its class. Its field `result` has the result, and its
                     field `error` the text of the last exception. Without a field `error`, a failed step is parked.

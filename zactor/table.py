@@ -36,6 +36,10 @@ class Table(MutableMapping[K, V]):
             @on
             def add(self, message: Add) -> None:
                 self.orders.setdefault(message.customer, []).append(message.item)
+
+    The warning `large_attribute` names an attribute that should be a table, since it takes about 200 µs to encode:
+    4,000 numbers, 200 small dicts or 100 objects. Each process of the node logs it once, after a handler has changed
+    the state.
     """
 
     __slots__ = ("_before", "_last", "_open", "_rows")

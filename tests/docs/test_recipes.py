@@ -1,4 +1,4 @@
-"""Each recipe is run: by `test_examples.py` or `test_sessions.py`. The saga also keeps its word when it is cancelled."""
+"""Each recipe is run: by `test_examples.py` or `test_sessions.py`. The saga is also cancelled here."""
 
 from __future__ import annotations
 

@@ -225,9 +225,7 @@ def _class(name: str, module: str, source: str, statement: ast.ClassDef, is_resu
     init = scope.get("__init__", [(None, "")])[-1][0]
     has_fields = init is None and name != "ClusterClock"  # the annotations of other classes are for type checkers
     members, aliases = [], {}
-    for key, bound in scope.items():
-        # A method that is declared for type checkers has the docstring, and the descriptor in its `else` has none.
-        statements = [(each, doc) for each, doc in bound if isinstance(each, _Function)] or bound
+    for key, statements in scope.items():
         last, doc = statements[-1]
         if key.startswith("_") or (is_kind and isinstance(last, _Function)):
             continue
@@ -235,6 +233,9 @@ def _class(name: str, module: str, source: str, statement: ast.ClassDef, is_resu
             aliases[key] = ast.unparse(last.value)
         elif doc or isinstance(last, _Function) or (has_fields and _is_field(last)):
             members.append(_entry(f"{name}.{key}", module, source, statements))
+        elif declared := [(each, text) for each, text in statements if isinstance(each, _Function) and text]:
+            # The method is declared for type checkers, and a descriptor takes its place when the code runs.
+            members.append(_entry(f"{name}.{key}", module, source, declared))
     signature = f"class {name}({', '.join(shown)})" if shown else f"class {name}"
     if isinstance(init, ast.FunctionDef) and not (is_result or is_kind or name in MADE_BY_ZACTOR):
         signature += "\n" + _call(name, init.args, "", source)

@@ -31,6 +31,11 @@ class RunCalls:
 
         The call returns when the start is committed. After any error you may make the same call again.
 
+        After `again`, the steps of the new run have new idempotency keys, and `result` is about the newest run. A
+        caller that already waits for the old run gets the old result, or `NoSuchEntity` if that was replaced first. It
+        may get the new result if the key is started, erased and started again within one tick of the node's clock. Like
+        `retry`, this call needs only the right `ask`.
+
         Args:
             again: Also start a run if the key's last run has ended. The new run replaces the old result.
             idempotency_key: Further calls with this key get the first answer and start nothing, for 24 hours. Give it

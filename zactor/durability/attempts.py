@@ -59,7 +59,13 @@ class Attempt:
 
     @property
     def key(self) -> str:
-        """The idempotency key: the same in all attempts of this step, and in no other step."""
+        """The idempotency key: the same in all attempts of this step, and in no other step.
+
+        It has 32 characters, and stays the same through new code, `renamed` and `zactor restore`. A restored run makes
+        the steps again that came after the save. If the run had started before the save, each of them gets its former
+        idempotency key, provided that it has the same function and arguments, apart from times. A run that you restore
+        under another key gets new idempotency keys.
+        """
         return self._key
 
     @property

@@ -53,6 +53,9 @@ def renamed(*, was: str) -> Callable[[F], F]:
     Runs that have made the step keep its result, and a step in flight keeps its idempotency key. Remove the decorator
     after `zactor state upgrade`. For two renames, write the decorator twice.
 
+    The history has the function that a step really calls, also behind `partial`, decorators and lambdas. If a library
+    has moved its function, call that from a function of yours with this decorator.
+
     Args:
         was: The former module and name. A name alone means the same module.
 

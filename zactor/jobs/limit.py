@@ -29,6 +29,27 @@ class Limit(Ref[Any]):
 
     Call the link with a key, such as a tenant, and a `priority`. Both are optional. A higher priority goes first.
     Within a priority the keys take turns, and each key has the numbers of `each_key`. See `zactor help jobs`.
+
+    Each limit key is first in, first out, and steps without one count as one limit key. The default priority is 0.
+    Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, permits are given about 200 ms before their
+    start, and an urgent step does not overtake those. A step has one limit, and any other value, such as `limit=10`,
+    goes to your function. One process of a node holds at most 256 permits of a limit.
+
+    A function that runs keeps its permit when its run is cancelled, erased or parked. After a cancellation or an
+    erasure, a step that waits never runs. A step that has waited for a second is queued: its owner writes one record,
+    and a short run then leaves the memory. In a restart, a step that has waited for less than a few seconds may lose
+    its place.
+
+    A limit can be exceeded in these cases:
+
+    - A worker is cut off or paused for over 30 s, or its launcher gives up its host. Others get its permits while its
+      functions may still run. The limit logs `permits_expired` or `permits_freed`.
+    - A worker is busy. An attempt may begin late by a quarter of the interval (at least 20 ms). On another computer
+      than the limit's, add a round trip to the limit, with the time of its disk. A later attempt gives its permit back.
+    - The state of the limit is lost or restored. It forgets its last starts, and learns of running attempts within a
+      second.
+    - The limit goes on after a reboot or on another computer, whose clock is over 5 s ahead. The next start of each
+      rate may come early.
     """
 
     __slots__ = ()

@@ -61,6 +61,23 @@ def new_arguments(subject: T) -> T:
     Runs that have made the step keep the result of their old arguments. For a message, write
     `self.ask(target, new_arguments(Reserve(count=2)))`, or the same in `tell` and `publish`. Remove the call after
     `zactor state upgrade`.
+
+    That command writes the fingerprints of the arguments again. As long as the call stands, the check passes over this
+    step. A step in flight makes its next attempt with the new arguments, and its old idempotency key.
+
+    Only the check of new code compares arguments, by these rules:
+
+    - If an argument differs, the check replays the run again, and moves `time.time` meanwhile. An argument that differs
+      between the two replays is not compared at all. A value that stays the same for a while, such as
+      `datetime.now().date()`, is compared: take it from `self.wall_ns()`.
+    - A fingerprint leaves out each `Secret`, and the revealed text of one that is a setting or a part of the history.
+    - Values that a `partial`, a lambda or a closure brings along count as arguments. So does the object of a method.
+    - A global object counts by its name. Its content does not count, and neither does that of a generator.
+    - Any other client counts by its place, such as `clients["eu"]`, or else by its class. It also counts by the texts
+      and ids that it keeps under the names of its constructor's parameters, so `Deployer("eu")` differs from
+      `Deployer("us")`. Parameters with names like `api_key` or `password` do not count. If two clients differ in
+      nothing of this, give the step the region as an argument, too.
+    - The body of a `def` is free, with the defaults of its parameters and the settings that it reads.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))
 

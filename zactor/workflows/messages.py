@@ -57,7 +57,15 @@ class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
 
 
 class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
-    """Raises `Cancelled` at the await of a run, once. The answer does not wait for its compensation."""
+    """Raises `Cancelled` at the await of a run, once. The answer does not wait for its compensation.
+
+    - An awaited step finishes the attempt that has begun. It goes on with its `retries` only if it is awaited again.
+    - Steps that the run has called and does not await yet are cancelled, too. They go on if the code awaits them, or
+      catches `Cancelled` and then returns or continues as new.
+    - An awaited ask takes effect, before all later messages to that target.
+    - An awaited `receive` takes no signal.
+    - A cancellation that comes after the code has returned changes nothing.
+    """
 
 
 class StartRun(Message[RunStatus], wire=f"{BUILT_IN}StartRun"):

@@ -256,6 +256,9 @@ def restore(
     """Replace the attributes and timers of a running durable node by those of a file.
 
     Messages that it has taken since then do not come again, and those that it has told still arrive.
+
+    The state is replaced wholly or not at all, and an older one is upgraded. If you restore a run, the workflows that
+    began to wait for it after the export get no answer.
     """
     timeout_s, path = seconds(timeout), file or _file_of(node)
     source = "standard input" if path == STANDARD else path
@@ -289,7 +292,23 @@ def restore(
 
 @app.command()
 def adopt(node: NodeArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
-    """Go on with the state of a degraded durable node, although a peer knows a later one."""
+    """Go on with the state of a degraded durable node, although a peer knows a later one.
+
+    A launcher refuses a folder that it knows to be lost or older. Where it cannot know that, as with the volume of a
+    pod, durable actors notice it by the numbers of the next message between them. The node that went back is then
+    degraded, and `ps` names the peer that knows more. Put its folder back, or accept the loss by this command.
+    `up --adopt-state` and `up --discard-state` accept it, too.
+
+    Messages that the later state had taken do not come again. New messages of an older sender arrive once, but the
+    first ones may be overtaken.
+
+    Nobody notices the loss if the node has no durable peer, or if both went back together. Neither does a sender that
+    has restarted since its last message, if the receiver lost its whole state, or if the receiver is older and that
+    sender has ever parked a message.
+
+    Suppose that an older sender restarts, or loses the connection, before its first new message is acknowledged. The
+    messages that it has told until then may be taken for repeated ones. Later ones arrive, and it becomes degraded.
+    """
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:

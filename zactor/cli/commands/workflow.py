@@ -182,7 +182,16 @@ def retry(
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Go on with parked runs, and show their status. A run that fails again stays parked."""
+    """Go on with parked runs, and show their status. A run that fails again stays parked.
+
+    If the exception came from a step, or from the failed handler of a durable actor, the retry makes that step or ask
+    again, and the other failed calls of that line. After a timeout of `receive` or `ask`, it takes a signal or an
+    answer that came late, unless the code now catches the timeout.
+
+    A `finally` or a `with` that the error has passed had no effect, and runs once after the retry. An `except` that
+    awaits did run, so the step cannot be made again; the status says so. `lost retry` does the same as this command,
+    and `lost drop` refuses a parked run.
+    """
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> int:
@@ -270,6 +279,13 @@ def check(
 
     The runs are those of that topology, whether it runs or not, or those of `--runs`. Exit code 4 means that a run
     would go another way.
+
+    `up`, `start` and `restart` make the same check. They read the runs of a stopped node from its folders, and copy
+    those of other hosts here meanwhile. `export kubernetes` reads them through kubectl, for at most 60 s; that was
+    tested against a stand-in for kubectl.
+
+    A deploy only warns if it cannot read the runs, under systemd, and if the topology is down and only parked runs
+    would go another way. With `--adopt-state NODE`, or an export with `--offline`, there is no check.
     """
     from zactor.upgrades.run_files import verdicts_of_file
     from zactor.upgrades.trial import try_workflows  # these bring the simulator along
