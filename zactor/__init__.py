@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from zactor.actor import Actor, Down, LinkChanged, Need, NodeConfig, Up, Zone, link, on
     from zactor.clients.blocking import AsyncClient, Client, ClientClosed
     from zactor.clients.erasure import Erasure, PurgeIncomplete
+    from zactor.clients.sql.result import QueryResult, QueryWarning
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.attempts import Attempt
@@ -127,6 +128,7 @@ moved.lend_names(
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
         "zactor.clients.erasure": "Erasure PurgeIncomplete",
+        "zactor.clients.sql.result": "QueryResult QueryWarning",
         "zactor.durability.idempotency": "AnswerErased IdempotencyKey IdempotencyKeyReused",
         "zactor.entities.messages": "NoSuchEntity",
         "zactor.kernel.addresses": "NoLeader",
@@ -195,6 +197,8 @@ __all__ = [
     "Overloaded",
     "Policy",
     "PurgeIncomplete",
+    "QueryResult",
+    "QueryWarning",
     "Ref",
     "Refs",
     "Refused",

@@ -23,6 +23,7 @@ from zactor.clients.connection import AskFuture, RoutedAskFuture, RunConnection,
 from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of, without_key
 from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
+from zactor.clients.sql.result import QueryParameters, QueryResult
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.clients.workflows import AsyncRunCalls
@@ -468,6 +469,31 @@ class AsyncClient(AsyncRunCalls):
 
         runs = self._books.runs if isinstance(self._books, BookFile) else None
         return await erasing.erase(self, entities, purge=purge, timeout_s=to_seconds(timeout_s), runs=runs)
+
+    async def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
+        """Ask the durable state in SQL: `await client.query("select key from orders where cents > ?", [500])`.
+
+        A query scans the nodes that it names. Each row is committed state, but the rows are not of one moment. A doubt
+        about the rows comes as a `QueryWarning`. `zactor help sql` describes the tables.
+
+        Args:
+            sql: One `select` of SQLite.
+            parameters: A list with a value for each `?`, or a dict with one for each `:name`. They are converted as
+                stored values are, so a list is JSON: `key in (select value from json_each(?))`.
+            timeout_s: The time for the whole query. A shard has at most 30 seconds for each answer.
+
+        Raises:
+            UserError: The statement is wrong, or does more than read.
+            Forbidden: The client's key does not have the right `query`.
+            AskTimeout: The time is over.
+            TooLarge: The result would take more than 1 GiB.
+            Failure: A shard or a key cannot be read. The text names it.
+        """
+        from zactor.clients.sql.engine import QueryEngine  # it loads SQLite, which most programs never need
+        from zactor.clients.sql.scanning import RunningState
+
+        seconds = to_seconds(timeout_s)
+        return await QueryEngine(RunningState(self, seconds), seconds).result(sql, parameters)
 
     def _key_batches(self, node: str, prefix: str, after: str, timeout_s: TimeSpan) -> AsyncIterator[list[str]]:
         check_keyed(self.book, node)

@@ -30,6 +30,7 @@ from zactor.clients.blocking_map import blocking_map
 from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
 from zactor.clients.erasure import Erasure
 from zactor.clients.mapping import ClientTransport
+from zactor.clients.sql.result import QueryParameters, QueryResult
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.clients.workflows import RunCalls
@@ -302,6 +303,13 @@ class Client(RunCalls):
         With `purge` this returns when no copy has their bytes. Arguments and errors are those of `AsyncClient.erase`.
         """
         return self._wait(lambda: self._client.erase(*entities, purge=purge, timeout_s=timeout_s))
+
+    def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
+        """Ask the durable state in SQL: `client.query("select key from orders where cents > ?", [500])`.
+
+        Arguments and errors are those of `AsyncClient.query`.
+        """
+        return self._wait(lambda: self._client.query(sql, parameters, timeout_s=timeout_s))
 
     def names(self, nodes: str | None = None) -> list[str]:
         """Return the names of all nodes, of the replicas of one (`store`), or of those that match (`store/*`).

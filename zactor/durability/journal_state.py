@@ -17,6 +17,9 @@ from zactor.durability.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes,
 from zactor.durability.kept_values import KeptValue
 from zactor.durability.outbox import Outbox, Outgoing
 from zactor.durability.parked import ParkedMessages
+from zactor.durability.scans.messages import ScanState
+from zactor.durability.scans.outlines import outline_with
+from zactor.durability.scans.pages import page_of_actor
 from zactor.durability.shell import DurableShell
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.store import DurableStore
@@ -31,12 +34,13 @@ if TYPE_CHECKING:
 class JournalState:
     """The store of one actor, and the owner of the `shell`. `noted` are the events that were logged once."""
 
-    __slots__ = ("_actor", "_cell", "_journal", "_strikes", "may_try", "node", "noted", "shell", "title")
+    __slots__ = ("_actor", "_cell", "_given", "_journal", "_strikes", "may_try", "node", "noted", "shell", "title")
 
     strike_reason = "it killed its process twice"
 
-    def __init__(self, actor: DurableContext, journal: DurableStore) -> None:
+    def __init__(self, actor: DurableContext, journal: DurableStore, given: dict[str, object]) -> None:
         self._actor = actor
+        self._given = given  # the settings and links
         self._cell = actor.cell
         self._journal = journal
         self.node = self.title = actor.cell.name
@@ -69,6 +73,11 @@ class JournalState:
     def sender(self, _name: str, /) -> Cell:
         """Return the cell of the actor."""
         return self._cell
+
+    def page(self, request: ScanState) -> list[bytes]:
+        """Return the pieces of the actor's only page for a SQL query."""
+        outline = outline_with(self._cell.kind, self._given)
+        return page_of_actor(request, outline, self.shell.entries.values).pieces()
 
     def serve(self, request: DurableRequest) -> Any:
         """Answer the message of a tool. Raises a `Failure`."""

@@ -48,7 +48,7 @@ class JournaledActor(DurableContext):
         self._actor = actor
         self._given = self._about.changeable | vars(actor)
         self._store = store_of(cell.kernel, self._about.snapshot_bytes)
-        self.state = JournalState(self, self._store)
+        self.state = JournalState(self, self._store, self._given)
         self.shell = self.state.shell
         self.entries = self.common = self.shell.entries
         self.delivery = self.shell.delivery

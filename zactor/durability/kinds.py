@@ -25,6 +25,7 @@ from zactor.durability.journaled import JournaledActor
 from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, ReadKept, WentBack
 from zactor.durability.permits.messages import PermitsWait, StepDueByPermit
 from zactor.durability.permits.process import permits_wait
+from zactor.durability.scans.messages import ScanState
 from zactor.durability.step_jobs import StepEnded, StepsInterrupted
 from zactor.durability.steps import StepDue, step_due, step_ended, step_permitted, steps_interrupted
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
@@ -245,6 +246,7 @@ def _ignore(_actor: Actor, _message: Message[Any]) -> None:
 
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+_BUILT_IN[ScanState] = Handler(_serve, SYNC, ScanState, decoder(ScanState), False)
 _BUILT_IN[PermitsWait] = Handler(permits_wait, SYNC, PermitsWait, decoder(PermitsWait), False)
 
 _FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableAsk: _ignore, AskProbe: _ignore}

@@ -9,6 +9,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.export import pieces_of, read_copy
 from zactor.durability.kept_values import FAILURE, kept_in, shapes_in
 from zactor.durability.messages import AdoptState, GetCopy, GiveBack, KeptPage, ListAside, PutCopy, ReadKept, WentBack
+from zactor.durability.scans.messages import ScanState
 from zactor.durability.state_store import DurableRequest
 from zactor.errors import Forbidden, Refused, Unhandled
 from zactor.kernel.cell import sender_name
@@ -96,6 +97,8 @@ class Operating:
             case GetCopy():
                 export = shell.store.activate(request.key).export
                 return self.exports.get(sender, message.offset, lambda: [each.piece for each in pieces_of(export())])
+            case ScanState():
+                return self.exports.get(f"{sender} {message.scan}", message.offset, lambda: shell.store.page(message))
             case PutCopy():
                 return self._put(request.key, sender, message)
         raise Unhandled(f"{type(message).__name__} is no message of a tool")

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from zactor.durability.entries import Changes
     from zactor.durability.kept_values import KeptValue
     from zactor.durability.outbox import OutboxLog
+    from zactor.durability.scans.messages import ScanState
 
 
 class DurableRequest(msgspec.Struct):
@@ -60,6 +61,9 @@ class StateStore(Protocol):
 
     def serve(self, request: DurableRequest) -> Any:
         """Answer the message of a tool. Raises a `Failure`."""
+
+    def page(self, request: ScanState) -> list[bytes]:
+        """Return the pieces of a page for a SQL query. Raises as `activate` does."""
 
     # --- commits
     def keep(self) -> None:

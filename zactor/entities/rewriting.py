@@ -14,6 +14,7 @@ from zactor.actor import Handler
 from zactor.durability.entries import Entries
 from zactor.entities import rows
 from zactor.entities.messages import RewriteEntities, RewrittenPage, SharedList
+from zactor.entities.scanning import lacks_a_default
 from zactor.entities.store import DamagedRows, NotCached
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.kernel.runtime import class_of
@@ -74,11 +75,11 @@ class PageRewriter:
                     0, 0, {rows.key_in(start) if start > first else "": str(block)}, block.last + b"\0"
                 )
             found, reached = self._shard.scan(start, block.first, PAGE_ROWS)
-        for key, shared in _heads(found):
+        for key, head in _heads(found):
             if self._opened >= OPENED_MAX or self._opened_size >= OPENED_SIZE_MAX:
                 return self._page(rows.head_of(key))
             try:
-                if self._rewrite_run is not None or not _is_current(self._shard, shared):
+                if self._rewrite_run is not None or self._is_outdated(head):
                     self._visit(key)
             except NotCached:
                 if not self._opened:
@@ -86,6 +87,9 @@ class PageRewriter:
                 return self._page(rows.head_of(key))
             self._seen += 1
         return self._page(b"" if reached == end else reached)
+
+    def _is_outdated(self, head: bytes) -> bool:
+        return not _is_current(self._shard, rows.shared_name_in(head)) or lacks_a_default(self._shard, head)
 
     def _page(self, start: bytes) -> RewrittenPage:
         return RewrittenPage(self._seen, self._rewritten, self._failures, start)
@@ -132,8 +136,8 @@ def _open_and_handle(entity: Entity, handler: Handler, message: Message[Any]) ->
     return error
 
 
-def _heads(found: list[tuple[bytes, bytes]]) -> Iterator[tuple[str, str]]:
-    """Yield the key and the name of the shared entries, for each entity that begins in these rows."""
+def _heads(found: list[tuple[bytes, bytes]]) -> Iterator[tuple[str, bytes]]:
+    """Yield the key and the value of the head, for each entity that begins in these rows."""
     for row, value in found:
         if rows.is_head(row):
-            yield rows.key_in(row), rows.shared_name_in(value)
+            yield rows.key_in(row), value

@@ -35,6 +35,7 @@ from zactor.entities.keyless import KeylessStart
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
 from zactor.entities.outboxes import ChannelRows, ShardOutboxes
+from zactor.entities.scanning import ShardScans
 from zactor.entities.store import NotCached, RowChanges, ShardStore
 from zactor.entities.timers import ShardTimers
 from zactor.errors import Corrupt
@@ -104,6 +105,7 @@ class Shard:
         self.erasures: ShardErasures = ShardErasures(self)
         self.askers: WaitingAskers = WaitingAskers(self)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
+        self.page = ShardScans(self).pieces
         self.may_try = runtime.strikes.may_try
         self.is_running: bool = True
         self.is_loaded: bool = False

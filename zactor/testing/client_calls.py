@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from zactor.clients.sql.result import QueryParameters, QueryResult
 from zactor.clients.workflows import RunCalls
 from zactor.message import Message, Ref
 from zactor.testing.probe import Probe, name_of
@@ -91,6 +92,10 @@ class ClientCalls(RunCalls):
     def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
         """Erase entities or runs, as `Client.erase` does."""
         return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)
+
+    def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
+        """Ask the durable state in SQL, as `Client.query` does."""
+        return self._as_client().query(sql, parameters, timeout_s=timeout_s)
 
     def names(self, nodes: str | None = None) -> list[str]:
         """Return the names of all nodes, or of those that match, as `Client.names` does."""

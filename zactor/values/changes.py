@@ -196,7 +196,9 @@ class Migration:
 
     def new_names(self, kind: Any, old: Shape | None, names: Collection[str]) -> dict[str, str]:
         """Return the present name of each field that has another one, for an object with these stored fields."""
-        return renamed(kind, names) | ({} if old is None else _new_names(old, shape_of(classes.generic_of(kind))))
+        return renamed(kind, names) | (
+            {} if old is None else new_names_between(old, shape_of(classes.generic_of(kind)))
+        )
 
     def make(self, stored: StoredObject, kind: Any = None) -> Any:
         """Return an object as the code has it now. Its class is found by its name, unless it is given."""
@@ -297,7 +299,7 @@ class Migration:
                 self._refuse(what, f"let its type be {both}", "converts it")
 
 
-def _new_names(old: Shape, shape: Shape) -> dict[str, str]:
+def new_names_between(old: Shape, shape: Shape) -> dict[str, str]:
     """Return the present name of each stored field that has another one."""
     found = {}
     for name, (_, was) in shape.fields.items():

@@ -175,6 +175,23 @@ def defaults_of(kind: Any) -> dict[str, Callable[[Mapping[str, Any]], Any]]:
     }
 
 
+def constant_defaults_of(kind: Any) -> dict[str, Any]:
+    """Return the defaults of the fields that have no factory, or that of an empty container."""
+    if is_model(kind):
+        fields = kind.model_fields | kind.__private_attributes__
+    elif is_row(kind):
+        fields = {}
+    else:
+        listed: Any = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else msgspec.structs.fields(kind)
+        fields = {each.name: each for each in listed}
+    constant = (None, dataclasses.MISSING, msgspec.NODEFAULT, list, tuple, dict, set, frozenset)
+    return {
+        name: make({})
+        for name, make in defaults_of(kind).items()
+        if name not in fields or fields[name].default_factory in constant
+    }
+
+
 def _default(value: Any, factory: Callable[[], Any] | None, _before: Mapping[str, Any]) -> Any:
     return value if factory is None else factory()
 

@@ -32,6 +32,7 @@ from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP
 from zactor.workflows.limits import RUN_SIZE_MAX
 from zactor.workflows.outputs import ToldMessage
 from zactor.workflows.queries import query_handler
+from zactor.workflows.run_columns import WorkflowColumns
 from zactor.workflows.signals import message_classes, signals_in
 from zactor.workflows.user_code import file_of_user
 
@@ -122,6 +123,7 @@ class Workflow(Actor):
     """Signals besides those that the code names in its calls of `receive`."""
 
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
+    _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _first: ClassVar[tuple[type[Message[Any]], ...]] = ()
     _signal_classes: ClassVar[frozenset[type[Message[Any]]]] = frozenset()
     if typing.TYPE_CHECKING:

@@ -50,7 +50,7 @@ def new(
     name: NameArgument,
     may: Annotated[
         str,
-        typer.Option("--may", metavar="RIGHT,...", help="The rights of the key: any of ask, tell, watch and erase."),
+        typer.Option("--may", metavar="RIGHT,...", help="The key's rights: any of ask, tell, watch, erase and query."),
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,
@@ -87,6 +87,8 @@ def new(
             f"{place.home.name} does not run, and its hosts have no fixed ports: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
         )
+    if rights.may_query:
+        raise UserError("no gateway runs SQL, so a token cannot have the right query; leave it out, or make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
     server = KeyPair.of(place.curve()).public.decode()
@@ -185,17 +187,17 @@ class _Place(NamedTuple):
             client_keys.write(self.home, request.applied(client_keys.read(self.home)))
         else:
             ask_launcher(self.home, request)
-            if isinstance(request, Admit) and request.rights.may_erase:
-                self._check_may_erase(request.rights)
+            if isinstance(request, Admit) and request.rights.granted != request.rights.may:
+                self._check_newer_rights(request.rights)
 
-    def _check_may_erase(self, wanted: Rights) -> None:
-        """Take a new key back if an older launcher has admitted it without the right `erase`."""
+    def _check_newer_rights(self, wanted: Rights) -> None:
+        """Take a new key back if an older launcher has admitted it without the right `erase` or `query`."""
         stored = [each for each in client_keys.read(self.home).values() if each.name == wanted.name]
         if stored and wanted not in stored:
-            if wanted.may:
+            if any(each.granted for each in stored):
                 ask_launcher(self.home, RevokeRequest(wanted.name))
             hint = "`down` and `up` start the new one"
-            raise UserError(f"the launcher of {self.home.name} is older than the right erase; {hint}")
+            raise UserError(f"the launcher of {self.home.name} is older than the right {wanted.granted[-1]}; {hint}")
 
 
 def _find(topology: str | None, folder: Path | None) -> _Place:
@@ -228,7 +230,7 @@ def _rights(name: str, written: str, nodes: tuple[str, ...]) -> Rights:
         if word not in get_args(Right):
             raise UserError(f"--may takes {', '.join(get_args(Right))}, not {word!r}")
     may = tuple(right for right in RIGHTS if right in words)
-    return Rights(_checked_name(name), may, nodes, may_erase="erase" in words)
+    return Rights(_checked_name(name), may, nodes, may_erase="erase" in words, may_query="query" in words)
 
 
 def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:

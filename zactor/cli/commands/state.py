@@ -18,6 +18,7 @@ from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, secon
 from zactor.cli.drain import drain
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
+from zactor.cli.query import query
 from zactor.cli.shards import ask_any, one_line
 from zactor.cli.upgrade import upgrade
 from zactor.clients.entities import node_of, raise_for_damage
@@ -219,6 +220,7 @@ def recover(
 
 
 app.command()(drain)
+app.command()(query)
 app.command()(upgrade)
 
 

@@ -19,7 +19,7 @@ from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WA
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
-Right = Literal["ask", "tell", "watch", "erase"]
+Right = Literal["ask", "tell", "watch", "erase", "query"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 """The rights that a client key has unless they are named. Only these may stand in `Rights.may`."""
 
@@ -45,8 +45,11 @@ _ERASING = (
 FOR_ERASERS = {f"{BUILT_IN}{name}" for name in _ERASING}
 """The built-in messages that need the right `erase`."""
 
+FOR_QUERIES = f"{BUILT_IN}ScanState"
+"""The built-in message that needs the right `query`."""
+
 _ABOUT_SHARDS = {WhoLeads.wire, f"{BUILT_IN}CountShard"}
-"""Questions that an erasure asks, too."""
+"""Questions that an erasure and a query ask, too."""
 
 FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
 """Other messages that only commands may send, since they change the shards of a node."""
@@ -66,19 +69,24 @@ class Rights(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...] = ("*",)
     may_erase: bool = False
     """The right `erase`. In `may` it would keep zactor 0.2.0 from reading the address book."""
+    may_query: bool = False
+    """The right `query`, which stands apart for the same reason."""
 
     @property
     def granted(self) -> tuple[Right, ...]:
         """All rights. A client key that was revoked has none."""
-        return (*self.may, "erase") if self.may_erase else self.may
+        named: dict[Right, bool] = {"erase": self.may_erase, "query": self.may_query}
+        return (*self.may, *(right for right, is_granted in named.items() if is_granted))
 
     def needed_for(self, wire: str, usual: Right) -> Right:
-        """Return the right by which this client may send a message: `erase`, or else the usual one."""
+        """Return the right by which this client may send a message: `erase`, `query`, or else the usual one."""
+        if wire == FOR_QUERIES or (self.may_query and wire in _ABOUT_SHARDS):
+            return "query"
         return "erase" if wire in FOR_ERASERS or (self.may_erase and wire in _ABOUT_SHARDS) else usual
 
     def allow(self, what: Right, actor: str) -> bool:
         """Return whether the client may do that to an actor."""
-        return (self.may_erase if what == "erase" else what in self.may) and covers(self.nodes, actor)
+        return (what in self.may or what in self.granted) and covers(self.nodes, actor)
 
     def concern(self, actor: str) -> bool:
         """Return whether the client may do anything to an actor."""
@@ -103,7 +111,7 @@ class Rights(msgspec.Struct, frozen=True):
         chain = () if letter.ask is None else letter.ask.chain
         if wire == WhoLeads.wire:
             return "" if self.concern(target) else self.refusal("ask", target)
-        is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS
+        is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS or wire == FOR_QUERIES
         if (kind.startswith(BUILT_IN) and not is_open) or wire in FOR_OPERATORS:
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):

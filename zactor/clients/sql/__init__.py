@@ -1,0 +1,1 @@
+"""SQL over durable state. `README.md` has the design."""

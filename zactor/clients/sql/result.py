@@ -1,0 +1,28 @@
+"""The result of `query`. This module is apart from the engine, which most programs never load."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TypeAlias
+
+QueryParameters: TypeAlias = Sequence[object] | Mapping[str, object]
+
+
+class QueryResult(list[tuple[Any, ...]]):
+    """The rows of a SQL query, as a list of tuples: `pandas.DataFrame(rows, columns=rows.columns)`."""
+
+    columns: list[str]
+    """The names of the columns."""
+    warnings: list[str]
+    """The doubts about these rows, such as entities that need `zactor state upgrade`."""
+
+    def __init__(
+        self, rows: Iterable[tuple[Any, ...]] = (), columns: Iterable[str] = (), warnings: Iterable[str] = ()
+    ) -> None:
+        super().__init__(rows)
+        self.columns = list(columns)
+        self.warnings = list(warnings)
+
+
+class QueryWarning(UserWarning):
+    """The category of Python's `warnings` under which `query` reports each of `QueryResult.warnings`."""

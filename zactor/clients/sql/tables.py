@@ -1,0 +1,206 @@
+"""Loads the pages of a scan into a table of SQLite.
+
+Columns and their types are known only after the last page. So the rows first go to a table without types, and
+`publish` copies them into the table that the statement reads.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from zactor.clients.sql.cells import SqlColumn
+from zactor.clients.sql.numbers import SqlValue
+from zactor.clients.sql.statement import quoted
+from zactor.clients.sql.unpacking import StoredValues
+from zactor.durability.scans.messages import ClassOutline, EntityForm, ScannedEntity, ScanPage, ScanState
+from zactor.errors import Corrupt
+from zactor.message import UNDECODABLE
+from zactor.values.codec import decode_any
+
+TABLE_COLUMNS = ("row_key", "value")
+"""The columns of a `Table`, after `key`."""
+
+
+class _Plan(NamedTuple):
+    """The way from the entities of one form to rows."""
+
+    form: EntityForm
+    values: StoredValues
+    cells: list[tuple[int, SqlColumn]]  # the place in a row, and the column, of each sent value
+    blank_row: list[SqlValue]
+    upgrade: ClassOutline | None  # if the entities still need an upgrade
+    is_outdated: bool
+
+
+class LoadedTable:
+    """The rows of a node, or of one `Table` of a node. `attributes` and `tables` have all names that the node has."""
+
+    def __init__(self, database: sqlite3.Connection, number: int, node: str, request: ScanState) -> None:
+        self.node = node
+        self.request = request
+        self.attributes: dict[str, None] = {}
+        self.tables: dict[str, None] = {}
+        self.columns: dict[str, SqlColumn] = {}  # by attribute
+        self._database = database
+        self._loaded = quoted(f"$loaded {number}")
+        self._outdated = 0
+        self._count = 0
+        self._stored: Counter[str] = Counter()  # the entities that have a value, by attribute
+        self._unknown_fields: set[str] = set()
+        self._settings: set[str] | None = None  # None while no code has explained the state, as in a save
+        database.execute(f"create table {self._loaded}(key)")
+        for name in TABLE_COLUMNS if request.table else ():
+            self._add_column(name)
+
+    def add(self, page: ScanPage) -> None:
+        """Add the entities of a page. Raises `Corrupt`."""
+        outline = page.outline or ClassOutline()
+        if outline.columns or outline.tables:
+            self._settings = set(outline.settings)
+        sources: list[ClassOutline | EntityForm] = [outline, *page.forms]
+        for source in sources:
+            self.attributes |= dict.fromkeys(source.columns)
+            self.tables |= dict.fromkeys(source.tables)
+        wanted = self.request.columns
+        for name in () if self.request.table else self.attributes:
+            if name not in self.columns and (wanted is None or name.lower() in wanted):
+                self._add_column(name)
+        plans = [self._plan(form, outline) for form in page.forms]
+        self._count += len(page.entities)
+        for number, count in Counter(entity.form for entity in page.entities).items():
+            form = page.forms[number]
+            self._stored.update(dict.fromkeys((*form.columns, *form.deleted, *outline.unchanged), count))
+        marks = ", ?" * len(self.columns)
+        self._database.executemany(f"insert into {self._loaded} values (?{marks})", self._rows(page, plans))
+
+    def named_columns(self) -> dict[str, str]:
+        """Return the attribute for each column's name. SQL ignores case, so `Total` beside `total` is `Total_2`."""
+        attributes = TABLE_COLUMNS if self.request.table else tuple(self.attributes)
+        every = {name.lower() for name in attributes}
+        taken = {"key"}
+        names = {}
+        for attribute in sorted(attributes, reverse=True):
+            name = attribute
+            number = 1
+            while name.lower() in taken or (number > 1 and name.lower() in every):
+                number += 1
+                name = f"{attribute}_{number}"
+            taken.add(name.lower())
+            names[attribute] = name
+        return {names[attribute]: attribute for attribute in attributes}
+
+    def read_columns(self) -> dict[str, SqlColumn]:
+        """Return the columns that were loaded, by their names in SQL."""
+        return {name: self.columns[each] for name, each in self.named_columns().items() if each in self.columns}
+
+    def publish(self, name: str, *, are_floats: bool = True) -> None:
+        """Make the table that statements read, with the present stand-ins of long numbers."""
+        places = {column: number for number, column in enumerate(self.columns.values())}
+        declared = ["key text"]
+        cells = ["key"]
+        for column_name, column in self.read_columns().items():
+            would_round = column.has_long and column.affinity == "real" and not are_floats
+            declared.append(f"{quoted(column_name)} {'' if would_round else column.affinity}")
+            cells.append(f"`$stand_in`(c{places[column]})" if column.has_long else f"c{places[column]}")
+        self._database.execute(f"drop table if exists {quoted(name)}")
+        self._database.execute(f"create table {quoted(name)}({', '.join(declared)})")
+        self._database.execute(f"insert into {quoted(name)} select {', '.join(cells)} from {self._loaded}")
+
+    def plain_numbers(self) -> Iterator[int | float]:
+        """Yield the numbers in all columns that stand for themselves."""
+        for number in range(len(self.columns)):
+            sql = f"select distinct c{number} from {self._loaded} where typeof(c{number}) in ('integer', 'real')"
+            yield from (value for (value,) in self._database.execute(sql))
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the doubts about the loaded values."""
+        node = self.node
+        if self._outdated:
+            what = f"{self._outdated:,} of {self._count:,} entities of {node} still need a default or an upgrade"
+            if self._settings is None:
+                yield f"{what}, and are shown as stored; before the next save, run: zactor state upgrade {node}"
+            else:
+                yield f"{what}, and have NULL there; run: zactor state upgrade {node}"
+        for field in sorted(self._unknown_fields):
+            yield f"{field} is NULL in the values of {node} that were stored before that field was added"
+        for name, attribute in self.named_columns().items():
+            column = self.columns.get(attribute)
+            if column is None:
+                continue
+            if name != attribute:
+                yield f"the attribute {attribute} of {node} is the column {name}, since SQL has that name already"
+            if "nan" in column.sorts or (column.inner is not None and "nan" in column.inner.sorts):
+                yield f"{name} of {node} has NaN, which is NULL in SQL"
+            missing = 0 if self.request.table else self._count - self._stored[attribute]
+            what = f"{missing:,} of {self._count:,} entities of {node} have not stored {attribute}, and have NULL there"
+            if missing and self._settings is None:
+                yield f"{what}: a save has no settings, and new defaults only after: zactor state upgrade {node}"
+            elif missing and attribute in (self._settings or ()):
+                yield f"{what}: they have the value of the setting"
+
+    def _add_column(self, attribute: str) -> None:
+        self._database.execute(f"alter table {self._loaded} add column c{len(self.columns)}")
+        self.columns[attribute] = SqlColumn()
+
+    def _plan(self, form: EntityForm, outline: ClassOutline) -> _Plan:
+        values = StoredValues(form, self._unknown_fields)
+        read = {self.request.table} if self.request.table else set(self.columns)
+        missing = read.difference(form.columns, form.tables, form.deleted)
+        needs_upgrade = bool(read) and outline.has_upgrade and form.version < outline.version
+        is_outdated = needs_upgrade or not missing.isdisjoint(outline.started)
+        upgrade = outline if needs_upgrade else None
+        if self.request.table:
+            return _Plan(form, values, [], [], upgrade, is_outdated)
+        places = {name: place for place, name in enumerate(self.columns, 1)}
+        blank_row: list[SqlValue] = [None] * (1 + len(places))
+        for name in missing.intersection(outline.unchanged):
+            stored = decode_any(outline.unchanged[name])
+            if not _may_change(upgrade, name, stored):
+                blank_row[places[name]] = self.columns[name].cell(values.read(stored))
+        cells = [(places[name], self.columns[name]) for name in form.sent]
+        return _Plan(form, values, cells, blank_row, upgrade, is_outdated)
+
+    def _rows(self, page: ScanPage, plans: list[_Plan]) -> Iterator[list[SqlValue]]:
+        for entity in page.entities:
+            plan = plans[entity.form]
+            plan.values.rows = entity.rows or {}
+            plan.values.is_outdated = plan.is_outdated
+            try:
+                if self.request.table:
+                    yield from self._table_rows(entity, plan)
+                else:
+                    yield _row(entity, plan)
+            except (*UNDECODABLE, LookupError, TypeError) as problem:
+                address = f"{self.node}:{entity.key}" if entity.key else self.node
+                raise Corrupt(f"{address} cannot be read: {problem}") from None
+            if plan.values.is_outdated:
+                self._outdated += 1
+
+    def _table_rows(self, entity: ScannedEntity, plan: _Plan) -> Iterator[list[SqlValue]]:
+        row_keys, values = self.columns.values()
+        for table in decode_any(entity.values):
+            is_unknown = _may_change(plan.upgrade, self.request.table, table)
+            for row_key, value in plan.values.rows_of(table):
+                yield [entity.key, row_keys.cell(row_key), None if is_unknown else values.cell(value)]
+
+
+def _row(entity: ScannedEntity, plan: _Plan) -> list[SqlValue]:
+    row = plan.blank_row.copy()
+    row[0] = entity.key
+    stored = decode_any(entity.values)
+    if plan.upgrade is not None:
+        named = zip(plan.form.sent, stored, strict=True)
+        stored = [None if _may_change(plan.upgrade, name, value) else value for name, value in named]
+    for (place, column), value in zip(plan.cells, stored, strict=True):
+        row[place] = column.cell(plan.values.read(value) if value.__class__ is list else value)
+    return row
+
+
+def _may_change(upgrade: ClassOutline | None, name: str, stored: Any) -> bool:
+    """Return whether an upgrade assigns to an attribute, or could change the value in place."""
+    if upgrade is None:
+        return False
+    return name in upgrade.set_by_upgrade or (name in upgrade.read_by_upgrade and isinstance(stored, list | dict))

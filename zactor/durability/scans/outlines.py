@@ -1,0 +1,174 @@
+"""Finds the attributes of a durable class in the bytecode of its methods.
+
+Nobody declares attributes, and the stored state does not show all: a node may have no entity yet, and an attribute of
+new code is in no old entity. To call `on_start` for the names would run the user's code for a key that nobody has. So
+the assignments to `self` are read. The outline misses an attribute of `setattr`, which a scan finds where it is stored.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dis
+import functools
+import inspect
+import itertools
+from collections.abc import Iterable, Mapping
+from types import CodeType
+
+import msgspec
+
+from zactor.actor import Actor, describe
+from zactor.durability.scans.messages import ClassOutline
+from zactor.kernel.runtime import class_of
+from zactor.table import Table
+from zactor.values.stored import Unkeepable, dumps
+
+_JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
+_ENDS_OF_A_PATH = ("RETURN_", "RAISE_", "RERAISE", "JUMP_FORWARD", "JUMP_BACKWARD")
+
+
+class _Uses(msgspec.Struct):
+    """The attributes of `self` in some methods. The methods set those in `certain` on each path."""
+
+    assigned: list[str] = []
+    certain: set[str] = set()
+    deleted: set[str] = set()
+    read: set[str] = set()
+    tables: set[str] = set()
+    texts: set[str] = set()  # may be names for `setattr` or `vars`
+
+    def add(self, other: _Uses) -> None:
+        self.assigned += other.assigned
+        self.deleted |= other.deleted
+        self.read |= other.read
+        self.tables |= other.tables
+        self.texts |= other.texts
+
+
+def outline_with(kind: type[Actor], given: Mapping[str, object]) -> ClassOutline:
+    """Return the outline of a class whose objects get these settings."""
+    outline = outline_of(kind)
+    unchanged = {}
+    for name in outline.columns:
+        if name in given or (name not in outline.started and hasattr(kind, name)):
+            with contextlib.suppress(Unkeepable):  # then no state has such a value either
+                unchanged[name] = dumps(given[name] if name in given else getattr(kind, name))
+    return msgspec.structs.replace(outline, unchanged=unchanged)
+
+
+@functools.lru_cache(maxsize=256)
+def outline_of(kind: type[Actor]) -> ClassOutline:
+    """Return the outline of a durable class that is no workflow, without values."""
+    about = class_of(kind)
+    settings = describe(kind).settings
+    methods = _methods_of(kind)
+    start = _uses_in(("__init__", "on_start"), methods, set())
+    upgrade = _uses_in(("upgrade",), methods, set())
+    every = _uses_in(methods, methods, set())
+    names = [
+        name
+        for name in dict.fromkeys((*about.defaults, *start.assigned, *every.assigned))
+        if not inspect.isdatadescriptor(inspect.getattr_static(kind, name, None))
+    ]
+    tables = every.tables | {name for name, value in about.defaults.items() if value.__class__ is Table}
+    given = {*settings, *describe(kind).links}
+    started = [name for name in names if name in (*about.defaults, *start.assigned) and name not in given]
+    certain = start.certain.union(about.defaults) - start.deleted
+    return ClassOutline(
+        version=about.version,
+        columns=tuple(name for name in names if name not in tables),
+        tables=tuple(name for name in names if name in tables),
+        started=tuple(name for name in started if name in certain),
+        may_be_started=tuple(started),
+        set_by_upgrade=tuple(sorted(upgrade.deleted.union(upgrade.assigned, upgrade.texts.intersection(names)))),
+        read_by_upgrade=tuple(sorted(upgrade.read)),
+        has_upgrade="upgrade" in methods,
+        settings=tuple(settings),
+    )
+
+
+def _methods_of(kind: type[Actor]) -> dict[str, list[CodeType]]:
+    """Return the code of the user's methods by name. A method comes with those that it reaches by `super`."""
+    methods: dict[str, list[CodeType]] = {}
+    for base in reversed(kind.__mro__):
+        for name, member in () if base in Actor.__mro__ else vars(base).items():
+            function = member.fset if isinstance(member, property) else member
+            if not inspect.isfunction(function) or function.__module__.startswith("zactor."):
+                continue
+            code = getattr(inspect.unwrap(function), "__code__", function.__code__)
+            inherited = methods.get(name, []) if name in code.co_names else []
+            if code.co_argcount:
+                methods[name] = [*inherited, code]
+    return methods
+
+
+def _uses_in(names: Iterable[str], methods: Mapping[str, list[CodeType]], seen: set[str]) -> _Uses:
+    """Return the uses in these methods and in all that they call, without the methods that were `seen`."""
+    uses = _Uses()
+    for name in names:
+        if name not in seen:
+            seen.add(name)
+            for code in methods.get(name, ()):
+                own = _uses_in_code(code, methods, seen)
+                uses.add(own)
+                uses.certain |= own.certain
+    return uses
+
+
+def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: set[str]) -> _Uses:
+    uses = _Uses()
+    paths: list[set[str]] = [set()]  # the assigned names on the ways to this instruction
+    jumps: dict[int, list[set[str]]] = {}
+    returns: list[set[str]] = []
+    updated: set[str] = set()
+    instructions = list(dis.get_instructions(code))
+    before = instructions[0]
+    table_place = None  # the place in the source of the last name `Table`
+    for previous, instruction in itertools.pairwise(instructions):
+        if previous.opname not in ("EXTENDED_ARG", "COPY"):
+            before = previous
+        paths += jumps.pop(instruction.offset, ())
+        certain = set.intersection(*paths) if paths else set()
+        name = instruction.argval
+        operation = instruction.opname
+        is_of_self = _loads(before, code.co_varnames[0])
+        if operation == "STORE_ATTR" and (is_of_self or (before.opname == "SWAP" and name in updated)):
+            uses.assigned.append(name)
+            certain.add(name)
+            if table_place is not None and _is_call_of(table_place, instructions, before):
+                uses.tables.add(name)
+        elif is_of_self and operation == "DELETE_ATTR":
+            uses.deleted.add(name)
+        elif is_of_self and operation in ("LOAD_ATTR", "LOAD_METHOD"):
+            called = _uses_in((name,), methods, seen)
+            uses.add(called)
+            uses.read.add(name)
+            certain |= called.certain
+            if previous.opname == "COPY":  # as in `self.count += 1`
+                updated.add(name)
+        elif name == "Table" and operation != "LOAD_CONST":
+            table_place = instruction.positions
+        if paths and instruction.opcode in _JUMPS:
+            jumps.setdefault(instruction.argval, []).append(certain)
+        if paths and operation.startswith("RETURN_"):
+            returns.append(certain)
+        paths = [certain] if paths and not operation.startswith(_ENDS_OF_A_PATH) else []
+    uses.certain = set.intersection(*returns) if returns else set()
+    if not {"setattr", "vars", "__dict__"}.isdisjoint(code.co_names):
+        uses.texts.update(each for each in code.co_consts if isinstance(each, str))
+    return uses
+
+
+def _loads(instruction: dis.Instruction, variable: str) -> bool:
+    if "LOAD_FAST" not in instruction.opname and instruction.opname != "LOAD_DEREF":
+        return False
+    names = instruction.argval  # newer Pythons load two variables at once
+    return bool(variable == (names if isinstance(names, str) else names[-1]))
+
+
+def _is_call_of(name: dis.Positions, instructions: list[dis.Instruction], load: dis.Instruction) -> bool:
+    """Return whether the value before the `load` of `self` is a call that begins with the name at this place."""
+    value = instructions[instructions.index(load) - 1]
+    if not value.opname.startswith("CALL") or value.positions is None:
+        return False
+    return (value.positions.lineno, value.positions.col_offset) == (name.lineno, name.col_offset)
