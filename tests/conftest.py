@@ -20,8 +20,10 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.support import systems
 from tests.support.shares import commit_at, quick_among
 from zactor.live.process import COLLECT_AFTER, calm_collector
+from zactor.system.support import IS_LINUX
 
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
 
@@ -70,6 +72,8 @@ def pytest_configure_node(node: Any) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """With `-k`, leave out files that cannot have such a test: to import all takes longer than to run a few."""
+    if not IS_LINUX and systems.is_linux_folder(collection_path):
+        return True
     words = _words(config.getoption("keyword"))
     if collection_path.suffix != ".py" or not words or collection_path in _files_with(words):
         return None
@@ -101,6 +105,9 @@ def _files_with(words: frozenset[str]) -> frozenset[Path]:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out what is extra and what is not in the share, unless all is wanted, or a test by its name."""
+    if not IS_LINUX:
+        config.hook.pytest_deselected(items=[item for item in items if systems.needs_linux(item)])
+        items[:] = [item for item in items if not systems.needs_linux(item)]
     if config.getoption("--all"):
         return
     share = config.getoption("--share")
@@ -121,6 +128,8 @@ def _named(items: list[pytest.Item], config: pytest.Config) -> list[pytest.Item]
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
     """Print the commands that repeat what has failed, since the next commit chooses another share."""
+    if not IS_LINUX:
+        terminalreporter.line(systems.NOTICE)
     reports = [*terminalreporter.getreports("failed"), *terminalreporter.getreports("error")]
     if not reports:
         return

@@ -12,7 +12,7 @@ from tests.cli.terminal import Terminal
 pytestmark = pytest.mark.live
 
 SHELLS = {
-    "bash": ("bash --norc --noprofile -i", "source <(zactor completion bash)"),
+    "bash": ("bash --norc --noprofile -i", 'eval "$(zactor completion bash)"'),
     "zsh": ("zsh -f -i", "autoload -U compinit; compinit -D; source <(zactor completion zsh)"),
     "fish": ("fish --no-config -i", "zactor completion fish | source"),
 }

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import codecs
+import contextlib
+import errno
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -9,6 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from zactor.errors import UserError
+from zactor.system.files import temporary_path
+from zactor.values.text import decode_text
 
 if TYPE_CHECKING:
     import ssl
@@ -36,6 +41,8 @@ def url_of(host: str, port: int, *, has_tls: bool) -> str:
 
 def cannot_listen(listen: str, problem: OSError) -> UserError:
     """Return the error for an address at which the system does not let a server listen."""
+    if problem.errno == errno.ENOTSUP:  # the refusal of another system than Linux, which has its own fix
+        return UserError(f"{listen}: {problem.strerror}")
     because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
     return UserError(f"{listen}: {because.lower()}; listen at another address")
 
@@ -87,11 +94,20 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
-        context.load_cert_chain(certificate, private_key, password="")
+        with _as_utf8(certificate) as chain, _as_utf8(private_key) as key:
+            context.load_cert_chain(chain, key, password="")
     except OSError as problem:
         hint = "expected a certificate and its private key in PEM, without a password"
         raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {hint}") from None
     return context
+
+
+def _as_utf8(pem: Path) -> contextlib.AbstractContextManager[Path]:
+    """Give the path of a file's text without a byte order mark. OpenSSL reads only files, and no UTF-16."""
+    content = pem.read_bytes() if pem.is_file() else b""  # a pipe can be read only once
+    if not content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return contextlib.nullcontext(pem)
+    return temporary_path(decode_text(content, pem).encode())
 
 
 def renewing(certificate: WatchedFiles[ssl.SSLContext]) -> ssl.SSLContext:

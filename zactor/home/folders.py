@@ -284,7 +284,7 @@ class Home:
     def runs(self) -> list[str]:
         """Return the ids of the runs that are kept, the oldest first."""
         folder = self.folder / "runs"
-        return sorted(path.name for path in folder.iterdir()) if folder.is_dir() else []
+        return sorted(path.name for path in folder.iterdir() if path.is_dir()) if folder.is_dir() else []
 
     def known_cluster(self) -> str:
         """Return the id in this topology's state folders, or "". If its file was lost, the state folders have it."""

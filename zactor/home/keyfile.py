@@ -20,6 +20,7 @@ from zactor.live.net.curve import KeyPair
 from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Topology
+from zactor.values.text import decode_text
 
 FIRST_S = 5.0
 """Seconds for the first answer of a process; and after all processes have refused a client that they once accepted."""
@@ -55,7 +56,7 @@ class KeyHome(Home):
         self._path = path
         self._folder = path.parent.resolve()  # the folder for files with kinds
         try:
-            self._key = msgspec.json.decode(path.read_bytes(), type=KeyFile)
+            self._key = msgspec.json.decode(decode_text(path.read_bytes(), path), type=KeyFile)
         except msgspec.MsgspecError as problem:
             raise UserError(f"{path}: this is no key file: {problem}") from None
         if not self._key.addresses:

@@ -21,6 +21,7 @@ from typing import Literal
 import msgspec
 
 from zactor.storage.journal import HEADER, record, scan
+from zactor.system.files import FINDER_FILE
 from zactor.world import RESERVE_FILE, Append, DiskOperation, Remove, Rename, Truncate, Write
 
 IMAGES = "@.images"
@@ -244,7 +245,7 @@ class Image:
             with os.scandir(path) as found:
                 entries = sorted((each.name, each.is_dir()) for each in found if each.is_dir() or each.is_file())
             for name, is_folder in entries:
-                if os.fsdecode(name) not in (IMAGES, RESERVE_FILE):
+                if os.fsdecode(name) not in (IMAGES, RESERVE_FILE, FINDER_FILE):
                     yield from (self._below if is_folder else self._file)(os.path.join(folder, name), logs)
             log.look()
             for name in sorted(log.files.keys() - self._seen):  # removed or renamed before this reader came
@@ -291,7 +292,7 @@ def forget_images(folder: Path, before: int = sys.maxsize) -> None:
     with contextlib.suppress(FileNotFoundError):
         kept = 0
         for name in os.listdir(folder / IMAGES):
-            if int(name) < before:
+            if name != FINDER_FILE and int(name) < before:
                 shutil.rmtree(folder / IMAGES / name, ignore_errors=True)
             else:
                 kept += 1

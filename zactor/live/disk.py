@@ -29,7 +29,7 @@ from zactor.errors import DiskFailed, DiskFull
 from zactor.live.cow_snapshot import FolderSnapshot, forget_images
 from zactor.live.diskwarnings import DiskWarnings
 from zactor.storage.atomic import make_folders, sync
-from zactor.system.files import NO_WAIT, read_at, sync_data
+from zactor.system.files import FINDER_FILE, NO_WAIT, read_at, sync_data
 from zactor.world import (
     Append,
     DiskOperation,
@@ -547,7 +547,8 @@ class LiveFolder:
 
     def _list(self, folder: str) -> tuple[str, ...]:
         try:
-            return tuple(sorted(name for name in os.listdir(self.path / folder) if not name.startswith("@")))
+            names = os.listdir(self.path / folder)
+            return tuple(sorted(name for name in names if not name.startswith("@") and name != FINDER_FILE))
         except FileNotFoundError:
             return ()
 

@@ -148,7 +148,7 @@ def _remove_unused(state: Path) -> None:
 
 def _homes(state: Path) -> list[str]:
     try:
-        return sorted(f"{DURABLE}/{name}" for name in os.listdir(state / DURABLE) if name[0] != "@")
+        return sorted(f"{DURABLE}/{name}" for name in os.listdir(state / DURABLE) if name[0] not in "@.")
     except FileNotFoundError:
         return []
 

@@ -24,7 +24,7 @@ from zactor.live.statenote import leave_setback, prepare_folder
 from zactor.storage.atomic import sync
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import STATE_NOTE, durable_folder
-from zactor.system.files import sync_data, sync_file
+from zactor.system.files import FINDER_FILE, sync_data, sync_file
 from zactor.topology.model import Instance
 from zactor.topology.statekinds import state_kind
 
@@ -85,7 +85,7 @@ def read_stamp(folder: Path) -> int:
 
 def entries_of(folder: Path) -> list[Path]:
     """Return the entries of a state folder, which may be the root of a file system."""
-    return [each for each in folder.iterdir() if each.name != "lost+found"]
+    return [each for each in folder.iterdir() if each.name not in ("lost+found", FINDER_FILE)]
 
 
 def has_content(folder: Path) -> bool:

@@ -40,7 +40,7 @@ def lend_names(name: str, homes: dict[str, str]) -> None:
     def find(attribute: str) -> Any:
         if attribute in places:
             module, today = places[attribute]
-            return names.setdefault(attribute, getattr(importlib.import_module(module), today))
+            return names.setdefault(attribute, getattr(_imported(module), today))
         if f"{name}.{attribute}" in MOVED:
             return importlib.import_module(f"{name}.{attribute}")
         if earlier is None:
@@ -48,6 +48,17 @@ def lend_names(name: str, homes: dict[str, str]) -> None:
         return earlier(attribute)
 
     names["__getattr__"] = find
+
+
+def _imported(module: str) -> ModuleType:
+    """Import a module. If Windows cannot, the error names WSL instead of a missing call."""
+    try:
+        return importlib.import_module(module)
+    except (ImportError, AttributeError):
+        from zactor.system.support import require_unix
+
+        require_unix()
+        raise
 
 
 def _add_old_names(module: ModuleType, name: str) -> None:

@@ -11,6 +11,7 @@ import errno
 import os
 import struct
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,6 +26,9 @@ NO_WAIT: int = getattr(os, "RWF_NOWAIT", 0)
 
 OPEN_FILES_MAX = sys.maxsize if IS_LINUX else 10_240
 """The highest limit of open files that a process may ask for. On macOS it is `OPEN_MAX`, by setrlimit(2)."""
+
+FINDER_FILE = "" if IS_LINUX else ".DS_Store"
+"""The file that the Finder of macOS leaves in folders that a user has opened. It is no state, run or save."""
 
 _F_FULLFSYNC = 51  # sys/fcntl.h of macOS
 _NOT_SUPPORTED = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
@@ -190,3 +194,21 @@ def file_in_memory(content: bytes) -> Path:
         return Path(f"/proc/self/fd/{handle}")
     else:
         raise OSError(errno.ENOSYS, "this system has no files in memory")
+
+
+@contextlib.contextmanager
+def temporary_path(content: bytes) -> Iterator[Path]:
+    """Yield the path of a file that no other user can read. On Linux it is on no disk. Raises OSError."""
+    if IS_LINUX:
+        path = file_in_memory(content)
+        try:
+            yield path
+        finally:
+            os.close(int(path.name))
+    else:
+        import tempfile
+
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(content)
+            file.flush()
+            yield Path(file.name)

@@ -1,8 +1,9 @@
-"""The clocks of this computer, and the identity of its present boot."""
+"""The clocks of this computer, the identity of its present boot, and its screen."""
 
 from __future__ import annotations
 
 import contextlib
+import os
 import struct
 import time
 from functools import partial
@@ -46,3 +47,10 @@ def clock_sources() -> tuple[str, str]:
     except OSError:
         return "", ""
     return current.strip(), available.strip()
+
+
+def has_screen() -> bool:
+    """Return whether the user would see a window that this process opens."""
+    if not IS_LINUX:
+        return "SSH_CONNECTION" not in os.environ
+    return "DISPLAY" in os.environ or "WAYLAND_DISPLAY" in os.environ

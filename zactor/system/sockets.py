@@ -86,7 +86,7 @@ def _short_folder() -> Path:
 def abstract_address(name: str) -> str:
     """Return the address of a socket that is no file. Raises OSError off Linux."""
     if not IS_LINUX:
-        raise OSError(errno.EAFNOSUPPORT, needs_linux(f"the abstract socket @{name}", "give it a path"))
+        raise OSError(errno.ENOTSUP, needs_linux(f"the abstract socket @{name}", "give it a path"))
     return f"\0{name}"
 
 

@@ -38,6 +38,11 @@ def require_linux(feature: str = "this", instead: str = "use a container") -> No
         raise UserError(needs_linux(feature, instead))
 
 
+def require_hosts() -> None:
+    """Raise `UserError` unless this system can launch processes on hosts."""
+    require_linux("a topology with `hosts`", "leave them out, or use `up --inline` or `sim`")
+
+
 def needs_linux(feature: str, instead: str) -> str:
     """Return the sentence that refuses a feature on another system."""
     return f"{feature} needs Linux, and this is {SYSTEM_NAME}: {instead}"

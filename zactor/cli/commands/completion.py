@@ -23,7 +23,7 @@ BASH = """\
 _zactor() {
     local IFS=$'\\n'
     COMPREPLY=($(ZACTOR_COMPLETE=1 "$1" ${COMP_WORDS[@]:1:COMP_CWORD-1} "${COMP_WORDS[COMP_CWORD]}" 2>/dev/null))
-    [[ ${COMPREPLY[0]} == *[=:] ]] && compopt -o nospace
+    [[ ${COMPREPLY[0]} == *[=:] ]] && compopt -o nospace 2>/dev/null
 }
 complete -o default -F _zactor zactor bin/zactor
 """
@@ -67,7 +67,7 @@ def completion(
 ) -> None:
     """Print the script by which a shell completes zactor's commands.
 
-    For bash: `source <(zactor completion bash)` in ~/.bashrc; for zsh the same in ~/.zshrc, after compinit; for fish:
+    For bash: `eval "$(zactor completion bash)"` in ~/.bashrc; for zsh the same in ~/.zshrc, after compinit; for fish:
     `zactor completion fish > ~/.config/fish/completions/zactor.fish`.
     """
     if shell not in SHELLS:

@@ -17,8 +17,10 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 import typer
@@ -34,10 +36,12 @@ from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.recording.file import RING_BYTES
 from zactor.recording.tape import not_compiled
-from zactor.system.files import file_system_name
+from zactor.system.files import OPEN_FILES_MAX, file_system_name
 from zactor.system.machine import clock_sources
 from zactor.system.processes import own_processes
+from zactor.system.support import IS_LINUX, SYSTEM_NAME, require_linux_or_macos
 from zactor.units import format_size
+from zactor.version import VERSION
 
 app = typer.Typer()
 
@@ -74,9 +78,21 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 @app.command()
-def doctor(as_json: JsonOption = False, folder: DirOption = None) -> None:
+def doctor(
+    self_test: Annotated[
+        bool, typer.Option("--self-test", help="Also try each call of the system, and run a small topology.")
+    ] = False,
+    as_json: JsonOption = False,
+    folder: DirOption = None,
+) -> None:
     """Check what zactor needs on this computer, and say how to fix each problem."""
     findings = [finding for check in CHECKS for finding in check(_nearest(folder))]
+    if self_test:
+        require_linux_or_macos()
+        findings += _self_test(_nearest(folder))
+    elif not IS_LINUX:
+        text = f"the tests of zactor have not yet run on {SYSTEM_NAME}"
+        findings.append(Finding("system", "note", text, f"try it here: {command_name()} doctor --self-test"))
     wrong = sum(finding.state == "wrong" for finding in findings)
     if as_json:
         for finding in findings:
@@ -194,8 +210,8 @@ def _open_files(_folder: Path) -> Iterator[Finding]:
     """By the hard limit: each process raises its own to that."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     mend = "raise the hard limit: ulimit -Hn, LimitNOFILE= of a systemd unit, or /etc/security/limits.conf"
-    if most == resource.RLIM_INFINITY or most >= PLENTY:
-        yield Finding("open files", "ok", "as many as a process may want")
+    if most == resource.RLIM_INFINITY or most >= min(PLENTY, OPEN_FILES_MAX):
+        yield Finding("open files", "ok", "as many as a process may want" if IS_LINUX else f"{OPEN_FILES_MAX:,}")
     elif most < FILES_MIN:
         yield Finding("open files", "wrong", f"a process may open {most}; {FILES_MIN} is the least", mend)
     else:
@@ -313,6 +329,37 @@ def _kinds(_folder: Path) -> Iterator[Finding]:
         yield Finding("kinds", "wrong", f"{package} cannot be used: {problem}", f"fix {package}, or uninstall it")
     if not broken:
         yield Finding("kinds", "ok", f"{len(apart(registry.names))} kinds")
+
+
+# --- the self-test
+def _self_test(folder: Path) -> Iterator[Finding]:
+    """Try each assumption about the system, and then a topology up to its first failure."""
+    from zactor.cli.self_test import HAS_HTTP, SelfTest
+    from zactor.system.assumptions import ASSUMPTIONS
+
+    yield Finding(
+        "system", "ok", f"zactor {VERSION} on {SYSTEM_NAME}, kernel {platform.release()}, {platform.machine()}"
+    )
+    if not HAS_HTTP:
+        yield Finding("http", "note", "no gateway is tried", "install zactor with the extra `http`")
+    with tempfile.TemporaryDirectory(prefix=".self-test-", dir=folder) as place:
+        for name, experiment in ASSUMPTIONS.items():
+            yield _tried(name, experiment.__doc__, partial(experiment, Path(tempfile.mkdtemp(dir=place))))
+        with closing(SelfTest(Path(place))) as test:
+            for name, part in test.parts().items():
+                finding = _tried(name, part.__doc__, part)
+                yield finding
+                if finding.state == "wrong":
+                    return
+
+
+def _tried(name: str, claim: str | None, experiment: Callable[[], None]) -> Finding:
+    try:
+        experiment()
+    except Exception as problem:  # whatever an untried system does belongs into the report
+        text = str(problem) if isinstance(problem, AssertionError) else repr(problem)
+        return Finding(name, "wrong", " ".join(text.split()), "report this whole output to the developers of zactor")
+    return Finding(name, "ok", claim or "")
 
 
 CHECKS: tuple[Callable[[Path], Iterator[Finding]], ...] = (

@@ -45,7 +45,7 @@ from zactor.cli.common import (
 from zactor.errors import UserError
 from zactor.home.discovery import running
 from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name
-from zactor.system.support import CAN_FORK
+from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
@@ -134,6 +134,8 @@ def up(
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
         topology = with_notices_said(given_file(file, set_ or ()).load(inline=inline))
+    if topology.hosts and not inline and not dry_run:
+        require_hosts()
     check_file_on_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)

@@ -19,6 +19,7 @@ from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home, command_name
+from zactor.system.machine import has_screen
 
 if TYPE_CHECKING:
     from zactor.cli.commands.top import RunSample
@@ -91,7 +92,7 @@ def _open(address: str) -> None:
     import webbrowser
 
     # Without a screen, `webbrowser` would start one for text in this terminal, which cannot show the page.
-    if not (os.environ.keys() & {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} and webbrowser.open(address)):
+    if not ((has_screen() or "BROWSER" in os.environ) and webbrowser.open(address)):
         port = address.split("/")[2].rpartition(":")[2]
         say(f"open this address in a browser; from another computer first: ssh -L {port}:127.0.0.1:{port} HOST")
 

@@ -26,7 +26,7 @@ from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.live.statenote import read_note
 from zactor.storage.atomic import sync
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
-from zactor.system.files import sync_file, sync_tree
+from zactor.system.files import FINDER_FILE, sync_file, sync_tree
 from zactor.topology.model import Topology
 from zactor.version import VERSION
 
@@ -153,7 +153,7 @@ def new_save(folder: Path, head: SaveHead) -> Iterator[SaveWriter]:
     """
     was_there = folder.exists()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if any(folder.iterdir()):
+    if any(each.name != FINDER_FILE for each in folder.iterdir()):
         raise UserError(f"{folder} is not empty; name a new folder for the save")
     try:
         with closing(SaveWriter(folder, head)) as writer:
@@ -200,7 +200,8 @@ def _read_head(line: bytes, path: Path) -> SaveHead:
 
 def has_state(home: Home) -> bool:
     """Return whether the nodes of a topology have any state."""
-    return any(files for folder, _, files in os.walk(home.state, followlinks=True) if folder != str(home.state))
+    found = os.walk(home.state, followlinks=True)
+    return any(set(files) - {FINDER_FILE} for folder, _, files in found if folder != str(home.state))
 
 
 def content_of(folder: Path, file: SavedFile) -> Iterator[bytes]:

@@ -30,7 +30,7 @@ from zactor.live.book import Book
 from zactor.live.net.addresses import SCHEME, split
 from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, Command
-from zactor.system.support import require_linux
+from zactor.system.support import require_hosts
 from zactor.topology.model import Host, Topology
 from zactor.values.words import encode
 from zactor.version import VERSION
@@ -177,7 +177,7 @@ class Hosts(Engine):
     """
 
     def __init__(self, topology: Topology, own: Path, changed: Callable[[], None], warn: Callable[[str], None]) -> None:
-        require_linux("a topology with `hosts`", "leave them out, or use `up --inline` or `sim`")
+        require_hosts()
         self._topology = topology
         self._own = own
         self._changed = changed

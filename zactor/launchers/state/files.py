@@ -32,7 +32,7 @@ from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import DURABLE, STATE_NOTE, StateNote
 from zactor.storage.statefolder import note_for as note_for
-from zactor.system.files import sync_tree
+from zactor.system.files import FINDER_FILE, sync_tree
 
 MOVING, ARRIVING, LEAVING = "@renaming", "@arriving", "@leaving"
 """Folders in the state for a node's files while it is renamed, comes from another place, or is removed."""
@@ -374,7 +374,7 @@ def _is_a_replica(path: Path) -> bool:
 def _is_of_an_actor(path: Path) -> bool:
     """Return whether a node or one of its children has written this. The folder of a child begins with `@`, too."""
     if path.name[0] != "@":
-        return True
+        return path.name != FINDER_FILE
     return path.name != IMAGES and path.is_dir() and any(map(_is_of_an_actor, path.iterdir()))
 
 

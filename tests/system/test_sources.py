@@ -1,0 +1,91 @@
+"""Only `zactor.system` makes calls that differ between systems. mypy finds missing names; this finds the rest."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from tests.docs.pages import ROOT
+
+ALLOWED = {
+    # So mypy sees all code if it checks everything as darwin, and `zactor.system` as Linux too.
+    r"sys\.platform": {"zactor/recording/compile.py"},  # it runs before zactor can be imported
+    r"os\.f(data)?sync\b": set(),
+    r"/(proc|sys)/": set(),
+    r"CDLL\(": set(),
+    r'get_context\("fork': set(),
+    r"os\.fork\(": {  # each is reached only with `CAN_FORK`
+        "zactor/cli/launch.py",
+        "zactor/launchers/forkserver.py",
+        "zactor/live/prepared.py",
+        "zactor/plugins/apart.py",
+    },
+}
+
+
+def test_no_other_package_makes_a_call_that_differs():
+    paths = [path for top in ("zactor", "nodes") for path in (ROOT / top).rglob("*.py")]
+    sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths if path.parent != ROOT / "zactor/system"}
+
+    assert {call: {name for name, text in sources.items() if re.search(call, text)} for call in ALLOWED} == ALLOWED
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    """Runs a script of `bin/` on a system. The installed programs only print their arguments."""
+    shutil.copytree(ROOT / "bin", tmp_path / "bin")
+    programs = tmp_path / ".venv/bin"
+    programs.mkdir(parents=True)
+
+    def run(line, system, *, is_installed=True, failing="nothing"):
+        printing = f'echo "${{0##*/}} $*"; case "$*" in *"{failing}"*) exit 1 ;; esac'
+        scripts = dict.fromkeys(("zactor", "ruff", "mypy", "lint-imports", "pytest"), printing)
+        for name, text in (scripts | {"uname": f"echo {system}", "python": "echo 2"}).items():
+            (programs / name).write_text(f"#!/bin/sh\n{text}\n")
+            (programs / name).chmod(0o755)
+        for stamp in (".ready", ".ready-test") if is_installed else ():
+            (tmp_path / ".venv" / stamp).write_text(f"{tmp_path}\n")
+        environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
+        shell = os.environ.get("ZACTOR_TEST_SHELL", "sh")
+        return subprocess.run([shell, *line.split()], cwd=tmp_path, env=environment, capture_output=True, text=True)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("line", "last"),
+    [
+        ("bin/zactor", "zactor "),
+        ("bin/zactor up", "zactor up"),
+        ("bin/test", "pytest --numprocesses=3 --dist=worksteal"),
+        ("bin/test -k word", "pytest --numprocesses=3 --dist=worksteal -k word"),
+    ],
+)
+def test_the_scripts_run_on_macos(checkout, line, last):
+    done = checkout(line, "Darwin")
+
+    assert done.stderr == ""
+    assert done.stdout.splitlines()[-1] == last
+
+
+@pytest.mark.parametrize("platform", ["darwin", "linux"])
+def test_wrong_types_for_either_system_fail_the_gate(checkout, platform):
+    done = checkout("bin/test", "Linux", failing=f"--platform {platform}")
+
+    assert done.returncode == 1
+    assert "--numprocesses" not in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("line", "system", "named"), [("bin/bench kernel", "Darwin", "docker run"), ("bin/zactor", "MINGW64_NT", "WSL")]
+)
+def test_a_script_refuses_before_it_installs_anything(checkout, line, system, named):
+    done = checkout(line, system, is_installed=False)
+
+    assert done.returncode == 1
+    assert named in done.stderr
+    assert "setting up" not in done.stderr
