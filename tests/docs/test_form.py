@@ -19,8 +19,8 @@ ONCE = {
     r"256 MiB (left|of free)|recordings end \| 256 MiB": "limits.md",
     r"limit.{0,30}65,536": "limits.md",
     r"shard.{0,30}\b1 GiB": "entities.md",
-    r"250,000": "gateways.md",
-    r"\b32 KiB": "gateways.md",
+    r"250,000": "http.md",
+    r"\b32 KiB": "http.md",
     r"10,000, or 64 MiB": "durable.md",
     r"\b24 hours": "durable.md",
 }
