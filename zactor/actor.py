@@ -533,6 +533,8 @@ class Actor:
             `source` is a function that gets the arguments, or an iterable. A generator that blocks runs in a thread,
             and an async one as with `call`. Each item is recorded. The generator is closed when the loop is left, or
             when the stream of this handler ends. Its errors are raised in the loop.
+
+            With the setting `thread_pool_size`, a generator that blocks uses the actor's own threads.
             """
             return self._cell.kernel.streams.iterate(self._cell, source, values, named)
 

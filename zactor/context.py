@@ -295,7 +295,23 @@ class ClusterClock(msgspec.Struct):
 
 
 class Log:
-    """`self.log`: writes events with fields, such as `self.log.info("became_leader", term=4)`."""
+    """`self.log`: writes events with fields, such as `self.log.info("became_leader", term=4)`.
+
+    Events of structlog and `logging` go into the same log. Your configuration of them holds for a process:
+
+    - Processors of structlog also apply to `self.log`, except in tests and simulations.
+    - With a renderer, or a handler for standard output or error, its level, filters and processors decide. The event
+      takes the place of its line. A formatter that writes JSON gives the fields of the event, and one that changes the
+      message gives its name.
+    - A file, or another handler, gets what it would get in a script, and nothing of `self.log`.
+    - A logger with `propagate=False` and no handler for the console stays out of the log.
+    - A field named `node`, `process`, `level` or `cause` becomes `node_`, and so on. The level CRITICAL becomes
+      `error`, with `critical=true`.
+    - Each line of loguru, `warnings` or another library that prints is an event `printed`.
+
+    An event of a thread that a library starts itself has no message, and a node only if that is alone in its process.
+    Handlers share their context variables, so use `bound_contextvars` within a handler that does not wait, or `bind`.
+    """
 
     __slots__ = ("_cell",)
 

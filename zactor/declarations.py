@@ -188,6 +188,16 @@ def on(
 
     With `concurrency` or `batch`, an exception fails only the handler's own askers, and the actor goes on.
 
+    The rules of batches:
+
+    - A batch is the messages of one class at the head of the mailbox, so their order holds. Expired and cancelled
+      messages are left out. `wait_s` ends early when the batch is full, or another message follows it.
+    - An exception, or a list of another length, fails all askers of the batch, and counts as one failure. An array of
+      numpy with a row for each message counts as the list.
+    - The asks of the handler inherit the latest deadline of the batch, and the trace of its first message.
+    - A batch beyond `concurrency` holds up the messages behind it.
+    - A batch handler cannot stream. A durable actor has neither `batch` nor `concurrency`.
+
     Args:
         interleave: The actor handles other messages while this async handler waits.
         concurrency: The same, with at most so many messages of this handler at a time. With `batch` it counts batches.

@@ -142,7 +142,17 @@ if typing.TYPE_CHECKING:
 
     # For checkers a stream is no message. So they refuse `ask` and `tell` of a stream, and `stream` of a message.
     class Stream(Generic[A_co], metaclass=MessageType):
-        """A message whose handler yields items of the type `A_co`."""
+        """A message whose handler yields items of the type `A_co`.
+
+        - A stream holds the place of a pool's worker until it ends. It crosses hosts, and needs the right `ask`.
+        - An item above the size of a message raises `TooLarge` at its `yield`, so the reader gets `ActorFailed`. The
+          fields of items are read by their names.
+        - When its node stops, an open stream has the `stop_timeout` to end, and then fails. It goes on during a save,
+          and is no part of it.
+        - Writers, readers and balancers replay; large items need `record: full`. `trace` and `view` show a stream as
+          one ask, whose answer is the count of its items.
+        - A cycle of asks through a stream is not detected, and ends by a timeout.
+        """
 
         wire: ClassVar[str]
         idempotent: ClassVar[bool]

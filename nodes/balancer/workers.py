@@ -108,6 +108,9 @@ class PoolWorker:
 
     `is_parallel`: it works on all that it holds at once, or in batches of `batch`; with `waits_for_batch` it delays a
     batch that is not full. `left`: places that threads of ended requests keep; with `is_stuck` they keep all.
+
+    A policy may also read `name` and `weight`, the counts `answered` and `errors`, and `execution_ns`. That is the
+    estimated time of one request, and is reliable if `is_measured`. `cost` is None at first.
     """
 
     __slots__ = (

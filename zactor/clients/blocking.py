@@ -72,6 +72,18 @@ class Client(RunCalls):
     may stand at the top of a module of a web application. A Ctrl-C while it waits cancels the call. `close` it, or use
     `with`: it has a thread of its own.
 
+    A stream, a watch or an `AsyncClient` that is used after a fork raises RuntimeError. A client goes on after `down`
+    and `up`, unless it was given the folder of one topology run. When the topology stops:
+
+    - `ask`, `stream` and `map` of a plain node raise `ConnectionLost`, or `ActorStopped` if the node stopped first.
+    - `ask` of a durable node, `start` and `cancel` wait for the next `up`, until their timeouts. If a shard may have
+      the message already, they raise `OutcomeUnknown` instead.
+    - `result` raises `ConnectionLost`. The run goes on after `up`, so call it again.
+    - `send` raises `ConnectionLost`. `flush` and `close` count the messages that no shard has confirmed.
+    - `watch` and `subscribe` go on after the next `up`.
+    - A client with a key file cannot tell that from a broken network. Its calls wait for their timeouts, or end when
+      the topology answers again.
+
     Args:
         topology: The name of a running topology, its file, or a key file. None means the only one that runs.
         may_block: Wait also where an asyncio loop runs: for libraries whose callers expect plain calls.
@@ -209,6 +221,15 @@ class Client(RunCalls):
         """Ask a node for each message, and yield the answers: `for answer in client.map("pool", tasks)`.
 
         Leaving the loop cancels the tasks that are left. The other arguments are those of `AsyncClient.map`.
+
+        Without `input_in_thread`, this looks at the objects and functions that `messages` refers to. An input waits if
+        it refers to a queue, pipe, socket, event, future or subprocess; to a client of HTTP, Redis or Kafka; to a
+        subscription, a stream or another `map`; or to a method such as `sleep`, `wait`, `poll` or `acquire`. It needs
+        your thread if it refers to a cursor or connection of a database, to Django, SQLAlchemy, PyTorch or asyncio, or
+        to a `threading.local`. `AsyncClient.map` chooses in the same way for a plain input.
+
+        Your thread reads the input only while no answer is ready. The other thread is always the same one, and reads
+        while the body of your loop runs. With `return_exceptions`, a task that cannot be sent gives `Unhandled`.
 
         Args:
             messages: The tasks. They may block: each one is sent as soon as it was read.

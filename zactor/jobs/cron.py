@@ -51,6 +51,17 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     message has a field `due: datetime | None = None`, that field gets the time which was due, in this zone. Missed
     times count as one. A time that the zone skips fires after the gap, and a time that the zone has twice fires once.
 
+    - cronsim reads the line, and names such as `@daily` work. As a setting, which `zactor check` checks, write
+      `{line: "0 6 * * *", zone: Europe/Berlin}`.
+    - Leave `due` None: a value of your own raises ValueError. After missed times it has the last of them.
+    - When summer time begins, 02:30 fires at 03:00. When it ends, the first 02:30 fires. croniter fires at both, and
+      otherwise has the same times in Berlin, New York and Lord Howe. A line for all hours, such as `*/5 * * * *`, just
+      goes on through both changes.
+    - When the clock is set, a schedule follows within an hour, and to go back up to three hours repeats no time. After
+      a clock was further ahead, restart the durable actors without copies: their time never goes back within a process.
+    - With copies, each time fires once. An entity has its schedule once it is stored, and takes a changed line at its
+      next message or timer.
+
     Raises:
         ValueError: The line or the zone is wrong, or the line never fires.
     """

@@ -49,7 +49,19 @@ class Secret:
         self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."
 
     def reveal(self) -> str:
-        """Return the text. Only the log of this process masks it from then on. In a replay it is `***`."""
+        """Return the text. Only the log of this process masks it from then on. In a replay it is `***`.
+
+        A process knows the secrets in the settings of its nodes, and the last 32 that were revealed in it. It masks
+        them in events, printed lines and the texts of errors, also when they are quoted for a URL. It does not mask
+        those of fewer than 4 characters, other encodings such as Base64, or the output of subprocesses.
+
+        Stored state that is read or sent in pieces may be cut within a secret: a recording then does not blank the
+        second piece. Recordings also have checksums of writes and of the values of calls, against which a weak password
+        can be guessed.
+
+        If an output differs after this call, a replay says that it cannot judge it. An actor that reads stored bytes
+        with a secret, from its journal or by `state restore`, finds their checksum wrong in a replay.
+        """
         digits = self._digits()
         if digits[0] == "*":
             return BLANK

@@ -114,6 +114,17 @@ class Workflow(Actor):
     all else of the outside only through `self`. `Refused` ends a run, and any other exception parks it. The
     tasks, locks, queues and timeouts of asyncio work in it. A plain `@on def` is a query, which reads the attributes
     that `run` has set. Other methods of `Actor` than those here raise TypeError. See `zactor help workflows`.
+
+    A workflow has no timers, `on_start` or `upgrade`. Nothing leaves a run before its turn is committed. A step, an ask
+    or a sleep begins at its call, and not at its await. The rules of queries:
+
+    - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
+      there, and `self.wall_ns()` is the time at which the run was last woken.
+    - The constants of your modules are not copied, so `self.state is IDLE` holds; change none in a query. A global
+      list, tuple or dict is copied, and so is an object that only a function's cache holds: compare those by `==`.
+    - A run that is parked, has ended or is on disk is replayed for its first query. A parked run shows the state at its
+      last await before the failure.
+    - A query costs the run a replay if it fails, or reads an object without a copy, such as a generator or a client.
     """
 
     retention: Duration = 7 * 86_400 * 10**9
@@ -191,6 +202,37 @@ class Workflow(Actor):
         parameter of the type `Attempt` has that key, too, and tells of a cancellation or a stop. Each attempt gets
         its own copy of the arguments, except of resources such as clients.
 
+        After `timeout_s` a coroutine is cancelled, and a thread is left to itself. A pause outlives crashes. An attempt
+        that a crash has lost uses none of the `retries`, and begins again within 1 s; within 10 s if it had run for
+        long. The end of a run waits for the steps that nobody has awaited. If some have failed, the run ends with the
+        error of the first one that it has called.
+
+        The arguments that an attempt gets:
+
+        - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list are copied. So are
+          the object of a method, the values of a `partial`, and the run's variables in a lambda. Of `self`, the step
+          gets copies of the attributes that its code names.
+        - A resource is passed on, also from within a copy. That is an object without `==` that has `close`, `__enter__`
+          or `__del__`, that holds a lock or a socket, or that a setting or a global holds. A library's object that
+          `copy.deepcopy` refuses is passed on, too.
+        - A generator, a file that is read, or another iterator that cannot be copied is passed on once, and the run
+          finds it empty afterwards. A second attempt or step with it parks the run. `zactor workflow retry` replays the
+          run, which makes the generator again.
+
+        The parts of an exception that are kept:
+
+        - Its class, also `s3.exceptions.NoSuchKey` of boto3, or one in a table such as `ERRORS[404]`. For a class that
+          is defined inside a function, the await raises its nearest base, with the warning `error_class_not_found`.
+        - The arguments and attributes that can be stored. Another argument becomes its text.
+        - `__cause__` and the members of a group, 40 levels deep. A deeper group gets the leaves of its inner groups. A
+          group above 800 KiB keeps its first 1,000 members, and one of each further class.
+        - 64 KiB of each text, and 10,000 characters of `str(error)`; less in an exception above 256 KiB. Secrets are
+          masked as in the log.
+        - Status, headers and 64 KiB of the body of a `response` of httpx, httpx2 or requests, and of urllib's
+          `HTTPError`, without cookies, passwords and the query. The SDKs of OpenAI, Anthropic and Stripe were tried.
+        - Status, `headers` and `request_info` of an error of aiohttp.
+        - The `errors()` of pydantic's `ValidationError`, without the inputs.
+
         Args:
             retries: Further attempts after an exception or a timeout. A `Refused` is final.
             pause_s: The pause before the second attempt. It doubles, up to a minute.
@@ -219,6 +261,9 @@ class Workflow(Actor):
         A durable actor, an entity or a workflow handles it exactly once, however long that takes. A plain actor handles
         it at most once.
 
+        Asks keep their order with the tells of this run. The `Refused` of a workflow or a durable actor comes with its
+        attributes and its cause.
+
         Raises:
             Failure: At the await: the `Refused` of the handler; `ActorFailed`, `Unhandled` or `AskCycle`; `AskTimeout`,
                 after which the message still takes effect; `OutcomeUnknown` if a crash came while a plain actor had it.
@@ -245,6 +290,9 @@ class Workflow(Actor):
         """Wait for a signal of a class, or of one in a union: `await self.receive(Approve | Reject)`.
 
         The oldest one that has come is taken, also if it came before this call.
+
+        A signal whose run never starts is erased after the `retention`. The warning `signals_not_received` names the
+        signals that nobody has taken. If `kind` is a variable, declare its classes: `signals = (Approve, Reject)`.
 
         Raises:
             TimeoutError: At the await, if none has come after `timeout_s`.
@@ -307,6 +355,8 @@ class Workflow(Actor):
 
     def continue_as_new(self, message: Message[Any]) -> NoReturn:
         """End this history, and call `run` again with this message. Signals that wait stay, and so do callers.
+
+        The run stays in one trace.
 
         Raises:
             TypeError: `run` does not take this class of message.

@@ -69,7 +69,12 @@ def ask(
     is_exact: ExactOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Ask a node and print its answer, or a line for each item of a stream."""
+    """Ask a node and print its answer, or a line for each item of a stream.
+
+    The type of a field decides how its value is read. @- is standard input, and a FIELD=VALUE wins over --body. A field
+    of bytes gets a file as it is. A text may have a byte order mark or UTF-16, and keeps its line ends. Other values,
+    such as a secret, lose those at their end.
+    """
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
@@ -90,6 +95,9 @@ def send(
     timeout: TimeoutOption = "5s",
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Tell a node something, and return when its process has it."""
+    """Tell a node something, and return when its process has it.
+
+    For an entity it returns when the shard has committed the message. Fields are written as for `ask`.
+    """
     timeout_s = seconds(timeout)
     _with_client(*flags, lambda client: NodeAsker(client, node, timeout_s).send(message, fields or [], body))

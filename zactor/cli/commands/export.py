@@ -95,6 +95,17 @@ def kubernetes(
     """Write manifests for `kubectl apply`.
 
     It first checks them against the cluster of your kubectl, and creates nothing there.
+
+    It refuses if pods would lack a file or a variable, if you lack rights, or if no storage class, volume or computer
+    fits. It refuses if the running zactor cannot talk to this one: go by a version between them. It refuses code that
+    would strand a waiting run, unless --adopt-state lets those runs be parked.
+
+    It refuses to replace pods of a quorum while one is down, since Kubernetes would take another without a look. To
+    undo an update that is stuck needs no --yes.
+
+    It compares with the last export from this folder, and says so if there is none. It refuses if a node would leave
+    its volume, or if a peer or file server would go: remove the peer first, and add --discard-state. Workers of a
+    balancer may always go.
     """
     hide_overrides()
     output = _folder(output)

@@ -78,7 +78,15 @@ def logs(
         typer.Option("--trace", metavar="ID", help="Only events of this message, its effects and its causes."),
     ] = None,
 ) -> None:
-    """Show what the nodes of a run have logged and printed."""
+    """Show what the nodes of a run have logged and printed.
+
+    One of several --event must fit, and all of several --where. `--where order=17` finds the number and the text.
+    `customer.id` is a field within a field, and a list fits if one of its items does. Name a field as --json does, such
+    as `delay_ns`; a field that no event has is an error. --grep also reads tracebacks, and takes no regular expression.
+
+    --trace covers the last 20 causes and the first. The id of a request from outside finds its events in the logs
+    alone. For a message within a request, the recordings tell what came of it.
+    """
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
     conditions = [WhereCondition(each) for each in fields or ()]

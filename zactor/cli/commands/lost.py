@@ -72,7 +72,12 @@ def lost(
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> None:
-    """Show dead letters: messages that nobody handled, each with the reason. `-n` selects their receivers."""
+    """Show dead letters: messages that nobody handled, each with the reason. `-n` selects their receivers.
+
+    Many alike are one row, also those that waited in an outbox. Attempts that failed and were then repeated are listed,
+    too. `lost` and `ps` count the same, since the topology's start. A process that is killed takes at most its last
+    second of counts with it, and other hosts can be a second behind.
+    """
     if context.invoked_subcommand is not None:
         return
     kept: dict[str, Sequence[ParkedMessage]] = {}

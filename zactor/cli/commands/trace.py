@@ -56,7 +56,15 @@ def trace(
     folder: DirOption = None,
     fields: WhereOption = None,
 ) -> None:
-    """Show what led to a message and what came of it, as a tree of causes and effects with times."""
+    """Show what led to a message and what came of it, as a tree of causes and effects with times.
+
+    A timer that sets itself again is one row, with the effects of its last tick. A tick that led to a loss or a failure
+    ends such a row. Of other long chains you see the first cause and the last 20. --json folds nothing.
+
+    A message has one row, however often it was repeated. A log event has the id of the attempt that was handled; this
+    command and `replay --stop-at` take either id. The timer of an entity stands below the message with which its
+    request began, or below the last one of that request that the entity had handled.
+    """
     conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and ":" in message:
         raise UserError(f"--where selects among the messages of a type, and {word(message)} is an entity")
