@@ -50,7 +50,7 @@ def examples(page: Path) -> Iterator[Example]:
 def links(page: Path) -> list[str]:
     """The targets of all links of a page, but for those of the web."""
     text = _CODE.sub("", _BLOCK.sub("", page.read_text()))
-    return [target for target in _LINK.findall(text) if not target.startswith("http")]
+    return [target for target in _LINK.findall(text) if "://" not in target]
 
 
 def anchors(page: Path) -> list[str]:

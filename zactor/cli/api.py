@@ -235,7 +235,7 @@ def _class(name: str, module: str, source: str, statement: ast.ClassDef, is_resu
             members.append(_entry(f"{name}.{key}", module, source, statements))
         elif declared := [(each, text) for each, text in statements if isinstance(each, _Function) and text]:
             # The method is declared for type checkers, and a descriptor takes its place when the code runs.
-            members.append(_entry(f"{name}.{key}", module, source, declared))
+            members.append(_entry(f"{name}.{key}", module, source, list(declared)))
     signature = f"class {name}({', '.join(shown)})" if shown else f"class {name}"
     if isinstance(init, ast.FunctionDef) and not (is_result or is_kind or name in MADE_BY_ZACTOR):
         signature += "\n" + _call(name, init.args, "", source)
