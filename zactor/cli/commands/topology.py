@@ -397,6 +397,18 @@ def check(
     """Check a topology: everything that is wrong with it, at once.
 
     Of one with hosts it also says which of them it cannot do without.
+
+    Like `up`, `restart`, `graph`, `export` and `kinds`, it imports your files and plugins in one throwaway process. Its
+    output is discarded, and it is killed with all that it has started, without exit functions. A file that fails there
+    is tried again without the modules and variables of the others.
+
+    A Python socket that binds a fixed port during the import gets a free one on 127.0.0.1, since the running node may
+    hold that port. If a library in C fails on a port, the process tries again in a network of its own, where the system
+    allows that.
+
+    `sim`, `chaos` and `replay` import your files themselves, with free ports and without their prints. `up --inline`
+    and `zactor.launch` import them as any program does. `ps`, `logs`, `trace`, `down` and `stop` import nothing. `ask`
+    and `send` use a throwaway process only while all workers of a balancer are away.
     """
     from zactor.topology.costs import costs, differences, without_effect
     from zactor.topology.subscriptions import doubtful_patterns
