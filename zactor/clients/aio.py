@@ -96,6 +96,8 @@ class AsyncClient(AsyncRunCalls):
         UserError: On entering, if several run and none was named.
     """
 
+    _name_prefix = "@"
+
     def __init__(self, topology: str | os.PathLike[str] | Home | Books | None = None) -> None:
         self.is_gateway = False  # set before it is entered: then a request that fails its handler ends no node
         self._topology = topology
@@ -663,7 +665,10 @@ class AsyncClient(AsyncRunCalls):
             subscription._follow([name for name in names if book.rights is None or book.rights.allow("watch", name)])
 
     def _join(self, book: Book) -> None:
-        old, self._joined = self._joined, RunConnection(book, self._hear, is_gateway=self.is_gateway)
+        old, self._joined = (
+            self._joined,
+            RunConnection(book, self._hear, is_gateway=self.is_gateway, name_prefix=self._name_prefix),
+        )
         if old is not None:
             self._lost += old.take_lost_tells()
             task = asyncio.get_running_loop().create_task(old.close())

@@ -261,8 +261,10 @@ class SharedAskFuture:
 class RunConnection:
     """A run that the program takes part in. Another run is another kernel: none knows the letters of the other."""
 
-    def __init__(self, book: Book, heard: Callable[[Down | Up], None], *, is_gateway: bool = False) -> None:
-        name = (GATEWAY if is_gateway else "@") + secrets.token_hex(6)
+    def __init__(
+        self, book: Book, heard: Callable[[Down | Up], None], *, is_gateway: bool = False, name_prefix: str = "@"
+    ) -> None:
+        name = (GATEWAY if is_gateway else name_prefix) + secrets.token_hex(6)
         self.book, self.durable = book, frozenset(book.durable)
         self.is_over = False
         # The stage of a test has other clocks and dice.

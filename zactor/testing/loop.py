@@ -107,7 +107,7 @@ class StageLoop(asyncio.SelectorEventLoop):
         self._plan()
         return super().call_at(*values, context=context)
 
-    def call_soon_threadsafe(  # type: ignore[override]
+    def call_soon_threadsafe(
         self, callback: Callable[..., object], *values: object, context: Context | None = None
     ) -> asyncio.Handle:
         """Plan a call for any thread."""

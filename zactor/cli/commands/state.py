@@ -19,6 +19,7 @@ from zactor.cli.drain import drain
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
 from zactor.cli.query import query
+from zactor.cli.run_report import run_report
 from zactor.cli.shards import ask_any, one_line
 from zactor.cli.upgrade import upgrade
 from zactor.clients.entities import node_of, raise_for_damage
@@ -34,7 +35,7 @@ from zactor.jobs.cron import local_time
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_duration, format_size
 from zactor.values.words import plain
-from zactor.workflows.stored_runs import described, run_of
+from zactor.workflows.stored_runs import run_of
 
 app = Commands(no_args_is_help=True)
 
@@ -113,11 +114,13 @@ def get(
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     is_exact: ExactOption = False,
+    is_whole: Annotated[bool, typer.Option("--all", help="Show all of a long history, as --json does.")] = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Show the attributes of a durable node, with all rows of its tables.
 
-    An entity also shows its timers, under `$timers`. A run of a workflow shows its history, and where it waits.
+    Its timers stand under `$timers`. A run of a workflow shows where it waits, its next timer, and its history; of a
+    long history only both ends, and some entries without a result or with an error.
     """
     timeout_s = seconds(timeout)
 
@@ -125,8 +128,8 @@ def get(
         entries = read_copy(await copy_of(client, node, timeout_s))
         found = exact_attributes_of(entries) if is_exact else plain(attributes_of(entries))
         if workflow_runs.is_workflow(client, node_of(node)) and (stored := run_of(node, entries)):
-            found = plain(described(stored))
-        elif timers := [each for each in _timers_of(entries) if ":" in node or "cron" in each]:
+            found = plain(run_report(stored, is_whole=is_whole or as_json))
+        elif timers := _timers_of(entries):
             found |= {"$timers": timers}
         text = to_json(found)
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
