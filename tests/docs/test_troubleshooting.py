@@ -19,10 +19,11 @@ def says(source: str, words: str) -> bool:
 
 def test_the_words_of_each_error_are_in_the_source() -> None:
     titles = re.findall(r"^### (.+)", (DOCS / "troubleshooting.md").read_text(), re.MULTILINE)
+    quoted = [words.strip("`") for title in titles for words in title.split("`, `")]
     sources = [path.read_text() for top in ("zactor", "nodes") for path in (ROOT / top).rglob("*.py")]
 
-    assert titles
-    assert [title for title in titles if not any(says(source, title.strip("`")) for source in sources)] == []
+    assert quoted
+    assert [words for words in quoted if not any(says(source, words) for source in sources)] == []
 
 
 def test_words_of_a_comment_or_a_docstring_do_not_count() -> None:

@@ -139,8 +139,11 @@ def found(topic: str) -> str:
 def _advice_for(error: str, page: str) -> str:
     """Return the sections on troubleshooting whose titles quote words of this error."""
     one_line = " ".join(error.split())
-    quoting = [each for each in sections_of(page) if each.title.startswith("`")]
-    return "\n".join(line for each in quoting if each.title.strip("`") in one_line for line in each.lines)
+    lines: list[str] = []
+    for section in sections_of(page):
+        if any(words in one_line for words in re.findall("`(.+?)`", section.title)):
+            lines += section.lines
+    return "\n".join(lines)
 
 
 def _in_page(topic: str, known: dict[str, str]) -> str:
