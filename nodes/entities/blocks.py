@@ -36,7 +36,7 @@ BLOCK_SIZE = 8 << 10
 PIECE_BLOCKS = 16
 """Blocks that a merge makes before it lets other work run. They take about half a millisecond."""
 
-STEP_ROWS = 512
+PORTION_ROWS = 512
 """Most changes that a merge takes between two chances to yield a piece."""
 
 ROW_OVERHEAD = 4
@@ -324,7 +324,7 @@ class BlockMerge:
         changes = self._changes
         writer = self._writer
         while self._next < end:
-            portion = self._keys[self._next : min(end, self._next + STEP_ROWS)]
+            portion = self._keys[self._next : min(end, self._next + PORTION_ROWS)]
             self._next += len(portion)
             for key in portion:
                 value = changes[key]

@@ -55,13 +55,13 @@ class RecordCommitter:
         if not is_alone or raft.log.last_index != copy.applied_index or not self.is_disk_idle:
             self.wake_copy()
             return
-        copy.records.propose(copy.order, None)
+        copy.records.propose(copy.actions.order, None)
         ready = raft.ready()
         if self.save_now(ready):
-            copy.apply(raft.ready())
+            copy.actions.apply(raft.ready())
         else:
             copy.save(ready)
-            copy.core_timer.arm(raft)
+            copy.parts.core_timer.arm(raft)
 
     @property
     def is_disk_idle(self) -> bool:
@@ -74,9 +74,13 @@ class RecordCommitter:
         copy = self._copy
         raft = copy.core
         save = ready.save
-        if save is None or save.first_index <= copy.saved_index or not copy.storage.save_now(raft.hard_state, save):
+        if (
+            save is None
+            or save.first_index <= copy.actions.saved_index
+            or not copy.storage.save_now(raft.hard_state, save)
+        ):
             return False
-        copy.saved_index = save.first_index + len(save.entries) - 1
+        copy.actions.saved_index = save.first_index + len(save.entries) - 1
         raft.persisted(save.number)
         return True
 

@@ -1,11 +1,11 @@
-"""One process's copy of one shard: a Raft peer whose state is a table of rows.
+"""One process's copy of one shard: a member of a Raft group whose state is a table of rows.
 
 Every process has such an actor for every shard; where the process has no copy, the actor is idle. A `raft.peer` finds
 its group by itself. A copy must not: an empty folder could then found a second group for the same keys. So only the
 placement creates and removes copies.
 
-The actor has the handlers and the hooks of a Raft peer. The work is done by the parts that `on_start` and `open_files`
-create.
+The actor has only handlers and hooks. The work is done by the parts that `on_start` and `open_files` create. A copy
+shares `RaftActions` with a `raft.peer`, but not the handlers for clients and operators.
 """
 
 from __future__ import annotations
@@ -16,19 +16,22 @@ from typing import TYPE_CHECKING, ClassVar, cast
 
 from msgspec.structs import replace
 
-from nodes.raft.actor import RaftPeer
-from nodes.raft.bulk import to_bulk_if_large
-from nodes.raft.core import RaftReady
+from nodes.raft.actions import RaftActions, become_only_voter, best_voter
+from nodes.raft.bulk import from_bulk, to_bulk_if_large
+from nodes.raft.core import Raft, RaftReady
 from nodes.raft.messages import (
     AppendEntries,
+    BulkEntries,
     RaftRpc,
+    RaftStatus,
     RequestVote,
     SnapshotChunk,
-    StandAlone,
-    Survived,
+    Status,
+    TakeSnapshotNow,
     TimeoutNow,
 )
 from nodes.raft.regrouping import RaftRegrouping
+from nodes.raft.status import status_line, status_of, with_lost_entries
 from nodes.raft.storage import RaftDiskState
 from zactor.actor import on
 from zactor.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, ShardRuntime
@@ -37,7 +40,8 @@ from zactor.message import Envelope, Message
 from zactor.replication.identity import finish_setting_aside
 from zactor.replication.lineage import Lineage
 from zactor.replication.logfiles import UnusableLog
-from zactor.replication.messages import Recover
+from zactor.replication.member import Member
+from zactor.replication.member_parts import MemberParts
 from zactor.replication.routine_log import RoutineLog
 from zactor.replication.service import Service
 from zactor.supervision import Supervision
@@ -111,28 +115,34 @@ class ReviewCopy(Message[None]):
     """Tells a copy that the census has changed, or that a time has passed."""
 
 
-class ShardCopy(RaftPeer):
+class CopyParts(MemberParts):
+    """The parts that each member has, with those in which a copy differs."""
+
+    roster_class = CopyRoster
+    timer_class = CopyTimer
+    snapshotter_class = ShardSnapshots
+
+    roster: CopyRoster
+    snapshotter: ShardSnapshots
+    founding: InvitedJoining
+
+
+class ShardCopy(Member[Raft]):
     """A copy of the shard `shard`, or the place for one. `is_busy`: its folder is being changed."""
 
     supervision: ClassVar[Supervision] = Supervision(directives=((Exception, "escalate"),))
     """A restart in place would not end the shard."""
 
-    _is_shard = True
-    _roster_class = CopyRoster
-    _timer_class = CopyTimer
-    _snapshotter_class = ShardSnapshots
+    _member_parts_class = CopyParts
 
-    peers: ClassVar[tuple[()]] = ()  # type: ignore[misc]
     machine: str = ""
     shard: int = 0
     heartbeat: Duration = HEARTBEAT_NS
     election_timeout: Duration = ELECTION_TIMEOUT_NS
     keep_bytes: ByteSize = KEEP_BYTES_MAX
 
-    if TYPE_CHECKING:  # at run time, an annotation would declare a setting
-        roster: CopyRoster
-        snapshotter: ShardSnapshots
-        founding: InvitedJoining
+    def __init__(self) -> None:
+        self.parts: CopyParts = cast("CopyParts", self._member_parts)
 
     async def on_start(self) -> None:
         """Read the folder, and take part if it has a copy. Raises `UserError` for the files of another sharding."""
@@ -182,13 +192,12 @@ class ShardCopy(RaftPeer):
         self.storage: ShardStorage = ShardStorage(
             self.disk, self.machine, self.snapshot_bytes, self._cell.kernel.world, self.block_damage.on_found_by_merge
         )
-        self._storage = self.storage
-        self.founding = new_joining()
-        self.regrouping = RaftRegrouping(self)
-        self.set_up(self.peers, self.service(), self.storage, ShardCutting(self, self.storage))
+        self.parts.founding = new_joining()
+        self.regrouping = RaftRegrouping(self, partial(best_voter, self))
+        self.set_up((), self.service(), self.storage, ShardCutting(self, self.storage))
         try:
             await finish_setting_aside(self.disk)
-            await self.founding.start(await self.storage.open())
+            await self.parts.founding.start(await self.storage.open())
         except UnusableLog as error:
             if sharding.copies > 1:  # the copy is replaced without an operator
                 raise Corrupt(error.finding) from None
@@ -204,6 +213,20 @@ class ShardCopy(RaftPeer):
     def table(self) -> RowTable:
         """The rows, with all entries up to `applied_index`. For reading only."""
         return self.storage.table
+
+    @property
+    def raft(self) -> Raft | None:
+        """The core, for reading only; None while this process has no copy."""
+        return self._core
+
+    def status(self) -> str:
+        """Show the role, the term and the commit index."""
+        return status_line(self)
+
+    @on
+    def report(self, message: Status) -> RaftStatus:  # noqa: ARG002
+        """Return the status of this copy. Raises `Refused` while it has no group."""
+        return status_of(self)
 
     async def _resume(self) -> None:
         """Go on as the folder says. A folder without a copy leaves the actor idle."""
@@ -224,9 +247,10 @@ class ShardCopy(RaftPeer):
         assert folder.memory is not None, "a member has a token"
         folder.found = None
         self.condition.lost_at_start = "; ".join(found.damaged)
-        self.founding.note(folder.memory)
-        self.lineage_guard.current = folder.lineage
-        self.begin(folder.identity, found)
+        self.parts.founding.note(folder.memory)
+        self.parts.lineage_guard.current = folder.lineage
+        self.actions: RaftActions = RaftActions(self, self.storage)
+        self.actions.begin(folder.identity, found)
         # Leaders tick on a grid of whole heartbeats, and each of those ticks has to send one.
         self.core.settings = replace(self.core.settings, heartbeat_ns=self.heartbeat * 3 // 4)
         self._scrubber.begin()
@@ -236,18 +260,12 @@ class ShardCopy(RaftPeer):
         assert folder.memory is not None, "it was marked"
         self.is_busy = True
         self._take_part(folder.found or await folder.begin_empty())
-        await self.become_only_member()
+        await become_only_voter(self)
         self.storage.end_doubt()
         await folder.mark(replace(folder.memory, state="member"))
         folder.damage = ""
         self.is_busy = False
         self.log.warning("goes_on_alone", shard=self.shard, because="an operator gave up the other copies")
-
-    @on(interleave=True)
-    async def stand_alone(self, message: StandAlone | Recover) -> Survived:  # noqa: ARG002
-        """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
-        await self.founding.recover(self.become_only_member)
-        return Survived(self.core.log.last_index - 1, 0)
 
     def on_stop(self) -> None:
         """End the shard, if it runs."""
@@ -321,7 +339,7 @@ class ShardCopy(RaftPeer):
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to another copy. The message is dropped if that copy is down or its mailbox is full."""
-        route = self.roster.routes.get(target) or self.roster.add_route(target)
+        route = self.parts.roster.routes.get(target) or self.parts.roster.add_route(target)
         census = self.placement.census
         if route.number in census.down or route.number not in census.names:
             return
@@ -332,8 +350,8 @@ class ShardCopy(RaftPeer):
     @on
     def rpc(self, message: RaftRpc, envelope: Envelope) -> None:
         """Give a message of another copy to the core, unless this copy must keep out of the election."""
-        source = self.roster.source_of(message.lineage, envelope.sender)
-        if not source or self.snapshotter.is_installing:
+        source = self.parts.roster.source_of(message.lineage, envelope.sender)
+        if not source or self.parts.snapshotter.is_installing:
             return
         if isinstance(message, TimeoutNow | RequestVote) and (
             self.saving.is_full or not self.candidacy.may_heed(message)
@@ -342,6 +360,11 @@ class ShardCopy(RaftPeer):
         if isinstance(message, RequestVote) and self.delays.shields_leader(source, message):
             return
         self.core.receive(source, message, self.now_ns())
+
+    @on
+    def bulk_entries(self, message: BulkEntries, envelope: Envelope) -> None:
+        """Handle entries that came by the bulk lane."""
+        self.rpc(from_bulk(message), envelope)
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
@@ -353,11 +376,11 @@ class ShardCopy(RaftPeer):
             await self.sleep(TURN_POLL_S)
         wanted = message.size
         try:
-            self.snapshotter.check()
-            source = self.roster.source_of(message.lineage, envelope.sender)
+            self.parts.snapshotter.check()
+            source = self.parts.roster.source_of(message.lineage, envelope.sender)
             if not source or not self.core.hear_snapshot(source, message.term, self.now_ns()):
                 raise self.not_leader()
-            wanted = await self.snapshotter.take_chunk(message, source)
+            wanted = await self.parts.snapshotter.take_chunk(message, source)
         except DiskFull:
             self.after(0.0, DropReplaced())
             raise
@@ -374,7 +397,12 @@ class ShardCopy(RaftPeer):
         is_follower = raft.leadership is None and raft.election is None
         is_saved = is_follower and self.committer.is_disk_idle and self.committer.save_now(ready)
         if not is_saved:
-            super().save(ready)
+            self.actions.save(ready)
+
+    @on(interleave=True)
+    async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
+        """Merge the journal into the sorted file. Raises `DiskFull`."""
+        return await self.parts.snapshotter.take_now()
 
     @on(interleave=True)
     async def fetch_blocks(self, message: FetchBlocks) -> None:  # noqa: ARG002
@@ -383,7 +411,7 @@ class ShardCopy(RaftPeer):
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as a Raft peer does, and of damaged blocks."""
-        found = super().early_warnings(down)
+        found = with_lost_entries(self, super().early_warnings(down))
         if warning := self.block_damage.warning:
             found["state_damaged"] = warning
         return found
@@ -407,7 +435,7 @@ class ShardCopy(RaftPeer):
     @on(interleave=True)
     async def fetch_rows(self, message: FetchRows, envelope: Envelope) -> RowSlice:
         """Give another copy the rows of a block that is damaged there. Raises `Refused`."""
-        source = self.roster.source_of(message.lineage, envelope.sender)
+        source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
             raise Refused(f"{self.ref.name} has no copy of this group")
         return await self.repair.give(message, source)
@@ -462,7 +490,7 @@ class ShardCopy(RaftPeer):
         facts = raft.log.members_index, raft.is_whole, self.pilot, self.saving.is_full
         if facts != self._seen:
             self._seen = facts
-            self.roster.follow_members()
+            self.parts.roster.follow_members()
             self.placement.note_change()
             if self._folder.has_replaced and (raft.members.is_voter(raft.me) or self.saving.is_full):
                 self.after(0.0, DropReplaced())
@@ -489,7 +517,9 @@ class ShardCopy(RaftPeer):
     @property
     def may_stand(self) -> bool:
         """Whether this copy may run for leader now."""
-        return not (self.saving.is_full or self.snapshotter.is_installing or self.is_busy) and self.candidacy.is_free
+        return (
+            not (self.saving.is_full or self.parts.snapshotter.is_installing or self.is_busy) and self.candidacy.is_free
+        )
 
 
 def _is_below_keyed_actor(copy: ShardCopy) -> bool:

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from nodes.raft.core import HardState
 from nodes.raft.members import Members
-from nodes.raft.membership import Joining
 from nodes.raft.storage import RaftDiskState
 from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.message import encode
+from zactor.replication.bootstrap import Founding
 from zactor.replication.identity import PeerMemory, draw_token
 from zactor.replication.lineage import Lineage, next_lineage
 from zactor.storage.disk import Disk
@@ -190,11 +190,11 @@ class CopyFolder:
         await disk.sync_folder()
 
 
-class InvitedJoining(Joining):
+class InvitedJoining(Founding["ShardCopy", RaftDiskState]):
     """The membership of a copy. A copy looks for no group: the placement says when a copy is created."""
 
     def __init__(self, copy: ShardCopy, on_read: Callable[[RaftDiskState | None], None]) -> None:
-        super().__init__(copy, copy.storage)
+        super().__init__(copy)
         self._on_read = on_read
 
     async def start(self, found: RaftDiskState | None) -> None:

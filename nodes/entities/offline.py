@@ -31,7 +31,7 @@ from zactor.storage.atomic import make_folders
 from zactor.storage.disk import Disk
 from zactor.world import List, Read, Size
 
-from .blocks import LOCATOR_SIZE, STEP_ROWS, BlockWriter, RowBlock
+from .blocks import LOCATOR_SIZE, PORTION_ROWS, BlockWriter, RowBlock
 from .copyfolder import COPY, CopyMemory, read_note
 from .patches import BlockPatch
 from .records import PartJoiner
@@ -82,7 +82,7 @@ def read_own_rows(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> It
     for shard in range(shards):
         machine = machine_name(shard, shards, is_keyed=is_keyed)
         found = _rows_of([_folder_of(each, shard) for each in folders], shard, machine, own_first=True)
-        yield from itertools.takewhile(lambda row: row[0].startswith(OWN), found)
+        yield from itertools.takewhile(_is_own, found)
 
 
 def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
@@ -100,6 +100,19 @@ def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterat
                 found = f"shard {shard}: {finding_of(error).removeprefix(f'{folder}/')}"
         if found and not _is_whole_together([_folder_of(each, shard) for each in folders], shard, machine):
             yield found
+
+
+def _is_own(row: Row) -> bool:
+    """Return whether a row belongs to the shard itself, and to no entity."""
+    row_key, _ = row
+    return row_key.startswith(OWN)
+
+
+def _owner_of(row: Row) -> bytes:
+    """Return the beginning of the row key, which all rows of one entity share."""
+    row_key, _ = row
+    owner, _, _ = row_key.partition(b"\0\0")
+    return owner
 
 
 def _is_whole_together(folders: list[Path], shard: int, machine: str) -> bool:
@@ -134,7 +147,7 @@ class _FirstRows:
     def add(self, key: bytes, value: bytes) -> None:
         self._keys.append(key)
         self._values.append(value)
-        if len(self._keys) >= STEP_ROWS:
+        if len(self._keys) >= PORTION_ROWS:
             self._writer.add(self._keys, self._values)
             self._keys = []
             self._values = []
@@ -222,7 +235,7 @@ def _patch(table: RowTable, block: RowBlock, helpers: Iterable[_StoredCopy]) -> 
 
 def _whole_entities(rows: Iterable[Row], gaps: list[DamagedRows]) -> Iterator[Row]:
     """Yield the rows without those of entities that touch a gap. `gaps` grows while the rows are read."""
-    for _, group in itertools.groupby(rows, lambda row: row[0].partition(b"\0\0")[0]):
+    for _, group in itertools.groupby(rows, _owner_of):
         found = list(group)
         first_row_key, _ = found[0]
         if not any(begin <= first_row_key < end for begin, end in map(entities_around, gaps)):
@@ -266,8 +279,8 @@ def _rows_in(
         rows = partial(table.rows, read, on_gap=on_gap, on_damage=lambda block: _patch(table, block, helpers()))
         try:
             if own_first:
-                yield from (row for row in rows(OWN) if row[0].startswith(OWN))
-            rest = (row for row in rows() if not row[0].startswith(OWN)) if own_first else rows()
+                yield from (row for row in rows(OWN) if _is_own(row))
+            rest = (row for row in rows() if not _is_own(row)) if own_first else rows()
             yield from rest if damage is None else _whole_entities(rest, gaps)
         except Corrupt as error:
             raise Corrupt(f"{folder}/{error}") from None
@@ -311,7 +324,7 @@ class _ReadOnlyDisk(Disk):
         return _Done(None)
 
 
-def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+def _run(coroutine: Coroutine[object, None, T]) -> T:
     try:
         coroutine.send(None)
     except StopIteration as end:

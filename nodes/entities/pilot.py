@@ -47,7 +47,7 @@ class GroupPilot:
         self._has_given_up = False
         self._newer_mark = _CommitMark(copy.now_ns(), copy.core.commit_index)
         self._older_mark = self._newer_mark
-        self._full = tuple(copy.disk_space.full_nodes)
+        self._full = tuple(copy.parts.disk_space.full_nodes)
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
 
@@ -68,7 +68,7 @@ class GroupPilot:
     def check(self, now_ns: int) -> None:
         """Begin to steer if a member has fallen silent or behind, or if the disk of one has become full or free."""
         full = self._full
-        self._full = tuple(self._copy.disk_space.full_nodes)
+        self._full = tuple(self._copy.parts.disk_space.full_nodes)
         if not self.is_steering:
             self.is_steering = full != self._full or len(self._current(now_ns)) < len(self._raft.members.all)
 
@@ -87,7 +87,7 @@ class GroupPilot:
         now_ns = copy.now_ns()
         raft.now_ns = now_ns
         # A disk may be full and free again between two calls of `check`, which then has to undo this decision.
-        self._full = tuple(copy.disk_space.full_nodes)
+        self._full = tuple(copy.parts.disk_space.full_nodes)
         group = self._view(now_ns)
         is_changing = raft.members.is_joint or raft.log.members_index > raft.commit_index or now_ns < self._transfer_ns
         change = None if is_changing else next_change(group)
@@ -216,12 +216,12 @@ class GroupPilot:
         copy = self._copy
         census = self._census
         copies = census.copies_of(copy.shard)
-        full = copy.disk_space.full_nodes
+        full = copy.parts.disk_space.full_nodes
         return [
             each.identity
             for number, each in copies.items()
             if each.identity in self._raft.members.voters
-            and not (each.flaw or each.is_unfit or copy.roster.node_of(each.identity) in full)
+            and not (each.flaw or each.is_unfit or copy.parts.roster.node_of(each.identity) in full)
             and not (number == census.me and self._has_given_up)
             and (may_be_aside or not census.reports[number].is_aside)
         ]

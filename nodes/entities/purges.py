@@ -127,7 +127,7 @@ def _wait_of(residue: CopyResidue, index: int) -> str:
         return "" if copy.condition.summary() is None else "is damaged or outdated, and waits to be replaced"
     if residue.merged_index >= index:
         return ""
-    if copy.applied_index < index or copy.snapshotter.is_installing:
+    if copy.applied_index < index or copy.parts.snapshotter.is_installing:
         return "has a full disk" if copy.saving.is_full else "has not caught up"
     if residue.is_merging or copy.table.residue is Residue.PURGED:
         return f"cannot be rewritten: {residue.failure}" if residue.failure else "is being rewritten"

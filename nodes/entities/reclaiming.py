@@ -88,7 +88,7 @@ class Reclaimer:
         """Start the merges that are due, let erasures into full journals, and keep the reserve at its size."""
         now_ns = self._kernel.now_ns
         residues = [each for each in self._residues.values() if each.is_alive and each.copy.has_group]
-        blocked = [each.copy for each in residues if each.copy.disk_space.full_nodes]
+        blocked = [each.copy for each in residues if each.copy.parts.disk_space.full_nodes]
         self.reserve.cover(max((each.size for each in residues), default=0))
         self._start_merges(residues, now_ns, is_full=bool(blocked) or self.reserve.is_used)
         for copy in blocked:
@@ -221,7 +221,7 @@ class CopyResidue:
         self._retry_ns = now_ns + self._pause_ns
         is_in_repair = not all(patch.is_final or block.is_lost for block, patch in self.copy.table.patches.items())
         if not (is_in_repair and self.failure):  # else each attempt would leave a journal; the repair ends with a merge
-            self.copy.snapshotter.rewrite()
+            self.copy.parts.snapshotter.rewrite()
 
     # --- for the files of its copy: see `MergeWatcher`
     def on_applied(self) -> None:

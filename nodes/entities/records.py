@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 
@@ -86,7 +86,7 @@ class PartJoiner:
 class _NoClients:
     """The state machine that the clients of a Raft peer see. A copy has none: only its own process uses the rows."""
 
-    def events(self) -> list[Any]:
+    def events(self) -> list[object]:
         return []
 
     def digest(self) -> int:
@@ -107,7 +107,7 @@ class Confirmations(Reads):
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when a majority has confirmed that this copy leads; never, if it has stopped leading."""
         answer = CallbackAnswer(lambda outcome: None if isinstance(outcome, Failure) else done())
-        self._turn.append((None, cast("Any", answer)))
+        self._turn.append((None, answer))
 
 
 class _Batch(msgspec.Struct):
@@ -124,7 +124,7 @@ class RecordService(Service):
 
     def __init__(self, actor: ShardCopy) -> None:
         machine = cast("StateMachine", _NoClients())
-        super().__init__(actor, machine, lease_ns=actor.lease)
+        super().__init__(actor, machine, lease_ns=0)  # a copy has no sessions
         self.reads = Confirmations(actor, machine)
         self._copy = actor
         self.joiner = PartJoiner()
@@ -197,7 +197,3 @@ class RecordService(Service):
         """Go on with the state of another copy's snapshot."""
         super().restored(head)
         self.joiner = PartJoiner()
-
-    def check_writable(self) -> None:
-        """Refuse the sessions of clients."""
-        raise Refused(f"{self._copy.ref.name} is a copy of a shard, and has no sessions; ask the entity")

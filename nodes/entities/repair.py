@@ -137,7 +137,7 @@ class BlockRepair:
         patches = copy.table.patches
         unwritten = [patch for block, patch in patches.items() if not block.is_lost or patch.gaps != [block.span]]
         if unwritten and all(patch.is_final for patch in unwritten):
-            copy.snapshotter.rewrite()
+            copy.parts.snapshotter.rewrite()
         if unwritten or any(patch.is_awaited for patch in patches.values()):
             self._plan(RETRY_S)
 
@@ -179,7 +179,9 @@ class BlockRepair:
         report = census.copies_of(copy.shard).get(number_of(name))
         if state or report is None or not report.gives_rows:
             return None
-        asked = copy.roster.stamped(FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index))
+        asked = copy.parts.roster.stamped(
+            FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index)
+        )
         try:
             index, content = await self._slices(name, asked)
         except Failure as error:
@@ -191,7 +193,7 @@ class BlockRepair:
 
     async def _slices(self, name: str, asked: FetchRows) -> tuple[int, bytes]:
         copy = self._copy
-        target = copy.roster.ref_of(copy.roster.node_of(name))
+        target = copy.parts.roster.ref_of(copy.parts.roster.node_of(name))
         first = await copy.ask(target, asked, timeout_s=ANSWER_S)
         content = bytearray(first.content)
         while len(content) < first.size:

@@ -69,9 +69,9 @@ class LeaderStore:
         copy = self._copy
         if not self.is_open:
             return ""
-        no_space = copy.disk_space.refusal
+        no_space = copy.parts.disk_space.refusal
         if no_space is not None:
-            return FULL if copy.disk_space.full_nodes == [copy.own_name] else str(no_space)
+            return FULL if copy.parts.disk_space.full_nodes == [copy.own_name] else str(no_space)
         return STALLED if copy.saving.pace.trouble(copy._cell.kernel.now_ns) == "stalled" else ""
 
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:

@@ -65,7 +65,7 @@ class Scrubber:
         flaws = [await self._check_rows(file) if file else "", await self._check_journal()]
         if any(flaws) and copy.table.file == file:  # else a merge has replaced both files meanwhile
             copy.log.error("file_damaged", shard=copy.shard, because=max(flaws), rule="a merge writes it again")
-            copy.snapshotter.rewrite()
+            copy.parts.snapshotter.rewrite()
         await self._check_note()
         copy.scrubbed()
         copy.after(PAUSE_S, Scrub())

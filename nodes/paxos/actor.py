@@ -46,17 +46,17 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
         if not self.is_proposer:
             raise Refused(f"{self.ref.name} is a learner, which never leads; recover a replica")
-        await self.founding.recover(self._stand_alone)
-        return Survived(self.applied_index, self.log_service.time_ns)
+        await self._member_parts.founding.recover(self._stand_alone)
+        return Survived(self.applied_index, self._member_parts.log_service.time_ns)
 
     async def _stand_alone(self) -> None:
         """Write a snapshot that names only this acceptor. Peers begin there, and never see the former acceptors."""
         self.core.choose_all()
-        self.core_driver.go_on()
-        while self.snapshotter.is_active:
+        self._member_parts.core_driver.go_on()
+        while self._member_parts.snapshotter.is_active:
             await self.sleep(LOOK_S)
         self.core.stand_alone()
-        self.core.collect(await self.snapshotter.take_now())
+        self.core.collect(await self._member_parts.snapshotter.take_now())
 
 
 class Replica(PaxosPeer):

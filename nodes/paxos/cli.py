@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
 import typer
@@ -109,7 +109,7 @@ def recover(
     _run(work, flags)
 
 
-def _dict(peer: PaxosStatus) -> dict[str, Any]:
+def _dict(peer: PaxosStatus) -> dict[str, object]:
     return msgspec.structs.asdict(peer) | {"ballot": shown(peer.ballot)}
 
 
@@ -132,7 +132,7 @@ def roles_of(role: str, *, has_all_roles: bool) -> str:
     return roles + _DOING.get(role, "")
 
 
-def _run(work: Callable[[PaxosAdmin], Coroutine[Any, Any, int | None]], flags: PaxosFlags) -> None:
+def _run(work: Callable[[PaxosAdmin], Coroutine[object, object, int | None]], flags: PaxosFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 

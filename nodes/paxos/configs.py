@@ -76,6 +76,6 @@ class Configs:
     def as_of(self, slot: int) -> tuple[Config, ...]:
         """For a snapshot: return the configurations that were chosen up to `slot`, and apply to later slots."""
         known = [each for each in self._known if each.first_slot <= max(1, slot + ALPHA)]
-        while len(known) > 1 and known[1].first_slot <= slot + 1:
-            del known[0]
-        return tuple(known)
+        begun = [each for each in known if each.first_slot <= slot + 1]
+        coming = [each for each in known if each.first_slot > slot + 1]
+        return (*begun[-1:], *coming)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
 
 from zactor.errors import Refused
 from zactor.replication.statemachine import Entry
@@ -23,7 +22,7 @@ class EmptyMachine:
         """Refuse the query: raises `Refused`."""
         raise Refused("an acceptor has no state; ask a replica")
 
-    def events(self) -> list[Any]:
+    def events(self) -> list[object]:
         """Return no events."""
         return []
 

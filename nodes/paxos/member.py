@@ -1,17 +1,12 @@
 """A member of a Paxos group as an actor: the pure core of `core.py`, with real messages and a disk.
 
-Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` calls the hooks
-`order`, `note`, `send_to`, `save` and `apply`, which carry out the core's actions. `actor.py` has the kinds that a
-topology can name.
-
-A new leader's state machine may lack values that earlier ballots have chosen, so an answer could be stale. The leader
-therefore serves clients only after it has applied all adopted slots (`_look_whether_to_serve`).
+Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` takes the core's
+actions, and `actions.py` carries them out. `actor.py` has the kinds that a topology can name.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
-from functools import partial
+from collections.abc import Iterable, Iterator
 from typing import ClassVar, TypeAlias
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
@@ -26,13 +21,12 @@ from zactor.replication.lineage import Superseded
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
 
-from .ballots import Ballot
-from .configs import Config, Configs, decode_quorums
-from .core import MultiPaxos, PaxosReady, PaxosSettings, shown
+from .actions import PaxosActions, acceptors_without
+from .configs import Config, Configs
+from .core import MultiPaxos, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
 from .messages import (
-    NO_OP,
     AcceptSlots,
     BallotPreempted,
     BulkSlots,
@@ -125,7 +119,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         others = (*self.peers, *self.other_acceptors)
         self._storage.is_alone = not others
         self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
-        self.quorums_of(filter(self.may_accept, self.roster.nodes))  # refuses sizes that do not fit
+        self.quorums_of(filter(self.may_accept, self._member_parts.roster.nodes))  # refuses sizes that do not fit
         with self._storage.advising():
             await finish_setting_aside(self.disk)
             found = await self._storage.recover(self.sessions.restore)
@@ -134,9 +128,9 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
         """Take the peers of a changed topology."""
-        self.roster.relink((*self.peers, *self.other_acceptors))
+        self._member_parts.roster.relink((*self.peers, *self.other_acceptors))
         if self._core is not None:
-            self._core.change_peers(tuple(sorted(self.roster.nodes)))
+            self._core.change_peers(tuple(sorted(self._member_parts.roster.nodes)))
 
     @property
     def machine_name(self) -> str:
@@ -163,12 +157,12 @@ class PaxosMember(member.Member[MultiPaxos]):
         separate = [peer.name for peer in self.other_acceptors]
         if separate or not self.is_replica:
             return node in separate
-        return node in self.roster.refs  # each peer has all roles
+        return node in self._member_parts.roster.refs  # each peer has all roles
 
     def begin(self, found: PaxosDiskState, identity: str, first: Iterable[str]) -> None:
         """Start the core with the state that was `found` on the disk. `first` are the group's first acceptors."""
         head = found.head
-        peers = tuple(sorted(self.roster.nodes))
+        peers = tuple(sorted(self._member_parts.roster.nodes))
         slots = Slots(found.promised, found.chosen, head.index, found.accepted)
         settings = PaxosSettings(self.heartbeat, self.election_timeout)
         paxos = MultiPaxos(
@@ -185,8 +179,8 @@ class PaxosMember(member.Member[MultiPaxos]):
             is_replica=self.is_replica,
         )
         paxos.leaving = self.regrouping.leaving
-        self._core = paxos
-        self.log_service.start(head.index, head.applied, head.time_ns)
+        self._member_parts.use_core(paxos, PaxosActions(self, self._storage, paxos))
+        self._member_parts.log_service.start(head.index, head.applied, head.time_ns)
         if found.torn_size:
             self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
         if found.lost_end:
@@ -199,22 +193,18 @@ class PaxosMember(member.Member[MultiPaxos]):
             commands=head.applied,
             role=paxos.role,
         )
-        self.core_driver.go_on()
+        self._member_parts.core_driver.go_on()
 
     # --- state, for reading
     def status(self) -> str:
         """Show the role, the promised ballot and the last chosen slot."""
         if self._core is None:
-            return f"joining: it {self.founding.lack}"
+            return f"joining: it {self._member_parts.founding.lack}"
         paxos = self._core
         role = "proposer" if paxos.role == "replica" else paxos.role  # `paxos status --json` keeps the former word
         line = f"{role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}, {self.applied} commands"
-        return f"{line}; {self.group_health.trouble}" if self.group_health.trouble else line
-
-    @property
-    def progress(self) -> tuple[int, int]:
-        """The last slot before the first gap, and the number of the promised ballot."""
-        return self.core.slots.complete, self.core.slots.promised.number
+        trouble = self._member_parts.group_health.trouble
+        return f"{line}; {trouble}" if trouble else line
 
     # --- peers
     @on
@@ -233,17 +223,17 @@ class PaxosMember(member.Member[MultiPaxos]):
         envelope: Envelope,
     ) -> None:
         """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
-        if message.lineage != self.lineage_guard.current:
-            self.lineage_guard.meet_other(message.lineage, envelope.sender)
+        if message.lineage != self._member_parts.lineage_guard.current:
+            self._member_parts.lineage_guard.meet_other(message.lineage, envelope.sender)
             return
-        if self._core is None or envelope.sender is None or self.snapshotter.is_installing:
+        if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, PrepareSlots):
             return  # the promise could not be saved, and the acceptor would refuse the present leader meanwhile
         if (
-            self.founding.doubt
+            self._member_parts.founding.doubt
             and isinstance(message, PrepareSlots)
-            and not self.founding.may_help(envelope.sender.name)
+            and not self._member_parts.founding.may_help(envelope.sender.name)
         ):
             return
         self._core.receive(envelope.sender.name, message, self.now_ns())
@@ -269,27 +259,10 @@ class PaxosMember(member.Member[MultiPaxos]):
                 chosen=message.chosen,
                 values=encode(message.values),
             )
-        ref = self.roster.refs.get(target) or self.roster.refs.get(self.roster.node_of(target))
+        roster = self._member_parts.roster
+        ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
         if ref is not None:  # else the node is no longer in this topology, which is as if it were down
-            self.tell(ref, self.roster.stamped(message) if self.lineage_guard.floor else message)
-
-    # --- the actions of the core
-    def order(self, body: bytes) -> tuple[int, Ballot] | None:
-        """Propose a batch for the next slot. Return the slot and the ballot."""
-        slot = self.core.propose(body)
-        return None if slot is None else (slot, self.core.slots.promised)
-
-    def note(self) -> None:
-        """Log the events of the core."""
-        notes = self.core.notes
-        self.core.notes = []
-        for event, fields in notes:
-            self.log.info(event, **fields)
-
-    def save(self, ready: PaxosReady) -> None:
-        """Begin to make promises and values durable."""
-        if ready.save is not None:
-            self.saving.save(ready.save.number, partial(self._storage.save, ready.save))
+            self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def on_synced(self, write_id: int) -> None:
         """Go on after a sync. A scout may lead now, and its timeouts count from now, however long the sync took."""
@@ -297,39 +270,11 @@ class PaxosMember(member.Member[MultiPaxos]):
             self._core.now_ns = self.now_ns()
         super().on_synced(write_id)
 
-    def apply(self, ready: PaxosReady) -> bool:
-        """Apply the chosen values to the state machine, and answer the clients that wait for them."""
-        if ready.chosen:
-            if self.is_replica:
-                for each in ready.chosen:
-                    if each.value != NO_OP and decode_quorums(each.value) is None:
-                        self.log_service.apply(each.slot, each.ballot, each.value)
-                self.log_service.has_applied(ready.chosen[-1].slot)
-            self.snapshotter.look()
-        self._look_whether_to_serve()
-        return bool(ready.chosen)
-
-    def _look_whether_to_serve(self) -> None:
-        """Begin to answer clients when this leader has applied all values that earlier ballots may have chosen."""
-        self.has_stopped_serving()
-        leadership = self.core.leadership
-        if leadership is None or self.is_serving or leadership.is_passing:
-            return
-        if self.applied_index >= leadership.last_adopted:
-            self.serve()
-            self.log.info("serving", ballot=shown(leadership.ballot), commands=self.applied, rule="Made Simple 3")
-
-    def can_commit_without(self, nodes: Container[str]) -> bool:
-        """Return whether a quorum of phase 2 is left without these nodes."""
-        return self.core.quorums.has_phase2(self._acceptors_without(nodes))
-
-    def _acceptors_without(self, nodes: Container[str]) -> list[str]:
-        return [name for name in self.core.quorums.acceptors if self.roster.node_of(name) not in nodes]
-
     # --- leadership, reads and snapshots
     def let_another_lead(self) -> None:
         """Resign, if the other acceptors with free space are a quorum of phase 1."""
-        if self.core.quorums.has_phase1(self._acceptors_without({*self.disk_space.full_nodes, self.own_name})):
+        unable = {*self._member_parts.disk_space.full_nodes, self.own_name}
+        if self.core.quorums.has_phase1(acceptors_without(self, unable)):
             self.core.resign(helps=False)
 
     def index_question(self) -> ReadIndex:
@@ -339,31 +284,31 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the last chosen slot, once a quorum has confirmed this leader. Raises `NotLeader`."""
-        self.lineage_guard.check(message.lineage, envelope.sender)
-        return self.log_service.reads.read_index()
+        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
+        return self._member_parts.log_service.reads.read_index()
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
         assert envelope.sender is not None, "peers have names"
-        self.snapshotter.check()
-        self.lineage_guard.check(message.lineage, envelope.sender)
+        self._member_parts.snapshotter.check()
+        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
         if not self.core.hear_snapshot(envelope.sender.name, message.ballot, self.now_ns()):
             raise self.not_leader()
-        return await self.snapshotter.take_chunk(message, envelope.sender.name)
+        return await self._member_parts.snapshotter.take_chunk(message, envelope.sender.name)
 
     # --- membership
     @on
     def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
-        return self.founding.here
+        return self._member_parts.founding.here
 
     # --- operators
     @on
     def report(self, message: Status) -> PaxosStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
         if self._core is None:
-            raise Refused(f"{self.ref.name} {self.founding.lack}")
+            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
         paxos = self._core
         return PaxosStatus(
             name=self.ref.name,
@@ -376,7 +321,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             applied=self.applied,
             digest=self.sessions.digest(),
             lineage=self.lineage,
-            trouble=self.group_health.trouble,
+            trouble=self._member_parts.group_health.trouble,
         )
 
     @on
@@ -392,7 +337,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on(interleave=True)
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the slots before it. Raises `Refused`, `DiskFull`."""
-        return await self.snapshotter.take_now()
+        return await self._member_parts.snapshotter.take_now()
 
 
 Member = PaxosMember  # the former name, which programs may import

@@ -17,6 +17,8 @@ from .messages import Hello
 from .quorums import Quorums
 
 if TYPE_CHECKING:
+    from zactor.replication.member_parts import MemberParts
+
     from .member import PaxosMember
 
 ASK_S = 1.0
@@ -33,6 +35,7 @@ class Reconfiguring:
 
     def __init__(self, actor: PaxosMember) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
 
     async def ask_for(self, nodes: Sequence[str]) -> tuple[str, ...]:
         """Make these nodes the acceptors. Raises `NotLeader`, `Refused`, `Unavailable`."""
@@ -45,12 +48,12 @@ class Reconfiguring:
             because = actor.core.reconfigure(quorums)
             if because:
                 raise Refused(f"the acceptors cannot be changed now: {because}")
-            actor.core_driver.go_on()
+            self._parts.core_driver.go_on()
         while not self._are_there(quorums):
             if actor.now_ns() > until_ns:
                 raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
             await actor.sleep(LOOK_S)
-        return tuple(map(actor.roster.node_of, quorums.acceptors))
+        return tuple(map(self._parts.roster.node_of, quorums.acceptors))
 
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors, so that the former acceptors can stop."""
@@ -81,7 +84,7 @@ class Reconfiguring:
         if node == actor.own_name:
             return actor.core.identity
         try:
-            peer = await actor.ask(actor.roster.ref_of(node), Hello(), timeout_s=ASK_S)
+            peer = await actor.ask(self._parts.roster.ref_of(node), Hello(), timeout_s=ASK_S)
         except Failure as error:
             raise Refused(f"{node} does not say who it is: {error}") from error
         if peer.lineage != actor.lineage:

@@ -34,7 +34,7 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
     @property
     def _acceptors(self) -> dict[str, str]:
         """The identity of each present acceptor, by node."""
-        return {self._actor.roster.node_of(name): name for name in self._actor.core.quorums.acceptors}
+        return {self._parts.roster.node_of(name): name for name in self._actor.core.quorums.acceptors}
 
     @property
     def _is_settled(self) -> bool:

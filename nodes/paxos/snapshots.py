@@ -16,6 +16,8 @@ from .slots import Slots
 from .storage import PaxosHead, PaxosStorage
 
 if TYPE_CHECKING:
+    from zactor.replication.member_parts import MemberParts
+
     from .member import PaxosMember
 
 
@@ -26,6 +28,7 @@ class PaxosSnapshots:
 
     def __init__(self, actor: PaxosMember, storage: PaxosStorage) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._storage = storage
 
     @property
@@ -39,7 +42,8 @@ class PaxosSnapshots:
         if not actor.core.is_replica:
             return self._storage.head(self._slots.collected)
         index = actor.applied_index
-        return self._storage.head(index, actor.applied, actor.log_service.time_ns, actor.core.configs.as_of(index))
+        configs = actor.core.configs.as_of(index)
+        return self._storage.head(index, actor.applied, self._parts.log_service.time_ns, configs)
 
     async def switch(self, head: PaxosHead) -> None:
         """Go on in the next journal, with the slots after the snapshot `head`. Raises `DiskFull`."""
@@ -70,7 +74,7 @@ class PaxosSnapshots:
 
     def target(self, name: str) -> Ref[Any]:
         """Return the ref of the node `name`. Raises `Refused`."""
-        return self._actor.roster.ref_of(name)
+        return self._parts.roster.ref_of(name)
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot was sent to a peer, or could not be."""
@@ -97,6 +101,6 @@ class PaxosSnapshots:
             await storage.adopt()
             actor.core.install(head.index, head.configs)
             actor.sessions.restore(parts)
-            actor.log_service.restored(head)
+            self._parts.log_service.restored(head)
             await self.switch(head)
         actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)

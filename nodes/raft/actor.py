@@ -1,18 +1,14 @@
 """A Raft peer as an actor: the pure core of `core.py`, with real messages, a disk and a state machine.
 
-Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` calls the hooks
-`order`, `note`, `send_to`, `save` and `apply`, which carry out the core's actions.
-
-A peer that has just won an election has all committed entries, but does not know yet which entries are committed. An
-answer from the state machine could be stale. So the peer serves clients only after it has applied the empty entry of
-its own term (thesis 6.4; `apply`).
+Messages of peers reach the core through `rpc`. At the end of each turn, `zactor.replication.driver` takes the core's
+actions, and `actions.py` carries them out. This file has the handlers, for peers and for operators.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
@@ -27,11 +23,11 @@ from zactor.replication.messages import Recover
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
 
+from .actions import RaftActions, become_only_voter, best_voter
 from .bulk import from_bulk, to_bulk_if_large
-from .core import Raft, RaftReady, RaftSettings
+from .core import Raft
 from .explain import explain
 from .forming import identity_of
-from .log import RaftLog
 from .members import Members
 from .membership import ClaimName, Joining
 from .messages import (
@@ -63,7 +59,7 @@ from .messages import (
 )
 from .regrouping import RaftRegrouping
 from .snapshots import RaftSnapshots
-from .status import role_of, status_of
+from .status import status_line, status_of, with_lost_entries
 from .storage import RaftDiskState, RaftStorage
 
 
@@ -103,10 +99,7 @@ class RaftPeer(ServingMember[Raft]):
     _storage: RaftStorage
     _identities: dict[str, str]  # by node
     _members: Members | None  # the configuration from which `_identities` was made
-    if TYPE_CHECKING:  # at run time, an annotation would declare a setting
-        founding: Joining
-        saved_index: int
-        """The index of the last entry that was handed to the disk."""
+    _joining: Joining
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
@@ -118,12 +111,13 @@ class RaftPeer(ServingMember[Raft]):
         """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""
         self._storage = RaftStorage(self.disk, self.machine)
         self._storage.is_alone = not self.peers
-        self.founding = Joining(self, self._storage)
-        self.regrouping = RaftRegrouping(self)
+        self._joining = Joining(self, self._storage)
+        self._member_parts.founding = self._joining  # `status` needs it while the log is being read
+        self.regrouping = RaftRegrouping(self, self.best_voter)
         self.set_up(self.peers, self.service(), self._storage, RaftSnapshots(self, self._storage))
         with self._storage.advising():
             await finish_setting_aside(self.disk)
-            await self.find_group(self.founding, await self._storage.recover(self.sessions.restore))
+            await self.find_group(self._joining, await self._storage.recover(self.sessions.restore))
 
     def service(self) -> Service:
         """Return a service with a new, empty state machine. Raises `UserError`."""
@@ -132,60 +126,23 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
         """Take the peers of a changed topology."""
-        self.roster.relink(self.peers)
+        self._member_parts.roster.relink(self.peers)
         self._members = None
 
     def begin(self, me: str, found: RaftDiskState) -> None:
         """Start the core under the identity `me`, with the state that was `found` on the disk."""
-        head = found.head
         self._identities = {}
         self._members = None
-        self.saved_index = 0
-        log = RaftLog(head.members, head.index, head.term, found.entries)
-        # A node `kv` without replicas becomes `kv/0` when it gets some, and its folder still says `kv`.
-        if f"{me}/0" in (self.own_name, *log.members.all):
-            me = f"{me}/0"
-        settings = RaftSettings(self.heartbeat, self.election_timeout)
-        self._core = Raft(me, log, found.hard_state, settings, self.rng, self.now_ns())
-        self.log_service.start(head.index, head.applied, head.time_ns)
-        if [f"{name}/0" for name in log.members.all] == [me]:
-            self._core.stand_alone(self.now_ns())  # to put the new name into the log
-        if found.torn_size:
-            self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
-        for text in found.damaged:
-            self.log.error("journal_damaged", because=text, rule="who leads has it, and brings it")
-        self.log.info(
-            "log_recovered",
-            peer=me,
-            term=found.hard_state.term,
-            first_index=log.first_index,
-            last_index=log.last_index,
-            commands=head.applied,
-        )
-        self.core_driver.go_on()
+        RaftActions(self, self._storage, explains=self.explain).begin(me, found)
 
     # --- state, for reading
     def status(self) -> str:
         """Show the role, the term and the commit index."""
-        if self._core is None:
-            return f"joining: it {self.founding.lack}"
-        raft = self._core
-        line = f"{role_of(raft)} of term {raft.term}, commit {raft.commit_index}, {self.applied} commands"
-        return f"{line}; {self.group_health.trouble}" if self.group_health.trouble else line
+        return status_line(self)
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as any member does, and while the log lacks entries that this peer has acknowledged."""
-        found = super().early_warnings(down)
-        if self._core is not None and not self._core.is_whole:
-            alone = "and no other peer has them; restore a save, or go on without them: zactor raft recover"
-            remedy = "and waits for a leader to bring them" if self.roster.refs else alone
-            found.setdefault("state_outdated", f"its log has lost entries, {remedy}")
-        return found
-
-    @property
-    def progress(self) -> tuple[int, int]:
-        """The term and index of the last entry, by which logs are compared (paper 5.4.1)."""
-        return self.core.log.last_term, self.core.log.last_index
+        return with_lost_entries(self, super().early_warnings(down))
 
     @property
     def raft(self) -> Raft | None:
@@ -196,17 +153,17 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def rpc(self, message: RaftRpc, envelope: Envelope) -> None:
         """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
-        if message.lineage != self.lineage_guard.current:
-            self.lineage_guard.meet_other(message.lineage, envelope.sender)
+        if message.lineage != self._member_parts.lineage_guard.current:
+            self._member_parts.lineage_guard.meet_other(message.lineage, envelope.sender)
             return
-        if self._core is None or envelope.sender is None or self.snapshotter.is_installing:
+        if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, TimeoutNow | RequestVote):
             return  # the new term could not be saved, and the peer would refuse the present leader meanwhile
         if (
-            self.founding.doubt
+            self._joining.doubt
             and isinstance(message, RequestVote)
-            and not self.founding.may_help(envelope.sender.name)
+            and not self._joining.may_help(envelope.sender.name)
         ):
             return
         self._core.receive(self._identity_of(envelope.sender.name), message, self.now_ns())
@@ -219,101 +176,46 @@ class RaftPeer(ServingMember[Raft]):
     def _identity_of(self, node: str) -> str:
         if self._members is not self.core.members:
             self._members = self.core.members
-            self._identities = {self.roster.node_of(name): name for name in self._members.all}
+            self._identities = {self._member_parts.roster.node_of(name): name for name in self._members.all}
         return self._identities.get(node, node)
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to a peer, or drop the message if the peer's mailbox is full."""
-        ref = self.roster.refs.get(target) or self.roster.refs.get(self.roster.node_of(target))
+        roster = self._member_parts.roster
+        ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
         if ref is None:
             return  # no node of this topology: as if it were down
         if self.explain:
             self._explain(message, target)
         if isinstance(message, AppendEntries):
             message = to_bulk_if_large(message)
-        self.tell(ref, self.roster.stamped(message) if self.lineage_guard.floor else message)
+        self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:
         if (explanation := explain(message)) is not None:
             event, fields = explanation
             self.log.info(event, to=target, **fields)
 
-    # --- the actions of the core
-    def order(self, body: bytes) -> tuple[int, int] | None:
-        """Propose a batch of commands as one entry. Return the entry's index and term, or None."""
-        index = self.core.propose(body)
-        return None if index is None else (index, self.core.term)
-
-    def note(self) -> None:
-        """Log each change of role. If this peer no longer leads, fail the requests that wait."""
-        raft = self.core
-        if not raft.roles:
-            return
-        roles = raft.roles
-        raft.roles = []
-        for role in roles:
-            self.log.info(
-                f"became_{role.name}", term=role.term, leader=role.leader, because=role.because, rule=role.rule
-            )
-        if self.has_stopped_serving():
-            self.founding.give_up(self.not_leader())
-
-    def save(self, ready: RaftReady) -> None:
-        """Begin to make hard state and entries durable."""
-        save = ready.save
-        if save is None:
-            return
-        if save.first_index <= self.saved_index:
-            because = "the leader has others in their place"
-            self.log.info("log_cut", first=save.first_index, last=self.saved_index, because=because, rule="Raft 5.3")
-        self.saved_index = save.first_index + len(save.entries) - 1
-        self.saving.save(save.number, partial(self._storage.save, self.core.hard_state, save))
-
-    def apply(self, ready: RaftReady) -> bool:
-        """Apply committed entries to the machine, and answer the clients that wait for them."""
-        if not ready.committed:
-            return False
-        raft = self.core
-        for index, entry in enumerate(ready.committed, ready.committed_index):
-            if entry.kind is EntryType.COMMAND:
-                self.log_service.apply(index, entry.term, entry.body)
-            elif entry.kind is EntryType.MEMBERS:
-                members = raft.log.members_at(index)
-                self.log.info("members_changed", index=index, voters=members.voters, learners=members.learners)
-            elif entry.term == raft.term and raft.leadership is not None:  # this leader's own empty entry
-                self.serve()
-                self.log.info("serving", term=raft.term, commands=self.applied, rule="Raft thesis 6.4")
-        last = ready.committed_index + len(ready.committed) - 1
-        if self.explain:
-            rule = "Raft 5.3, 5.4.2: a majority has them"
-            self.log.info("applied", first=ready.committed_index, last=last, rule=rule)
-        self.log_service.has_applied(last)
-        self.snapshotter.look()
-        return True
-
+    # --- hooks of a member
     def look_around(self) -> None:
         """Answer the changes of members that are committed, and promote a learner that has caught up."""
-        self.founding.look(self.core)
+        self._joining.look(self.core)
 
     def look_at_the_group(self, now_ns: int) -> None:
         """Follow the topology, and check that the group knows this node by the identity in its folder."""
         super().look_at_the_group(now_ns)
-        self.founding.check_name(self.core)
+        self._joining.check_name(self.core)
 
     @on(interleave=True)
     async def claim_name(self, message: ClaimName) -> None:  # noqa: ARG002
         """Ask the leader to know this node by the identity in its folder."""
-        await self.founding.claim_name()
-
-    def can_commit_without(self, nodes: Container[str]) -> bool:
-        """Return whether a majority is left without these nodes."""
-        return not self.core.members.refuse(lambda name: self.roster.node_of(name) in nodes)
+        await self._joining.claim_name()
 
     # --- leadership, reads and snapshots
     def let_another_lead(self) -> None:
         """Transfer leadership to the best voter, if a majority has free space."""
-        if self.can_commit_without(self.disk_space.full_nodes):
-            self.core.transfer(self.best_voter(self.roster.nodes))
+        if self.can_commit_without(self._member_parts.disk_space.full_nodes):
+            self.core.transfer(self.best_voter(self._member_parts.roster.nodes))
 
     def index_question(self) -> ReadIndex:
         """Return the message by which a follower asks the leader for the commit index."""
@@ -322,39 +224,37 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the commit index, once a majority has confirmed this leader. Raises `NotLeader`."""
-        self.lineage_guard.check(message.lineage, envelope.sender)
-        return self.log_service.reads.read_index()
+        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
+        return self._member_parts.log_service.reads.read_index()
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
         assert envelope.sender is not None, "peers have names"
-        self.snapshotter.check()
-        self.lineage_guard.check(message.lineage, envelope.sender)
+        self._member_parts.snapshotter.check()
+        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
         source = self._identity_of(envelope.sender.name)
         if not self.core.hear_snapshot(source, message.term, self.now_ns()):
             raise self.not_leader()
-        return await self.snapshotter.take_chunk(message, source)
+        return await self._member_parts.snapshotter.take_chunk(message, source)
 
     # --- membership
     @on
     def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
-        return self.founding.here
+        return self._joining.here
 
     @on
     def join(self, message: Join) -> Later[Joined]:
         """Add a node with an empty folder. Raises `NotLeader`, `NotInvited`."""
         self.leading()
-        self.lineage_guard.check(message.lineage, None)
-        return self.founding.join(message)
+        self._member_parts.lineage_guard.check(message.lineage, None)
+        return self._joining.join(message)
 
     # --- operators
     @on
     def report(self, message: Status) -> RaftStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
-        if self._core is None:
-            raise Refused(f"{self.ref.name} {self.founding.lack}")
         return status_of(self)
 
     @on
@@ -364,52 +264,41 @@ class RaftPeer(ServingMember[Raft]):
         if message.to == self.own_name:
             return message.to
         to = (
-            identity_of(raft.members, message.to, self.roster.node_of)
+            identity_of(raft.members, message.to, self._member_parts.roster.node_of)
             if message.to
-            else self.best_voter(self.roster.nodes)
+            else self.best_voter(self._member_parts.roster.nodes)
         )
         because = raft.transfer(to)
         if because:
             raise Refused(because)
         self.log.info("transfer_begun", to=to, term=raft.term, because="it was asked for", rule="Raft thesis 3.10")
-        return self.roster.node_of(to)
+        return self._member_parts.roster.node_of(to)
 
     def best_voter(self, nodes: set[str]) -> str:
         """Return the other voter with the longest log, among the `nodes` that have free space; "" if there is none."""
-        raft = self.core
-        nodes = nodes.difference(self.disk_space.full_nodes)
-        assert raft.leadership is not None, "it leads"
-        known = raft.leadership.progress
-        able = [name for name in known if name in raft.members.voters and self.roster.node_of(name) in nodes]
-        return max(able, key=lambda name: known[name].match_index, default="")
+        return best_voter(self, nodes)
 
     @on
     def add_peer(self, message: AddPeer) -> Later[Members]:
         """Add a node. Raises `NotLeader`, `Refused`."""
-        return self.founding.add(message.node)
+        return self._joining.add(message.node)
 
     @on
     def remove_peer(self, message: RemovePeer) -> Later[Members]:
         """Remove a node. Raises `NotLeader`, `Refused`."""
-        return self.founding.remove(message.node)
+        return self._joining.remove(message.node)
 
     @on(interleave=True)
     async def stand_alone(self, message: StandAlone | Recover) -> Survived:  # noqa: ARG002
         """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
-        await self.founding.recover(self.become_only_member)
+        await self._joining.recover(partial(become_only_voter, self))
         log = self.core.log
         entries = log.slice(log.first_index, log.last_index)
         commands = [entry.body for entry in entries if entry.kind is EntryType.COMMAND]
-        time_ns = decode_batch(commands[-1]).time_ns if commands else self.log_service.time_ns
+        time_ns = decode_batch(commands[-1]).time_ns if commands else self._member_parts.log_service.time_ns
         return Survived(log.last_index - 1, time_ns)  # the last entry is the new configuration
-
-    async def become_only_member(self) -> None:
-        """Append the entry that names this peer as the only voter, and wait until the entry is durable."""
-        self.core.stand_alone(self.now_ns())
-        self.core_driver.go_on()
-        await self.disk.synced()
 
     @on(interleave=True)
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the log before it. Raises `DiskFull`."""
-        return await self.snapshotter.take_now()
+        return await self._member_parts.snapshotter.take_now()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
 import typer
@@ -65,7 +65,7 @@ def status(flags: RaftFlags = ONLY, json: JsonOption = False) -> None:
     _run(work, flags)
 
 
-def _dict(peer: RaftStatus) -> dict[str, Any]:
+def _dict(peer: RaftStatus) -> dict[str, object]:
     return {name: msgspec.to_builtins(value) for name, value in msgspec.structs.asdict(peer).items()} | {
         "members": msgspec.structs.asdict(peer.members),
         "peers": [msgspec.structs.asdict(each) for each in peer.peers],
@@ -151,7 +151,7 @@ def recover(
     _run(work, flags)
 
 
-def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int | None]], flags: RaftFlags) -> None:
+def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[object, object, int | None]], flags: RaftFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 

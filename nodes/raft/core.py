@@ -518,7 +518,7 @@ class Raft:
         index = message.commit_index
         if index > self.log.last_index and self.is_whole:
             self._owed = (self.term, index)
-            because = f"it has acknowledged entry {index}, and its log ends at {self.log.last_index}: an older copy"
+            because = f"it has acknowledged entry {index}, and its log ends at {self.log.last_index}: an older folder"
             self.roles.append(Role("follower", self.term, self.leader, because, "Raft 5.4.1"))
         # An older folder may have another entry at that index. Only one of the leader's term surely matches (5.3).
         agrees = index <= self.commit_index or self.log.term(index) == self.term

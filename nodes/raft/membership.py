@@ -75,7 +75,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             if peer is None or not peer.genesis:
                 continue
             try:
-                joined = await actor.ask(actor.roster.ref_of(name), request, timeout_s=JOIN_S)
+                joined = await actor.ask(self._parts.roster.ref_of(name), request, timeout_s=JOIN_S)
             except NotLeader:
                 continue
             except Failure as error:
@@ -114,7 +114,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         actor = self._actor
         if (raft := actor.raft) is not None:
             try:
-                leader = actor.roster.ref_of(actor.roster.node_of(raft.leader))
+                leader = self._parts.roster.ref_of(self._parts.roster.node_of(raft.leader))
                 await actor.ask(leader, Join(identity=raft.me, lineage=actor.lineage), timeout_s=JOIN_S)
             except Failure as error:
                 actor.log.info("not_taken_in", by=raft.leader, because=str(error))
@@ -125,14 +125,14 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         """Add a newcomer in the place of its node's former identity. Raises `NotLeader`, `NotInvited`, `Refused`."""
         raft = self._actor.leading()
         regrouping = self._actor.regrouping
-        node = self._actor.roster.node_of(message.identity)
+        node = self._parts.roster.node_of(message.identity)
         if message.identity not in raft.members.all:
             is_invited = self._actor.takes_in_all or node in regrouping.members | regrouping.awaited
             if not is_invited or node in regrouping.leaving:
                 raise NotInvited(f"{node} is no member of this group; say: zactor raft add {node}")
             self._check_removal(node)
-            self._actor.core_timer.end_rest()
-            self._change(raft, *with_newcomer(raft.members, message.identity, self._actor.roster.node_of))
+            self._parts.core_timer.end_rest()
+            self._change(raft, *with_newcomer(raft.members, message.identity, self._parts.roster.node_of))
             self._actor.log.info("peer_replaced", identity=message.identity, because="its folder is new to the group")
         later: Later[Joined] = self._actor.later()
         self._waiting.append((message.identity, later))
@@ -143,7 +143,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         raft = self._actor.leading()
         self._actor.regrouping.leaving.discard(node)
         if node not in self._actor.regrouping.members:
-            self._actor.roster.ref_of(node)  # refuses a node that the topology does not have
+            self._parts.roster.ref_of(node)  # refuses a node that the topology does not have
             self._change(raft, raft.members.voters, (*raft.members.learners, node))
         return self._when_settled()
 
@@ -152,9 +152,9 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         raft = self._actor.leading()
         if node in self._actor.regrouping.members:
             self._check_removal(node)
-            self._change(raft, *without_node(raft.members, node, self._actor.roster.node_of))
+            self._change(raft, *without_node(raft.members, node, self._parts.roster.node_of))
         else:
-            self._actor.roster.ref_of(node)  # refuses a node that the topology does not have
+            self._parts.roster.ref_of(node)  # refuses a node that the topology does not have
         return self._when_settled()
 
     def _check_removal(self, node: str) -> None:
@@ -199,7 +199,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             if progress.match_index + BEHIND_MAX < raft.log.last_index:
                 continue
             regrouping = self._actor.regrouping
-            if self._actor.roster.node_of(name) not in regrouping.alive() - regrouping.leaving:
+            if self._parts.roster.node_of(name) not in regrouping.alive() - regrouping.leaving:
                 continue  # the majority might grow, and this voter would not help to reach it
             learners = tuple([each for each in raft.members.learners if each != name])
             if isinstance(raft.change_members((*raft.members.voters, name), learners), int):

@@ -2,31 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection
 
+from zactor.replication.member import Member
 from zactor.replication.regrouping import Contact, Regrouping
 
+from .core import Raft
 from .membership import BEHIND_MAX
 from .progress import Progress, ProgressState
 
-if TYPE_CHECKING:
-    from .actor import RaftPeer  # noqa: F401 - the base class names it
 
-
-class RaftRegrouping(Regrouping["RaftPeer"]):
+class RaftRegrouping(Regrouping[Member[Raft]]):
     """Adds nodes as learners, and removes several nodes in one joint change."""
+
+    def __init__(self, actor: Member[Raft], choose_successor: Callable[[set[str]], str]) -> None:
+        super().__init__(actor)
+        self._choose_successor = choose_successor
 
     @property
     def voters(self) -> set[str]:
         """The nodes whose votes count."""
         members = self._actor.core.members
-        return set(map(self._actor.roster.node_of, (*members.voters, *members.outgoing)))
+        return set(map(self._parts.roster.node_of, (*members.voters, *members.outgoing)))
 
     @property
     def members(self) -> set[str]:
         """The voters and the learners."""
-        return set(map(self._actor.roster.node_of, self._actor.core.members.all))
+        return set(map(self._parts.roster.node_of, self._actor.core.members.all))
 
     @property
     def _is_settled(self) -> bool:
@@ -38,7 +40,7 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership
         return (
-            {self._actor.roster.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
+            {self._parts.roster.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
         )
 
     def _heard(self) -> list[Contact]:
@@ -72,10 +74,10 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
             removing = ()
         if actor.own_name in removing:
             # Thesis 3.10: a leader that removed itself would leave the others waiting for an election timeout.
-            raft.transfer(actor.best_voter(self.alive().difference(removing)))
+            raft.transfer(self._choose_successor(self.alive().difference(removing)))
             return
-        voters = tuple([name for name in raft.members.voters if actor.roster.node_of(name) not in removing])
-        learners = [name for name in raft.members.learners if actor.roster.node_of(name) not in removing]
+        voters = tuple([name for name in raft.members.voters if self._parts.roster.node_of(name) not in removing])
+        learners = [name for name in raft.members.learners if self._parts.roster.node_of(name) not in removing]
         wanted = voters, (*learners, *sorted(adding))
         if wanted != (raft.members.voters, raft.members.learners):
             raft.change_members(*wanted)

@@ -17,7 +17,8 @@ from .messages import SnapshotChunk, SnapshotTaken
 from .storage import RaftHead, RaftStorage
 
 if TYPE_CHECKING:
-    from .actor import RaftPeer
+    from zactor.replication.member import Member
+    from zactor.replication.member_parts import MemberParts
 
 
 class RaftSnapshots:
@@ -25,8 +26,9 @@ class RaftSnapshots:
 
     rule = "Raft 7"
 
-    def __init__(self, actor: RaftPeer, storage: RaftStorage) -> None:
+    def __init__(self, actor: Member[Raft], storage: RaftStorage) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._storage = storage
 
     @property
@@ -42,7 +44,7 @@ class RaftSnapshots:
         term = log.term(index)
         assert term is not None, "what was applied is in the log, or in the snapshot before"
         return self._storage.head(
-            index, term, members=log.members_at(index), applied=actor.applied, time_ns=actor.log_service.time_ns
+            index, term, members=log.members_at(index), applied=actor.applied, time_ns=self._parts.log_service.time_ns
         )
 
     async def switch(self, head: RaftHead) -> None:
@@ -68,7 +70,7 @@ class RaftSnapshots:
 
     def target(self, name: str) -> Ref[Any]:
         """Return the ref of the member with the identity `name`. Raises `Refused`."""
-        return self._actor.roster.ref_of(self._actor.roster.node_of(name))
+        return self._parts.roster.ref_of(self._parts.roster.node_of(name))
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot was sent to a peer, or could not be."""
@@ -101,7 +103,7 @@ class RaftSnapshots:
                 await storage.adopt()
                 raft.install(head.members, head.index, head.term)
                 self.restore(parts)
-                actor.log_service.restored(head)
+                self._parts.log_service.restored(head)
                 await storage.switch(head, raft.hard_state, ())
             actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from zactor.errors import Refused
+from zactor.replication.member import Member
 
 from .core import Raft
 from .messages import Progressed, RaftStatus
-
-if TYPE_CHECKING:
-    from .actor import RaftPeer
 
 
 def role_of(raft: Raft) -> str:
@@ -20,8 +18,29 @@ def role_of(raft: Raft) -> str:
     return "follower" if raft.members.is_voter(raft.me) else "learner"
 
 
-def status_of(peer: RaftPeer) -> RaftStatus:
-    """Return the whole status of a peer that has a group."""
+def status_line(peer: Member[Raft]) -> str:
+    """Return the role, the term and the commit index."""
+    if not peer.has_group:
+        return f"joining: it {peer._member_parts.founding.lack}"
+    raft = peer.core
+    line = f"{role_of(raft)} of term {raft.term}, commit {raft.commit_index}, {peer.applied} commands"
+    trouble = peer._member_parts.group_health.trouble
+    return f"{line}; {trouble}" if trouble else line
+
+
+def with_lost_entries(peer: Member[Raft], warnings: dict[str, str]) -> dict[str, str]:
+    """Return the warnings, and one more while the log lacks entries that the peer has acknowledged."""
+    if peer.has_group and not peer.core.is_whole:
+        alone = "and no other peer has them; restore a save, or go on without them: zactor raft recover"
+        remedy = "and waits for a leader to bring them" if peer._member_parts.roster.refs else alone
+        warnings.setdefault("state_outdated", f"its log has lost entries, {remedy}")
+    return warnings
+
+
+def status_of(peer: Member[Raft]) -> RaftStatus:
+    """Return the whole status of a peer. Raises `Refused` while the peer has no group."""
+    if not peer.has_group:
+        raise Refused(f"{peer.ref.name} {peer._member_parts.founding.lack}")
     raft = peer.core
     progress = raft.leadership.progress if raft.leadership is not None else {}
     followers = [
@@ -41,6 +60,6 @@ def status_of(peer: RaftPeer) -> RaftStatus:
         members=raft.members,
         peers=tuple(followers),
         lineage=peer.lineage,
-        trouble=peer.group_health.trouble,
-        nodes={name: peer.roster.node_of(name) for name in (*raft.members.all, raft.leader) if name},
+        trouble=peer._member_parts.group_health.trouble,
+        nodes={name: peer._member_parts.roster.node_of(name) for name in (*raft.members.all, raft.leader) if name},
     )

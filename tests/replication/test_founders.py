@@ -48,7 +48,7 @@ def name_founders(peers: Peers, founders: list[str], told: list[str] | None = No
 def groups(peers: Peers) -> set[tuple[tuple[str, int], ...]]:
     """Return the first members of each peer that runs and has a group."""
     ready = [name for name in peers.names if name in peers.stage.launcher.members[name].ready]
-    known = [peers.peer(name).founding.known for name in ready if peers.peer(name).has_group]
+    known = [peers.peer(name)._member_parts.founding.known for name in ready if peers.peer(name).has_group]
     return {tuple(each.genesis.items()) for each in known}
 
 

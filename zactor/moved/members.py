@@ -7,44 +7,45 @@ and `super()` in the override reaches the part's own code. Other subclasses pay 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import reduce
 from inspect import getattr_static
 from typing import Any
 
 MEMBER_OF_A_GROUP = {
-    "_service": "log_service",
-    "ask_leader": "log_service.reads.question_for_leader",
-    "check_lineage": "lineage_guard.check",
-    "check_writable": "log_service.check_writable",
-    "enter": "lineage_guard.enter",
-    "fetch_index": "work_beside",
-    "floor": "lineage_guard.floor",
+    "_service": "_member_parts.log_service",
+    "ask_leader": "_member_parts.log_service.reads.question_for_leader",
+    "check_lineage": "_member_parts.lineage_guard.check",
+    "check_writable": "_member_parts.log_service.check_writable",
+    "enter": "_member_parts.lineage_guard.enter",
+    "fetch_index": "_work_of_member_parts",
+    "floor": "_member_parts.lineage_guard.floor",
     "follow_nodes": "regrouping.follow_nodes",
     "followed": "regrouping.followed",
-    "forget_log": "lineage_guard.forget_log",
-    "go_on": "core_driver.go_on",
-    "hears_leader": "group_health.hears_leader",
-    "inquire": "work_beside",
-    "leave": "lineage_guard.leave",
-    "may_help": "founding.may_help",
-    "meet_other_lineage": "lineage_guard.meet_other",
-    "no_space": "disk_space.refusal",
-    "node_of": "roster.node_of",
-    "nodes": "roster.nodes",
-    "others": "roster.others",
-    "read_barrier": "log_service.reads.begin_barrier",
-    "ref_of": "roster.ref_of",
-    "relink": "roster.relink",
-    "remember_nodes": "work_beside",
-    "restored": "log_service.restored",
-    "seek": "work_beside",
-    "send_snapshot": "work_beside",
-    "stamped": "roster.stamped",
-    "take_snapshot": "work_beside",
-    "time_ns": "log_service.time_ns",
-    "trouble": "group_health.trouble",
+    "forget_log": "_member_parts.lineage_guard.forget_log",
+    "go_on": "_member_parts.core_driver.go_on",
+    "hears_leader": "_member_parts.group_health.hears_leader",
+    "inquire": "_work_of_member_parts",
+    "leave": "_member_parts.lineage_guard.leave",
+    "may_help": "_member_parts.founding.may_help",
+    "meet_other_lineage": "_member_parts.lineage_guard.meet_other",
+    "no_space": "_member_parts.disk_space.refusal",
+    "node_of": "_member_parts.roster.node_of",
+    "nodes": "_member_parts.roster.nodes",
+    "others": "_member_parts.roster.others",
+    "read_barrier": "_member_parts.log_service.reads.begin_barrier",
+    "ref_of": "_member_parts.roster.ref_of",
+    "relink": "_member_parts.roster.relink",
+    "remember_nodes": "_work_of_member_parts",
+    "restored": "_member_parts.log_service.restored",
+    "seek": "_work_of_member_parts",
+    "send_snapshot": "_work_of_member_parts",
+    "stamped": "_member_parts.roster.stamped",
+    "take_snapshot": "_work_of_member_parts",
+    "time_ns": "_member_parts.log_service.time_ns",
+    "trouble": "_member_parts.group_health.trouble",
     "voters": "regrouping.voters",
-    "without_free_space": "disk_space.full_nodes",
+    "without_free_space": "_member_parts.disk_space.full_nodes",
 }
 """The names of `zactor.replication.Member` in 0.2.0, each with its path of attributes today."""
 
@@ -62,17 +63,8 @@ def keep_former_members(owner: type, paths: dict[str, str]) -> None:
 def heed_overrides(subclass: type[Any], paths: dict[str, str]) -> None:
     """Let the parts of the instances of `subclass` call its overrides of former names, if it has any."""
     overridden = {former: path.split(".") for former, path in paths.items() if _is_overridden(subclass, former)}
-    if not overridden:
-        return
-    assign = subclass.__setattr__
-
-    def assign_and_redirect(holder: object, attribute: str, value: object) -> None:
-        assign(holder, attribute, value)  # type: ignore[call-arg, arg-type]
-        for former, (*way, name) in overridden.items():
-            if way[:1] == [attribute]:
-                _redirect(reduce(getattr, way, holder), name, holder, former)
-
-    subclass.__setattr__ = assign_and_redirect  # type: ignore[assignment]
+    if overridden:
+        _redirect_on_assignment(subclass, overridden, lambda holder: holder)
 
 
 def keep_former_properties(owner: type, names: tuple[str, ...]) -> None:
@@ -87,6 +79,25 @@ def heed_properties(subclass: type, names: tuple[str, ...]) -> None:
         found = getattr_static(subclass, name)
         if isinstance(found, property) and found.fset is None:
             setattr(subclass, name, found.setter(_FormerProperty(name).store))
+
+
+def _redirect_on_assignment(
+    kind: type[Any], paths: dict[str, list[str]], holder_of: Callable[[object], object]
+) -> None:
+    """Redirect each part when it is assigned to an instance of `kind`. The `paths` begin at that instance."""
+    assign = kind.__setattr__
+
+    def assign_and_redirect(owner: object, attribute: str, value: object) -> None:
+        assign(owner, attribute, value)  # type: ignore[call-arg, arg-type]
+        below = {former: rest for former, (first, *rest) in paths.items() if first == attribute and rest}
+        if attribute == "_member_parts":  # still empty: its parts are assigned later
+            value.__class__ = type(type(value).__name__, (type(value),), {})
+            _redirect_on_assignment(type(value), below, lambda _parts: owner)
+            return
+        for former, (*way, name) in below.items():
+            _redirect(reduce(getattr, way, value), name, holder_of(owner), former)
+
+    kind.__setattr__ = assign_and_redirect  # type: ignore[assignment]
 
 
 def _is_overridden(subclass: type, former: str) -> bool:

@@ -14,7 +14,7 @@ promised nothing, and begins again.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -37,10 +37,12 @@ from .identity import (
     set_aside,
     write_down,
 )
-from .lineage import next_lineage
+from .lineage import floor_of, next_lineage
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 ASK_S = 1.0
 SEEK_S = 0.1
@@ -63,7 +65,7 @@ class Inquire(Message[None]):
     """A timer message: ask the peers whether the log here still counts."""
 
 
-A = TypeVar("A", bound="Member[Any]")
+A = TypeVar("A", bound="Member[Core]")
 R = TypeVar("R")
 
 
@@ -78,6 +80,7 @@ class Founding(Generic[A, R]):
 
     def __init__(self, actor: A) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._known = PeerMemory(0)
         self._found: R | None = None
         self._missing: tuple[str, ...] = ()  # the peers without which no group can be formed
@@ -142,9 +145,9 @@ class Founding(Generic[A, R]):
         self._found = found
         await self._heed_setback()
         if self._known.identity and found is not None:
-            if actor.log_files.doubt is EndDoubt.LOST:
+            if self._parts.log_files.doubt is EndDoubt.LOST:
                 self._is_older = True
-            self.doubt = ElectionDoubt() if actor.roster.others or self._is_older else None
+            self.doubt = ElectionDoubt() if self._parts.roster.others or self._is_older else None
             self._take_part(found)
             self.suspect()
         else:
@@ -159,7 +162,7 @@ class Founding(Generic[A, R]):
             return
         if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
             await self.remember(lineage=next_lineage(known.lineage, setback.wall_ns), restored_ns=setback.wall_ns)
-            actor.log.warning("state_restored", floor=self._known.lineage[0], because="a save was restored")
+            actor.log.warning("state_restored", floor=floor_of(self._known.lineage), because="a save was restored")
         is_empty = not known.identity and self._found is None
         if setback.cause == "new" and is_empty and actor.regrouping.may_found(setback.founders):
             await self.remember(token=draw_token(actor.rng), founders=setback.founders)
@@ -174,7 +177,7 @@ class Founding(Generic[A, R]):
         self._wanted = self._joined.progress if self._joined.leads else ()
         self._found = None
         self._joined = PeerIdentity(0, {})
-        self._actor.lineage_guard.enter(self._known.lineage)
+        self._parts.lineage_guard.enter(self._known.lineage)
         self.take_part(found, self._known)
 
     async def remember(self, **changes: object) -> None:
@@ -208,7 +211,7 @@ class Founding(Generic[A, R]):
 
     def suspect(self) -> None:
         """Ask the peers soon whether the log here still counts, unless that is in progress."""
-        if not self._is_inquiring and not self._is_recovering and (self._actor.roster.others or self._is_older):
+        if not self._is_inquiring and not self._is_recovering and (self._parts.roster.others or self._is_older):
             self._is_inquiring = True
             self._actor.after(0.0, Inquire())
 
@@ -235,10 +238,10 @@ class Founding(Generic[A, R]):
             replaced = successor(self.here, heard)
             if replaced is not None or self.doubt is None:
                 return replaced
-            if actor.log_files.doubt is EndDoubt.TORN and actor.now_ns() > patient_ns:
+            if self._parts.log_files.doubt is EndDoubt.TORN and actor.now_ns() > patient_ns:
                 actor.log.warning("torn_end_given_up", because=self.doubt.because, rule="it counts as unacknowledged")
-                actor.log_files.end_doubt()
-            end = actor.log_files.doubt
+                self._parts.log_files.end_doubt()
+            end = self._parts.log_files.doubt
             doubt = doubt_of(actor.ref.name, self.here, heard, actor.regrouping.voters, actor.can_commit_without, end)
             if doubt.because and doubt.because != self.doubt.because:
                 actor.log.warning("state_outdated", because=doubt.because)
@@ -260,23 +263,23 @@ class Founding(Generic[A, R]):
 
     async def _end_doubt(self) -> None:
         self.doubt = None
-        if self._is_older or self._actor.log_files.doubt:
+        if self._is_older or self._parts.log_files.doubt:
             self._is_older = False
             await self._actor.disk.synced()
-            self._actor.log_files.end_doubt()
+            self._parts.log_files.end_doubt()
             await clear_setback(self._actor)
 
     async def _give_up(self, name: str, peer: PeerIdentity) -> None:
         """Set the log aside, and seek as a newcomer in the group of `peer`, which is the node `name`."""
         actor = self._actor
-        await actor.lineage_guard.leave()
+        await self._parts.lineage_guard.leave()
         await self._lock_identity_file()
         old = self._known
         new = PeerMemory(draw_token(actor.rng), lineage=peer.lineage)
         aside = f"given-up.{old.token:08x}"
         because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
-        actor.lineage_guard.forget_log()
+        self._parts.lineage_guard.forget_log()
         self._known = new
         self._joined = peer
         self._is_older = False
@@ -299,7 +302,7 @@ class Founding(Generic[A, R]):
     async def recover(self, stand_alone: Callable[[], Awaitable[None]]) -> None:
         """Begin a new lineage. `stand_alone` makes this member the only voter. Raises `Refused`, `DiskFull`."""
         actor = self._actor
-        if actor.group_health.hears_leader:
+        if self._parts.group_health.hears_leader:
             await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
         self._check_alone(await self._ask_all())
         # The new lineage comes first. After a crash in between nobody leads, and the command is given again.
@@ -307,14 +310,14 @@ class Founding(Generic[A, R]):
         self.doubt = _RECOVERING
         try:
             lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
-            await actor.lineage_guard.leave()
+            await self._parts.lineage_guard.leave()
             await self.remember(lineage=lineage, followed=(actor.ref.name,))
             await stand_alone()
         finally:
             self._is_recovering = False
-            actor.lineage_guard.enter(self._known.lineage)
+            self._parts.lineage_guard.enter(self._known.lineage)
         await self._end_doubt()
-        actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
+        actor.log.warning("goes_on_alone", floor=floor_of(lineage), because="an operator gave up the others")
 
     def _check_alone(self, heard: Heard) -> None:
         """Raise `Refused` if a recovery is needless, or would give up a log that is still there."""
@@ -329,7 +332,7 @@ class Founding(Generic[A, R]):
             if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
                 fix = "recover the one that has more" if peer.progress > me.progress else f"stop {name} to give it up"
                 raise Refused(f"{cannot}: {name} has its log, too; {fix}")
-        if actor.group_health.hears_leader and not me.leads:
+        if self._parts.group_health.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
 
     # --- without a log
@@ -384,7 +387,7 @@ class Founding(Generic[A, R]):
 
     async def _ask_all(self) -> Heard:
         heard: dict[str, PeerIdentity | None] = {}
-        asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._actor.roster.others]
+        asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._parts.roster.others]
         for name, answer in asked:
             try:
                 heard[name] = await answer
@@ -407,3 +410,6 @@ class Founding(Generic[A, R]):
     def take_part(self, found: R, known: PeerMemory) -> None:
         """Start the member's core with the state that was `found` on the disk."""
         raise NotImplementedError
+
+    def give_up(self, error: Failure) -> None:
+        """Fail the requests that wait for a change of the members, since this member no longer leads."""

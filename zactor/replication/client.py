@@ -80,13 +80,13 @@ class Caller(Protocol):
         """Nanoseconds of a clock that never goes back."""
 
 
-def is_there(answer: Awaitable[Any]) -> bool:
+def is_there(answer: Awaitable[object]) -> bool:
     """Return whether the answer of a caller has come, so that awaiting it takes no time."""
     done = cast("Any", answer).done  # an attribute of an actor's `Wait`, and a method of a future
     return bool(done() if callable(done) else done)
 
 
-def forget(answer: Awaitable[Any] | None) -> None:
+def forget(answer: Awaitable[object] | None) -> None:
     """Discard an answer that nobody will await. A future or a change is cancelled; an actor's wait needs nothing."""
     cancel = getattr(answer, "cancel", None)
     if cancel is not None:
@@ -438,7 +438,7 @@ class _Change:
         self._place = submit.add(self._body)
         return submit
 
-    def __await__(self) -> Generator[Any, None, bytes]:
+    def __await__(self) -> Generator[object, None, bytes]:
         # Flat on purpose: a coroutine would cost another object for each change, and most need one attempt.
         client = self._client
         backoff: RetryBudget | None = None
@@ -506,7 +506,7 @@ class _Question:
         self._target = route.current if message.level == "linearizable" else route.any()
         self._first = client._door.ask(self._target, message, route.first_attempt_s)
 
-    def __await__(self) -> Generator[Any, None, bytes]:
+    def __await__(self) -> Generator[object, None, bytes]:
         try:
             return (yield from self._first.__await__())
         except RETRIED:

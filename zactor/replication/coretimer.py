@@ -10,7 +10,7 @@ for a lease or a watch that is going to end. Each turn checks that the rest may 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.message import Message
 
@@ -20,6 +20,7 @@ from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
 
 TICK_NS = 1_000_000
 """The shortest time between two ticks."""
@@ -38,8 +39,9 @@ class Tick(Message[None]):
 class CoreTimer:
     """The timer of one member's core."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
         self._timer = 0  # 0 while no timer is set
         self._due_ns = 0
         self._ticked_ns = 0
@@ -58,9 +60,9 @@ class CoreTimer:
         if self._resting is None:
             due_ns = core.deadline_ns if self._may_tick(core) else member.now_ns() + member.heartbeat
         else:
-            if self._is_beat_paused and member.log_service.replica.has_sessions:
+            if self._is_beat_paused and self._parts.log_service.replica.has_sessions:
                 self._resume_beat()
-            due_ns = min(member.log_service.due_ns, max(member.log_service.reads.due_ns, self._next_look_ns))
+            due_ns = min(self._parts.log_service.due_ns, max(self._parts.log_service.reads.due_ns, self._next_look_ns))
             if due_ns >= NEVER_NS:
                 return
         if self._timer and self._due_ns <= due_ns:
@@ -74,7 +76,7 @@ class CoreTimer:
         """Tell the core the time, and do the member's periodic work."""
         member = self._member
         self._timer = 0
-        if core is None or member.snapshotter.is_installing:
+        if core is None or self._parts.snapshotter.is_installing:
             return
         now_ns = member.now_ns()
         was_late = self._is_late
@@ -85,15 +87,15 @@ class CoreTimer:
         self._tick(core, now_ns, was_late=was_late)
         if now_ns >= self._next_look_ns:
             self._next_look_ns = now_ns + LOOK_NS
-            member.log_service.reads.beat()
+            self._parts.log_service.reads.beat()
             member.look_at_the_group(now_ns)
             if self._may_rest and member.regrouping.is_alone:
                 self._resting = core.leadership
-        member.log_service.keep_time()
+        self._parts.log_service.keep_time()
 
     def on_beat(self) -> None:
         """End the sessions whose leases are over. A resting member without sessions sets no further timer."""
-        service = self._member.log_service
+        service = self._parts.log_service
         self._is_beat_paused = self._resting is not None and not service.replica.has_sessions
         if not self._is_beat_paused:
             service.replica.beat(ends=service.is_serving)
@@ -104,7 +106,7 @@ class CoreTimer:
             return
         member = self._member
         self._resting = None
-        member.group_health.led_ns = member.now_ns()
+        self._parts.group_health.led_ns = member.now_ns()
         if member.core.leadership is not None:
             member.core.tick(member.now_ns())
         if self._is_beat_paused:
@@ -112,7 +114,7 @@ class CoreTimer:
 
     def _resume_beat(self) -> None:
         self._is_beat_paused = False
-        self._member.log_service.replica.start_beating()
+        self._parts.log_service.replica.start_beating()
 
     def _tick(self, core: Core, now_ns: int, *, was_late: bool) -> None:
         pace = self._member.saving.pace
@@ -130,7 +132,7 @@ class CoreTimer:
         """Return False for a follower that could not save a vote, doubts its own log, or waits for a slow disk."""
         if core.leadership is not None:
             return True
-        return not (self._member.saving.is_full or self._member.founding.doubt or self._is_patient)
+        return not (self._member.saving.is_full or self._parts.founding.doubt or self._is_patient)
 
     def _delays_election(self, now_ns: int, *, was_late: bool) -> bool:  # noqa: ARG002 - copies of shards use it
         return self._member.saving.pace.delays_election(now_ns)

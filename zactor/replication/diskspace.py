@@ -7,7 +7,7 @@ space, changes are refused with `NoSpace`. A report expires unless repeated, so 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.errors import DiskFull
 
@@ -16,13 +16,16 @@ from .saving import FULL_NS, Full
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 
 class DiskSpace:
     """One member's knowledge of the full disks in its group."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
         self._full_until_ns: dict[str, int] = {}  # by node
 
     def on_own_disk_full(self, error: DiskFull) -> None:
@@ -31,7 +34,7 @@ class DiskSpace:
         if not member.saving.is_writing:
             return  # an earlier save has failed, and this save was kept with it
         is_still_full = member.saving.on_full(error)
-        for peer in member.roster.others:
+        for peer in self._parts.roster.others:
             member.tell(peer, Full())
         # A leader waits for its second failure: by then it knows which other disks are full.
         if is_still_full and member.has_group and member.core.leadership is not None:

@@ -7,19 +7,21 @@ the other. So a core sorts its messages into `send_now`, which promise nothing, 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from .protocols import Core
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
 
 
 class CoreDriver:
     """Carries out the actions of one member's core."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
 
     def carry_out(self, core: Core) -> None:
         """Propose, send, save, apply and answer, until the core has nothing left to do."""
@@ -30,13 +32,13 @@ class CoreDriver:
         if saving.is_held:
             self._keep_in_touch(core)
             return
-        service = member.log_service
+        service = self._parts.log_service
         service.reads.ask()
         has_more = True
         while has_more:
             # Commands that come during a sync wait for its end, and then share one entry.
             if service.is_serving and not saving.is_writing:
-                service.propose(member.order, member.disk_space.refusal)
+                service.propose(member.order, self._parts.disk_space.refusal)
             ready = core.ready()
             member.note()
             for target, message in ready.send_now:
@@ -45,11 +47,11 @@ class CoreDriver:
             saving.send_after(ready.send_after)
             has_more = member.apply(ready)
             for name in ready.snapshots:
-                member.snapshotter.send(name)
+                self._parts.snapshotter.send(name)
             service.reads.answer(ready.reads)  # after `apply`: a read has to see those entries
             service.reads.refuse(ready.refused_reads)
         member.look_around()
-        member.core_timer.arm(core)
+        self._parts.core_timer.arm(core)
 
     def go_on(self) -> None:
         """Carry out the core's actions now, without waiting for the end of a turn."""
@@ -65,4 +67,4 @@ class CoreDriver:
         if member.saving.pace.is_usual(member.now_ns()):
             for target, message in core.take_send_now():
                 member.send_to(target, message)
-            member.core_timer.arm(core)
+            self._parts.core_timer.arm(core)

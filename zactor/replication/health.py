@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.units import format_duration
 
@@ -12,6 +12,7 @@ from .regrouping import SILENT_TIMEOUTS
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
 
 HEARTBEAT_NS_MIN = 10**6
 
@@ -33,8 +34,9 @@ def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
 class GroupHealth:
     """The health of a group as one member sees it. `led_ns`: when the group was last seen to have a leader."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
         self._is_leaderless = False
         self.led_ns = 0
 
@@ -51,19 +53,19 @@ class GroupHealth:
         """Note whether the group has been without a leader for longer than an election explains."""
         if self.hears_leader:
             self.led_ns = now_ns
-            self._member.founding.on_leader_heard()
+            self._parts.founding.on_leader_heard()
         self._is_leaderless = now_ns - self.led_ns > SILENT_TIMEOUTS * self._member.election_timeout
 
     @property
     def trouble(self) -> str:
         """The reason why the member keeps out of elections, or has been without a leader for long; else ""."""
-        doubt = self._member.founding.doubt
+        doubt = self._parts.founding.doubt
         if doubt is not None and doubt.because:
             return doubt.because
         if not self._is_leaderless:
             return ""
         voters = self._member.regrouping.voters
-        missing = ", ".join(sorted(voters - self._member.roster.nodes))
+        missing = ", ".join(sorted(voters - self._parts.roster.nodes))
         if missing:
             return f"it has no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
         return f"it has no leader: no majority of {', '.join(sorted(voters))} has its log, or it was removed"
@@ -71,7 +73,7 @@ class GroupHealth:
     def warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Return the member's early warnings, while the actors `down` are down."""
         member = self._member
-        founding = member.founding
+        founding = self._parts.founding
         if founding.is_lost:
             return {"state_lost": "it started with an empty folder, and no leader has brought it the log yet"}
         if not member.has_group:
@@ -87,7 +89,7 @@ class GroupHealth:
 
     def _warning_of_quorum(self, down: frozenset[str]) -> dict[str, str]:
         member = self._member
-        nodes = member.roster.nodes
+        nodes = self._parts.roster.nodes
         away = (nodes & down) | (member.regrouping.voters - nodes)
         if not away:
             return {}

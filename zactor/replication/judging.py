@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from zactor.actor import Actor
 
 from .identity import without_number
 from .lineage import Lineage
 from .member import Member
+from .protocols import Core
 
-M = TypeVar("M", bound=Member[Any])
+M = TypeVar("M", bound=Member[Core])
 T = TypeVar("T")
 
 
-def group_of(member: Member[Any]) -> str:
+def group_of(member: Member[Core]) -> str:
     """Return a name that all members of a group have in common: the first of the linked nodes."""
     return min(
-        [without_number(name) for name in member.roster.nodes if member.may_accept(name)], default=member.own_name
+        [without_number(name) for name in member._member_parts.roster.nodes if member.may_accept(name)],
+        default=member.own_name,
     )
 
 
 def members(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[tuple[str, M]]:
-    """Yield the members of that kind with their names, except the copies of shards, which `entities.is_safe` judges."""
-    return ((name, actor) for name, actor in actors.items() if isinstance(actor, kind) and not actor._is_shard)
+    """Yield the members of that kind with their names."""
+    return ((name, actor) for name, actor in actors.items() if isinstance(actor, kind))
 
 
 def groups(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[dict[str, M]]:
@@ -43,7 +45,7 @@ class EachLineage(Generic[T]):
         self._groups: dict[str, str] = {}  # by member
         self._judges: dict[tuple[str, Lineage], T] = {}
 
-    def of(self, member: Member[Any]) -> T:
+    def of(self, member: Member[Core]) -> T:
         """Return the judge of a member that has a group."""
         name = member.own_name
         if name not in self._groups:

@@ -32,6 +32,11 @@ class Superseded(Message[None]):
     lineage: Lineage
 
 
+def floor_of(lineage: Lineage) -> int:
+    """Return the count of commands at which a lineage begins."""
+    return lineage[0] if lineage else 0
+
+
 def floor_above(given: int, wall_ns: int) -> int:
     """Return the floor for a group that is known to have given out the numbers up to `given`.
 
@@ -43,6 +48,6 @@ def floor_above(given: int, wall_ns: int) -> int:
 
 def next_lineage(lineage: Lineage, wall_ns: int, given: int = 0) -> Lineage:
     """Return the lineage of a group that goes back at the time of day `wall_ns`."""
-    last_floor = lineage[0] if lineage else 0
+    last_floor = floor_of(lineage)
     floor = floor_above(max(given, last_floor), wall_ns)
     return (floor, *lineage)[:LINEAGE_LENGTH_MAX]

@@ -13,19 +13,22 @@ from zactor.message import Ref
 
 from .bootstrap import LOOK_S
 from .doubts import ElectionDoubt
-from .lineage import Lineage, Superseded
+from .lineage import Lineage, Superseded, floor_of
 from .messages import NotLeader
 from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 
 class LineageGuard:
     """Decides with which peers one member works."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
         self.current: Lineage | None = None
         """The lineage whose messages reach the core. With None, no message does."""
         self.floor = 0
@@ -35,26 +38,26 @@ class LineageGuard:
         """Begin to work with the peers of a lineage."""
         member = self._member
         self.current = lineage
-        self.floor = lineage[0] if lineage else 0
-        member.log_service.floor = self.floor
-        member.group_health.led_ns = member.now_ns()
+        self.floor = floor_of(lineage)
+        self._parts.log_service.floor = self.floor
+        self._parts.group_health.led_ns = member.now_ns()
 
     async def leave(self) -> None:
         """Stop working with any peer, and wait until no save and no snapshot uses the disk."""
         member = self._member
         self.current = None
-        member.founding.doubt = member.founding.doubt or ElectionDoubt()
+        self._parts.founding.doubt = self._parts.founding.doubt or ElectionDoubt()
         member.core.follow("", because="its group is given up", rule="a log counts in one lineage only")
-        member.core_driver.go_on()
-        while member.saving.is_writing or member.snapshotter.is_active:
+        self._parts.core_driver.go_on()
+        while member.saving.is_writing or self._parts.snapshotter.is_active:
             await member.sleep(LOOK_S)
 
     def forget_log(self) -> None:
         """After `leave`: fail the waiting reads, and go on with no log and an empty state machine."""
         member = self._member
-        member.log_service.reads.expire(NEVER_NS, NEVER_NS)
-        member.log_files.forget()
-        member.begin_empty(member.service())
+        self._parts.log_service.reads.expire(NEVER_NS, NEVER_NS)
+        self._parts.log_files.forget()
+        self._parts.begin_empty(member.service())
 
     def check(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
         """Raise `NotLeader` for a request from another lineage."""
@@ -68,6 +71,6 @@ class LineageGuard:
         if self.current is None:
             return
         if lineage > self.current:
-            member.founding.suspect()
-        elif sender is not None and sender.name in member.roster.refs:
-            member.tell(member.roster.refs[sender.name], Superseded(lineage=self.current))
+            self._parts.founding.suspect()
+        elif sender is not None and sender.name in self._parts.roster.refs:
+            member.tell(self._parts.roster.refs[sender.name], Superseded(lineage=self.current))

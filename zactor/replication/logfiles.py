@@ -52,7 +52,7 @@ AHEAD = 256 << 10
 """Zeros that are written ahead of small saves: a sync then takes three fifths of the time."""
 
 MEND = "remove this folder, and the peer comes back as a learner that is sent everything"
-MEND_ALONE = "put back a whole copy of the folder, or bring back a save with `zactor restore`"
+MEND_ALONE = "put back a whole backup of the folder, or bring back a save with `zactor restore`"
 
 
 class UnusableLog(Corrupt):

@@ -5,14 +5,14 @@ message, each command would cost a sync of its own. So the handlers only feed th
 core's actions once, at the end of the turn. Under load a turn has many messages, which share one sync.
 
 `Member` has the handlers, and the hooks by which Raft, Paxos and their subclasses differ. The work is done by the parts
-that a member holds; the docstring of the class lists the parts. Read `driver.py` next.
+that a member holds; `member_parts.py` lists the parts. Read `driver.py` next.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self, TypeVar
 
 from zactor.actor import Actor, Down, NodeConfig, Up, on
 from zactor.context import Later
@@ -31,27 +31,24 @@ from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
 from .bootstrap import Founding, Inquire, Seek
-from .coretimer import CoreTimer, Tick
-from .diskspace import DiskSpace
-from .driver import CoreDriver
-from .health import GroupHealth, wrong_settings
+from .coretimer import Tick
+from .health import wrong_settings
 from .lineage import Lineage, Superseded
-from .lineage_guard import LineageGuard
+from .member_parts import MemberParts
 from .messages import EndSession, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
 from .protocols import Core, MemberFiles
 from .reads import FetchIndex
 from .regrouping import FollowNodes, Regrouping
 from .replica import Beat
-from .roster import Roster
 from .saving import Full, Retry, Saving
 from .service import Service
 from .sessions import Sessions
-from .snapshot_transfer import Cutting, SendSnapshot, Snapshots, TakeSnapshot
+from .snapshot_transfer import Cutting, SendSnapshot, TakeSnapshot
 
 MS_NS = 10**6
 
 
-C = TypeVar("C", bound=Core)
+C = TypeVar("C", bound=Core, covariant=True)
 R = TypeVar("R")
 
 
@@ -59,25 +56,14 @@ class Member(Actor, Generic[C]):
     """A member of a group with a replicated log. Its `on_start` calls `set_up`, and then awaits `find_group`.
 
     `hosted` is the state machine, for reading only, and `sessions` is that machine with the sessions of its clients.
-    `own_name` is the name of the member's node. The member holds these parts:
-
-    - `core_driver` carries out the actions of the core, and `core_timer` tells the core the time.
-    - `saving` makes saves durable in `log_files`, and `disk_space` knows whose disks are full.
-    - `log_service` proposes and applies the commands of clients, and answers their reads.
-    - `snapshotter` takes, sends and installs snapshots.
-    - `roster` knows the peers of the topology. `founding` finds the group, and `regrouping` changes its members.
-    - `lineage_guard` keeps out the peers of a replaced group, and `group_health` tells operators what is wrong.
+    `own_name` is the name of the member's node.
     """
 
     turn_messages: ClassVar[int] = 1_024
     inherits_state = True
     repairs_itself: ClassVar[bool] = True
     is_proposer: ClassVar[bool] = True
-    _is_member: ClassVar[bool] = True  # for `joins_only_copies`
-    _is_shard: ClassVar[bool] = False
-    _roster_class: ClassVar[type[Roster]] = Roster
-    _timer_class: ClassVar[type[CoreTimer]] = CoreTimer
-    _snapshotter_class: ClassVar[type[Snapshots[Any]]] = Snapshots
+    _member_parts_class: ClassVar[type[MemberParts]] = MemberParts
 
     heartbeat: Duration = 30 * MS_NS
     election_timeout: Duration = 200 * MS_NS
@@ -85,8 +71,18 @@ class Member(Actor, Generic[C]):
     keep_bytes: ByteSize = 16 << 20
 
     _core: C | None
+    _member_parts: MemberParts
     if TYPE_CHECKING:  # at run time, an annotation would declare a setting
+        hosted: StateMachine
+        sessions: Sessions
+        saving: Saving
         regrouping: Regrouping[Any]
+
+    def __new__(cls, *_arguments: object, **_named: object) -> Self:
+        """Create the holder of the parts here, since the `__init__` of a subclass need not call `super`."""
+        member = super().__new__(cls)
+        member._member_parts = cls._member_parts_class(member)
+        return member
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -103,31 +99,13 @@ class Member(Actor, Generic[C]):
         for setting, expected in wrong_settings(lambda name: getattr(self, name, 1)):
             raise UserError(f"{setting}: {expected}")
         self.own_name: str = self.ref.name
-        self.log_files: MemberFiles = storage
-        self._cutting = cut
-        self.roster: Roster = self._roster_class(self)
-        self.core_driver: CoreDriver = CoreDriver(self)
-        self.core_timer: CoreTimer = self._timer_class(self)
-        self.disk_space: DiskSpace = DiskSpace(self)
-        self.begin_empty(service)
-        self.roster.relink(others)
-
-    def begin_empty(self, service: Service) -> None:
-        """Create the parts that belong to one log. A member that gives up its log calls this again."""
-        self._core = None
-        self.log_service: Service = service
-        self.hosted: StateMachine = service.machine
-        self.sessions: Sessions = service.sessions
-        self.saving: Saving = Saving(self, self.log_files, self.send_to, self.core_driver.go_on)
-        self.snapshotter: Snapshots[Any] = self._snapshotter_class(self, self.log_files, self._cutting)
-        self.lineage_guard: LineageGuard = LineageGuard(self)
-        self.group_health: GroupHealth = GroupHealth(self)
+        self._member_parts.set_up(others, service, storage, cut)
 
     async def find_group(self, founding: Founding[Any, R], found: R | None) -> None:
         """Take part with the state that was `found` on the disk, or begin to look for the group. Raises `Corrupt`."""
-        self.founding: Founding[Any, Any] = founding
+        self._member_parts.founding = founding
         await founding.start(found)
-        self.log_service.replica.start_beating()
+        self._member_parts.log_service.replica.start_beating()
 
     # --- state, for reading
     @property
@@ -144,29 +122,29 @@ class Member(Actor, Generic[C]):
     @property
     def lineage(self) -> Lineage:
         """The identity of the group, which changes with each recovery and restore."""
-        return self.founding.known.lineage
+        return self._member_parts.founding.known.lineage
 
     @property
     def applied(self) -> int:
         """The number of commands that the state machine has applied. One entry of the log may have many commands."""
-        return self.log_service.applied
+        return self._member_parts.log_service.applied
 
     @property
     def applied_index(self) -> int:
         """The index of the last entry that the state machine has applied."""
-        return self.log_service.applied_index
+        return self._member_parts.log_service.applied_index
 
     def leading(self) -> C:
         """Return the core, if this member serves clients. Raises `NotLeader`."""
-        if not self.log_service.is_serving:
+        if not self._member_parts.log_service.is_serving:
             raise self.not_leader()
         return self.core
 
     def not_leader(self) -> NotLeader:
         """Return the error that sends a client on to the leader, as far as this member knows the leader."""
         if self._core is None:
-            return NotLeader(f"{self.ref.name} {self.founding.lack}", "")
-        leader = self.roster.node_of(self._core.leader)
+            return NotLeader(f"{self.ref.name} {self._member_parts.founding.lack}", "")
+        leader = self._member_parts.roster.node_of(self._core.leader)
         if leader == self.ref.name:
             return NotLeader(f"{leader} was just elected, and does not know yet what is committed", leader)
         return NotLeader(f"{self.ref.name} does not lead; {leader or 'nobody that it knows'} does", leader)
@@ -175,7 +153,7 @@ class Member(Actor, Generic[C]):
     def on_turn_end(self) -> None:
         """Carry out the core's actions, once for all messages of the turn."""
         if self._core is not None:
-            self.core_driver.carry_out(self._core)
+            self._member_parts.core_driver.carry_out(self._core)
 
     def on_synced(self, write_id: int) -> None:
         """Send the messages that waited for this sync, and tell the core which saves are durable."""
@@ -187,18 +165,18 @@ class Member(Actor, Generic[C]):
         """Survive a save that finds the disk full. Any other error is raised, and so restarts the member."""
         if not isinstance(error, DiskFull) or not (self.saving.is_writing or self.saving.is_full):
             raise error
-        self.disk_space.on_own_disk_full(error)
+        self._member_parts.disk_space.on_own_disk_full(error)
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn when the group has no quorum, would have none after one more failure, or lacks this member."""
-        return self.group_health.warnings(down)
+        return self._member_parts.group_health.warnings(down)
 
     # --- news of peers
     @on
     def down(self, message: Down) -> None:
         """Handle the end of a peer. If the peer was the leader, nobody need wait for an election timeout."""
         self.regrouping.on_down(message.ref.name)
-        if self._core is not None and message.ref.name == self.roster.node_of(self._core.leader):
+        if self._core is not None and message.ref.name == self._member_parts.roster.node_of(self._core.leader):
             self._core.leader_lost(self.now_ns())
 
     @on
@@ -208,13 +186,13 @@ class Member(Actor, Generic[C]):
     @on
     def superseded(self, message: Superseded) -> None:
         """Check whether the group was replaced, as a peer says."""
-        self.lineage_guard.meet_other(message.lineage, None)
+        self._member_parts.lineage_guard.meet_other(message.lineage, None)
 
     @on
     def full(self, message: Full, envelope: Envelope) -> None:  # noqa: ARG002
         """Note that the disk of a peer is full."""
         if envelope.sender is not None:
-            self.disk_space.on_peer_full(envelope.sender.name)
+            self._member_parts.disk_space.on_peer_full(envelope.sender.name)
 
     # --- questions of `zactor up`
     @on
@@ -236,7 +214,7 @@ class Member(Actor, Generic[C]):
     @on
     def tick(self, message: Tick) -> None:  # noqa: ARG002
         """Tell the core the time."""
-        self.core_timer.on_tick(self._core)
+        self._member_parts.core_timer.on_tick(self._core)
 
     @on
     def retry(self, message: Retry) -> None:  # noqa: ARG002
@@ -246,36 +224,36 @@ class Member(Actor, Generic[C]):
     @on
     def beat(self, message: Beat) -> None:  # noqa: ARG002
         """End the sessions whose leases are over."""
-        self.core_timer.on_beat()
+        self._member_parts.core_timer.on_beat()
 
     @on(interleave=True)
-    async def work_beside(
+    async def _work_of_member_parts(
         self, message: Seek | Inquire | FollowNodes | FetchIndex | TakeSnapshot | SendSnapshot
     ) -> None:
         """Do work that waits for peers or for the disk, beside all other handlers. A part's timer starts the work."""
         match message:
             case Seek():
-                await self.founding.seek()
+                await self._member_parts.founding.seek()
             case Inquire():
-                await self.founding.inquire()
+                await self._member_parts.founding.inquire()
             case FollowNodes():
                 with suppress(DiskFull):  # the next look at the group tries again
-                    await self.founding.remember_followed(message.nodes)
+                    await self._member_parts.founding.remember_followed(message.nodes)
             case FetchIndex():
-                await self.log_service.reads.fetch()
+                await self._member_parts.log_service.reads.fetch()
             case TakeSnapshot():
-                await self.snapshotter.take()
+                await self._member_parts.snapshotter.take()
             case SendSnapshot():
-                await self.snapshotter.send_to(message.peer)
+                await self._member_parts.snapshotter.send_to(message.peer)
 
-    # --- hooks of an algorithm; `CoreDriver` calls the first six in this order
+    # --- hooks, which a subclass may override; `CoreDriver` calls the first six in this order
     def order(self, body: bytes) -> tuple[int, object] | None:
         """Put a batch into the log. Return the index and the term or ballot, or None if the core takes no batch now."""
-        raise NotImplementedError
+        return self._member_parts.actions.order(body)
 
     def note(self) -> None:
         """Log the events of the core."""
-        raise NotImplementedError
+        self._member_parts.actions.note()
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to a peer. The message is dropped if the peer is down or its mailbox is full."""
@@ -283,19 +261,19 @@ class Member(Actor, Generic[C]):
 
     def save(self, ready: Any) -> None:
         """Begin to make the save of a `CoreReady` durable."""
-        raise NotImplementedError
+        self._member_parts.actions.save(ready)
 
     def apply(self, ready: Any) -> bool:
         """Apply the committed entries of a `CoreReady`. Return whether there were any: the core may have more."""
-        raise NotImplementedError
+        return self._member_parts.actions.apply(ready)
 
     def look_around(self) -> None:
         """Finish the turn, after all actions of the core."""
 
     def look_at_the_group(self, now_ns: int) -> None:
         """Twice a second: note whether the group has a leader, and let the members follow the topology."""
-        self.group_health.look_for_leader(now_ns)
-        if self.lineage_guard.current is not None:
+        self._member_parts.group_health.look_for_leader(now_ns)
+        if self._member_parts.lineage_guard.current is not None:
             self.regrouping.look()
 
     def service(self) -> Service:
@@ -305,15 +283,15 @@ class Member(Actor, Generic[C]):
     @property
     def progress(self) -> tuple[int, ...]:
         """How far the log has come. Of two members, the member with the greater tuple is ahead."""
-        raise NotImplementedError
+        return self._member_parts.actions.progress
 
     def may_accept(self, node: str) -> bool:
         """Return whether a node can count in quorums."""
-        return node == self.own_name or node in self.roster.refs
+        return node == self.own_name or node in self._member_parts.roster.refs
 
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether entries can be committed without saves on these nodes."""
-        raise NotImplementedError
+        return self._member_parts.actions.can_commit_without(nodes)
 
     def let_another_lead(self) -> None:
         """Hand leadership over, if another member can lead: the disk of this leader is full or slow."""
@@ -326,19 +304,20 @@ class Member(Actor, Generic[C]):
     # --- hooks of a subclass that has work of its own while it leads
     def serve(self) -> None:
         """Begin to serve clients. This new leader has applied all entries that earlier leaders committed."""
-        self.log_service.begin()
+        self._member_parts.log_service.begin()
 
     def has_stopped_serving(self) -> bool:
         """End the service if its term or ballot is over. Return whether this call ended the service."""
-        if not self.log_service.is_serving or self.core.leadership is self.log_service.leadership:
+        service = self._member_parts.log_service
+        if not service.is_serving or self.core.leadership is service.leadership:
             return False
-        self.log_service.end()
+        service.end()
         return True
 
     @property
     def is_serving(self) -> bool:
         """Whether this member leads, and knows all committed entries."""
-        return self.log_service.is_serving
+        return self._member_parts.log_service.is_serving
 
     @property
     def is_outdated(self) -> bool:
@@ -365,41 +344,41 @@ class ServingMember(Member[C]):
     @on
     def open_session(self, message: OpenSession) -> Later[int]:  # noqa: ARG002
         """Begin a session. Raises `NotLeader`, `NoSpace`."""
-        self.log_service.check_writable()
-        return self.log_service.replica.open_session()
+        self._member_parts.log_service.check_writable()
+        return self._member_parts.log_service.replica.open_session()
 
     @on
     def renew(self, message: Renew) -> None:
         """Renew a session. Raises `NotLeader`, `SessionExpired`."""
         self.leading()
-        self.log_service.replica.renew(message)
+        self._member_parts.log_service.replica.renew(message)
 
     @on
     def end_session(self, message: EndSession) -> Later[None]:
         """End a session. Raises `NotLeader`, `NoSpace`."""
-        self.log_service.check_writable()
-        return self.log_service.replica.end_session(message)
+        self._member_parts.log_service.check_writable()
+        return self._member_parts.log_service.replica.end_session(message)
 
     @on
     def submit(self, message: Submit) -> Later[tuple[bytes, ...]]:
         """Commit and apply changes, exactly once. Raises `NotLeader`, `SessionExpired`, `OutOfWindow`, `NoSpace`."""
-        self.log_service.check_writable()
-        return self.log_service.replica.submit(message)
+        self._member_parts.log_service.check_writable()
+        return self._member_parts.log_service.replica.submit(message)
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
         """Skip indices, since the state is about to be set back. Raises `NotLeader`, `NoSpace`."""
-        self.log_service.check_writable()
+        self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()
-        self.log_service.rewind(message.given, later)
+        self._member_parts.log_service.rewind(message.given, later)
         return later
 
     @on
     def query(self, message: Query) -> Later[bytes]:
         """Answer a query, at one of four levels. Raises `NotLeader`, `Unavailable`, and refusals of the machine."""
-        return self.log_service.reads.query(message)
+        return self._member_parts.log_service.reads.query(message)
 
     @on
     def watch_machine(self, message: Watch) -> Later[bytes]:
         """Answer a watch from the state here. Raises refusals of the machine."""
-        return self.log_service.reads.watch(message)
+        return self._member_parts.log_service.reads.watch(message)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any, Protocol
 
 from zactor.storage.length import EndDoubt
@@ -77,6 +77,29 @@ class Core(Protocol):
 
     def take_send_now(self) -> Iterable[Sent]:
         """Return only the `send_now` of the next `ready`, for a member that cannot save at the moment."""
+
+
+class CoreActions(Protocol):
+    """The algorithm's way to carry out the actions of its core. Each `ready` is the `CoreReady` of that algorithm."""
+
+    def order(self, body: bytes) -> tuple[int, object] | None:
+        """Put a batch into the log. Return the index and the term or ballot, or None if the core takes no batch now."""
+
+    def note(self) -> None:
+        """Log the events of the core."""
+
+    def save(self, ready: Any) -> None:
+        """Begin to make the save durable."""
+
+    def apply(self, ready: Any) -> bool:
+        """Apply the committed entries. Return whether there were any."""
+
+    @property
+    def progress(self) -> tuple[int, ...]:
+        """How far the log has come."""
+
+    def can_commit_without(self, nodes: Container[str]) -> bool:
+        """Return whether entries can be committed without saves on these nodes."""
 
 
 class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):

@@ -25,9 +25,12 @@ from zactor.message import Message, Ref
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
 from .messages import Query, Unavailable, Watch
+from .replica import AnswerReceiver
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 WAITING_MAX = 10_000
 """Most queries and watches that wait at one peer."""
@@ -38,7 +41,7 @@ WAIT_NS = 5 * 10**9
 NEVER_NS = 1 << 63
 """A time by which every wait is over."""
 
-_Asked = tuple[Query | None, Later[Any]]
+_Asked = tuple[Query | None, AnswerReceiver]
 """A query that waits for the leader's round of heartbeats. None stands for a follower's question for the index."""
 
 
@@ -101,8 +104,9 @@ class _Waiting:
 class Reads:
     """The queries and watches that one member has not answered yet."""
 
-    def __init__(self, actor: Member[Any], machine: StateMachine) -> None:
+    def __init__(self, actor: Member[Core], machine: StateMachine) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._machine = machine
 
         # At the leader: the queries of this turn, and those whose round of heartbeats is in flight.
@@ -128,7 +132,7 @@ class Reads:
         """Answer a `Query` when its level allows. Raises `NotLeader` at a member without a group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
-        if self._actor.applied < self._actor.lineage_guard.floor and message.level != "eventual":
+        if self._actor.applied < self._parts.lineage_guard.floor and message.level != "eventual":
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
@@ -164,7 +168,7 @@ class Reads:
         asked_ns, index = self._known
         return self._actor.applied_index >= index and self._actor.now_ns() - asked_ns <= message.bound_ns
 
-    def _answer(self, message: Query, later: Later[bytes]) -> None:
+    def _answer(self, message: Query, later: AnswerReceiver) -> None:
         try:
             answer = self._machine.query(message.body)
         except Refused as error:
@@ -244,8 +248,8 @@ class Reads:
         actor = self._actor
         if not actor.has_group or not actor.core.leader:
             raise actor.not_leader()
-        leader = actor.roster.ref_of(actor.roster.node_of(actor.core.leader))
-        return leader, actor.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
+        leader = self._parts.roster.ref_of(self._parts.roster.node_of(actor.core.leader))
+        return leader, self._parts.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
 
     # --- waiting for the state machine
     def _park(self, until_ns: int, message: Query | Watch, later: Later[bytes]) -> _Parked:
@@ -267,7 +271,7 @@ class Reads:
         A peer that hears no leader learns nothing new. So its watchers are sent on to another one at once.
         """
         now_ns = self._actor.now_ns()
-        self.expire(now_ns, now_ns if self._actor.group_health.hears_leader else NEVER_NS)
+        self.expire(now_ns, now_ns if self._parts.group_health.hears_leader else NEVER_NS)
 
     def expire(self, now_ns: int, watches_ns: int) -> None:
         """End the queries whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
@@ -291,7 +295,7 @@ class Reads:
             later.fail(Refused("this state machine has nothing that can be watched"))
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
-        elif self._actor.applied < (at_least := max(message.at_least, self._actor.lineage_guard.floor)):
+        elif self._actor.applied < (at_least := max(message.at_least, self._parts.lineage_guard.floor)):
             self._for_commands.add(at_least, self._park(until_ns, message, later))
         else:
             self._watch(message, until_ns, later)

@@ -12,7 +12,7 @@ A configuration whose quorum is down can commit nothing, not even its own revers
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 import msgspec
 
@@ -23,6 +23,8 @@ from .identity import without_number
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 SILENT_TIMEOUTS = 10
 """Election timeouts after which a silent member counts as down. Before that, the member may only be busy."""
@@ -30,7 +32,7 @@ SILENT_TIMEOUTS = 10
 LEAVING_NS = 10 * 10**9
 """The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
 
-A = TypeVar("A", bound="Member[Any]")
+A = TypeVar("A", bound="Member[Core]")
 
 
 class FollowNodes(Message[None]):
@@ -52,6 +54,7 @@ class Regrouping(Generic[A]):
 
     def __init__(self, actor: A) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._down_ns: dict[str, int] = {}
         self._leaving_ns = 0
         self._welcomed: set[str] = set()  # nodes that are to be added, even if `followed` has them
@@ -64,7 +67,7 @@ class Regrouping(Generic[A]):
 
     def let_go(self, going: Sequence[str]) -> ResizeVerdict:
         """Remove these nodes. The verdict is yes when the group needs them no more."""
-        peers = self._actor.roster.nodes.intersection(going)
+        peers = self._parts.roster.nodes.intersection(going)
         self.leaving |= peers
         self._leaving_ns = self._actor.now_ns() + LEAVING_NS
         self._welcomed -= peers
@@ -96,7 +99,9 @@ class Regrouping(Generic[A]):
             # No replica of this node ever leads, so "pass" would never end. The leader's node is asked, too.
             return ResizeVerdict("yes")
         return (
-            None if actor.is_serving else ResizeVerdict("pass", actor.group_health.trouble or str(actor.not_leader()))
+            None
+            if actor.is_serving
+            else ResizeVerdict("pass", self._parts.group_health.trouble or str(actor.not_leader()))
         )
 
     def _is_alike(self, node: str) -> bool:
@@ -142,19 +147,19 @@ class Regrouping(Generic[A]):
             is_recent = contact.heard_ns > max(since_ns, self._down_ns.get(contact.node, since_ns))
             if is_recent and (contact.has_answered or timeouts > 1):
                 found.add(contact.node)
-        return found.difference(actor.disk_space.full_nodes)
+        return found.difference(self._parts.disk_space.full_nodes)
 
     # --- the topology
     @property
     def eligible(self) -> set[str]:
         """The nodes of the topology that may count in quorums."""
-        return {node for node in self._actor.roster.nodes if self._actor.may_accept(node)}
+        return {node for node in self._parts.roster.nodes if self._actor.may_accept(node)}
 
     @property
     def followed(self) -> set[str]:
         """The nodes of the last topology that the group has followed."""
-        known = self._actor.founding.known
-        return set(map(self._actor.roster.node_of, known.followed or known.genesis))
+        known = self._parts.founding.known
+        return set(map(self._parts.roster.node_of, known.followed or known.genesis))
 
     def follow_nodes(self, nodes: Iterable[str]) -> None:
         """Write down soon that the group has followed the topology to these nodes."""
@@ -173,7 +178,7 @@ class Regrouping(Generic[A]):
     def is_alone(self) -> bool:
         """Whether this peer serves as the only node of both group and topology, and `look` has nothing left to do."""
         actor = self._actor
-        if actor.roster.refs or self.leaving or not actor.is_serving:
+        if self._parts.roster.refs or self.leaving or not actor.is_serving:
             return False
         return self.members == self.followed == {actor.own_name} and self._is_settled and not self._lack(actor.own_name)
 
@@ -190,7 +195,7 @@ class Regrouping(Generic[A]):
         eligible = self.eligible
         if actor.now_ns() >= self._leaving_ns:
             self.leaving.clear()
-        self.leaving &= actor.roster.nodes
+        self.leaving &= self._parts.roster.nodes
         self._welcomed &= eligible - members
         dropped = (followed - eligible) & members
         carried_out = (eligible & (followed | members)) | dropped

@@ -18,6 +18,8 @@ from .identity import node_of, renamed
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 M = TypeVar("M", bound=Message[Any])
 
@@ -25,8 +27,9 @@ M = TypeVar("M", bound=Message[Any])
 class Roster:
     """The linked peers of one member, by node in `refs`. A linked peer need not be a member of the group."""
 
-    def __init__(self, member: Member[Any]) -> None:
+    def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self._parts: MemberParts = member._member_parts
         self.refs: dict[str, Ref[Any]] = {}
 
     @property
@@ -51,7 +54,7 @@ class Roster:
             if name not in self.refs:
                 member.unwatch(other)
         if member.has_group:
-            member.core_timer.end_rest()
+            self._parts.core_timer.end_rest()
             member.regrouping.on_linked(self.refs.keys() - before.keys())
 
     def node_of(self, identity: str) -> str:
@@ -60,7 +63,7 @@ class Roster:
         node = node_of(identity)
         if not node or node in self.refs or node == member.own_name:
             return node
-        return renamed(node, member.founding.known.genesis, member.regrouping.eligible)
+        return renamed(node, self._parts.founding.known.genesis, member.regrouping.eligible)
 
     def ref_of(self, node: str) -> Ref[Any]:
         """Return the ref of a node. Raises `Refused` if the topology has no such peer."""
@@ -71,6 +74,6 @@ class Roster:
 
     def stamped(self, message: M) -> M:
         """Return a message for a peer, with the group's lineage in it."""
-        if not self._member.lineage_guard.floor:
+        if not self._parts.lineage_guard.floor:
             return message  # the group never went back in time, and the empty lineage is the default
         return replace(message, lineage=self._member.lineage)  # type: ignore[type-var]

@@ -6,8 +6,6 @@ keyed node has many shards, whose hundreds of lines would hide the user's own lo
 
 from __future__ import annotations
 
-from typing import Any
-
 from zactor.context import Log
 from zactor.kernel.events import stamps
 
@@ -20,7 +18,7 @@ class RoutineLog(Log):
 
     __slots__ = ()
 
-    def info(self, event: str, **fields: Any) -> None:
+    def info(self, event: str, **fields: object) -> None:
         """Log a routine event. Unlike with `debug`, the world always gets the event: simulations count these events."""
         if event in NOTABLE:
             super().info(event, **fields)

@@ -11,7 +11,7 @@ from `apply`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.errors import Failure
 from zactor.replication.statemachine import StateMachine, Timed
@@ -27,6 +27,8 @@ from .sessions import Sessions, encode_skip
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 OVERLAP = 2
 """The ratio of waiting changes to changes in flight at which the next entry is proposed.
@@ -43,8 +45,9 @@ class Service:
     queries.
     """
 
-    def __init__(self, actor: Member[Any], machine: StateMachine, *, lease_ns: int) -> None:
+    def __init__(self, actor: Member[Core], machine: StateMachine, *, lease_ns: int) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self.machine = machine
         self._timed = machine if isinstance(machine, Timed) else None
         self.sessions = Sessions(machine)
@@ -84,7 +87,7 @@ class Service:
     def check_writable(self) -> None:
         """Raise `NotLeader` or `NoSpace` if this member can take no change now."""
         self._actor.leading()
-        if (error := self._actor.disk_space.refusal) is not None:
+        if (error := self._parts.disk_space.refusal) is not None:
             raise error
 
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
@@ -186,7 +189,7 @@ class Service:
         """Refuse all waiting changes: none of them enters the log."""
         while self._rewinds:
             self._rewinds.pop().fail(error)
-        self.floor = self._actor.lineage_guard.floor
+        self.floor = self._parts.lineage_guard.floor
         while self.replica.waiting:
             self.replica.refuse(self.replica.take(), error)
 

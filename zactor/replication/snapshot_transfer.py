@@ -21,6 +21,8 @@ from zactor.message import Message, Ref
 
 if TYPE_CHECKING:
     from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
 
 CHUNK_SIZE = 1 << 20
 
@@ -143,8 +145,9 @@ class Cutting(Protocol[H]):
 class Snapshots(Generic[H]):
     """Takes, sends and receives the snapshots of one member. `is_installing`: the state is being replaced."""
 
-    def __init__(self, actor: Member[Any], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
+    def __init__(self, actor: Member[Core], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
+        self._parts: MemberParts = actor._member_parts
         self._storage = storage
         self._log = log
         self._is_taking = False
@@ -251,7 +254,7 @@ class Snapshots(Generic[H]):
             chunk = self._log.chunk(number, offset, size, data) if data else None
             if chunk is None:
                 raise Refused("this peer leads no more, or has a newer snapshot")
-            offset = await actor.ask(target, actor.roster.stamped(chunk), timeout_s=CHUNK_S)
+            offset = await actor.ask(target, self._parts.roster.stamped(chunk), timeout_s=CHUNK_S)
 
     # --- installing
     def check(self) -> None:

@@ -310,10 +310,14 @@ class Procedures:
         survivor = operator.actor(name)
         if not isinstance(survivor, Member) or not survivor.is_proposer or len(survivor.regrouping.voters) < LEAST - 1:
             return False
-        others = sorted(survivor.roster.nodes - {name})
+        others = sorted(survivor._member_parts.roster.nodes - {name})
         kept_ns = sim.now_ns
         applied = max(
-            [actor.applied for actor in map(operator.actor, survivor.roster.nodes) if isinstance(actor, Member)]
+            [
+                actor.applied
+                for actor in map(operator.actor, survivor._member_parts.roster.nodes)
+                if isinstance(actor, Member)
+            ]
         )
         yield from operator.until(lambda: "" if survivor.applied >= applied else f"{name} does not catch up")
         lost_ns = sim.now_ns

@@ -176,7 +176,7 @@ class Metadata(RaftPeer):
 
     def propose(self, body: bytes, tell: Callable[[bytes | Failure], None]) -> None:
         """Make a change of its own. `tell` gets its answer when it is committed, or why there is none."""
-        self.log_service.replica.propose(body, tell)
+        self._member_parts.log_service.replica.propose(body, tell)
 
     def _led(self, answer: bytes | Failure) -> None:
         """Begin to manage the file servers, after the first change of this leader."""

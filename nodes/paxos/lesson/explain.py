@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from zactor.message import Message
 
 from ..ballots import Ballot
 from ..decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, Proposal, WhatAccepted
 
 
-def explain(message: Message[None]) -> tuple[str, dict[str, Any]] | None:
+def explain(message: Message[None]) -> tuple[str, dict[str, object]] | None:
     """Return the log event for a message that is sent."""
     match message:
         case Prepare(ballot=ballot):
@@ -37,5 +35,5 @@ def explain(message: Message[None]) -> tuple[str, dict[str, Any]] | None:
     return None
 
 
-def _meant(event: str, ballot: Ballot, means: str, rule: str) -> tuple[str, dict[str, Any]]:
+def _meant(event: str, ballot: Ballot, means: str, rule: str) -> tuple[str, dict[str, object]]:
     return event, {"ballot": str(ballot), "means": means, "rule": f"Paxos {rule}"}

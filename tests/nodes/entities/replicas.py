@@ -5,8 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from nodes.entities.copy import ShardCopy
+from nodes.entities.copy import CopyParts, ShardCopy
 from nodes.entities.replica import ShardReplica
+from nodes.raft.actions import RaftActions
 from nodes.raft.actor import RaftPeer
 from nodes.raft.membership import Joining
 from nodes.raft.messages import RaftRpc, SnapshotChunk
@@ -68,16 +69,19 @@ class SoundOnlyTimer(CoreTimer):
         return super()._may_tick(core) and not self._member.condition.flaw  # a placement would replace the copy
 
 
-class HostedReplica(ShardCopy):
+class LinkedParts(CopyParts):
+    roster_class = Roster
+    timer_class = SoundOnlyTimer
+
+
+class HostedReplica(ShardCopy, RaftPeer):
     """A copy without a placement: it finds its group by its links, as a plain Raft peer does."""
 
     peers: Refs[Any] = link(overflow="drop", own=True, follow=True)
     merge_bytes: int = 1 << 10
     shards: int = 1
 
-    _roster_class = Roster
-    _timer_class = SoundOnlyTimer
-    _is_shard = False
+    _member_parts_class = LinkedParts
     supervision = RaftPeer.supervision
     send_to = RaftPeer.send_to
     look_around = RaftPeer.look_around
@@ -99,7 +103,16 @@ class HostedReplica(ShardCopy):
         joining = Joining(self, self.storage)
         if not self.peers:
             joining._write = lambda members, _term: self.storage.found(members)
+        self._joining = joining
         return joining
+
+    def set_up(self, _others, *rest):
+        super().set_up(self.peers, *rest)
+
+    def begin(self, me, found):
+        self._members = None
+        self.actions = RaftActions(self, self.storage)
+        self.actions.begin(me, found)
 
     @on
     def rpc(self, message: RaftRpc, envelope: Envelope) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from nodes.entities import merging, records
 from nodes.entities.storage import ShardStorage
-from nodes.raft import actor as raft_actor
+from nodes.raft import actions as raft_actions
 from nodes.raft.core import RaftSettings
 from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.entities.replicas import Keep, KeepMany, Replicas, Scan
@@ -64,7 +64,7 @@ def test_scans_take_both_ways_in_the_simulator(simulated):
 @pytest.mark.share(4)
 def test_a_record_of_several_entries_is_whole_or_absent_after_the_leader_fails(seed, monkeypatch):
     monkeypatch.setattr(records, "PART_SIZE", 200)
-    monkeypatch.setattr(raft_actor, "RaftSettings", partial(RaftSettings, uncommitted_size_max=500))
+    monkeypatch.setattr(raft_actions, "RaftSettings", partial(RaftSettings, uncommitted_size_max=500))
     with Simulated(seed) as stage:
         group, outcomes = Replicas(stage, 3), set()
         for step, mark in enumerate(b"abcd"):

@@ -75,7 +75,7 @@ class Town:
                 peer = self.stage.actor(name)
             except ValueError:
                 continue
-            if hasattr(peer, "founding") and peer.is_serving:
+            if hasattr(peer, "saving") and peer.is_serving:
                 found.append((peer.raft.term, name))
         return [name for _, name in sorted(found)]
 

@@ -15,6 +15,7 @@ CORE, LEADER, ELECTION, LOG, MEMBERS, STORAGE, SNAPSHOTS, PROGRESS, ACTOR = (
 SESSIONS, CLIENT, READS, SAVING, SERVICE, MEMBER = (
     f"zactor/replication/{stem}.py" for stem in ("sessions", "client", "reads", "saving", "service", "member")
 )
+ACTIONS = RAFT + "actions.py"
 JOURNAL = "zactor/storage/journal.py"
 KV_CLIENT, LOCKS, FENCED, LEASES = (f"nodes/kv/{stem}.py" for stem in ("client", "locks", "fenced", "leases"))
 
@@ -222,7 +223,7 @@ MUTANTS = (
     Mutant(
         "a snapshot is as late as the time of day, not as the log",
         SNAPSHOTS,
-        "time_ns=actor.log_service.time_ns",
+        "time_ns=self._parts.log_service.time_ns",
         "time_ns=actor.wall_ns()",
     ),
     Mutant(
@@ -338,7 +339,7 @@ MUTANTS = (
         "zactor/replication/diskspace.py",
         "        is_still_full = member.saving.on_full(error)\n",
         "        is_still_full = member.saving.on_full(error)\n"
-        "        member.log_service.replica.refuse(member.log_service._proposed.give_up(), NoSpace(''))\n",
+        "        self._parts.log_service.replica.refuse(self._parts.log_service._proposed.give_up(), NoSpace(''))\n",
     ),
     Mutant(
         "a leader reads without asking whether it still leads (thesis 6.4)",
@@ -503,9 +504,9 @@ MUTANTS = (
     # --- what a start, and a snapshot, stand for (7)
     Mutant(
         "after a start all that is in the log counts as committed",
-        ACTOR,
-        "found.hard_state, settings, self.rng, self.now_ns())",
-        "found.hard_state, settings, self.rng, self.now_ns(), log.last_index)",
+        ACTIONS,
+        "found.hard_state, settings, member.rng, member.now_ns())",
+        "found.hard_state, settings, member.rng, member.now_ns(), log.last_index)",
     ),
     Mutant(
         "after a start the state of the snapshot is missing",
@@ -515,69 +516,69 @@ MUTANTS = (
     ),
     Mutant(
         "after a start commands are counted from the beginning",
-        ACTOR,
-        "self.log_service.start(head.index, head.applied, head.time_ns)",
-        "self.log_service.start(head.index, 0, head.time_ns)",
+        ACTIONS,
+        "self._parts.log_service.start(head.index, head.applied, head.time_ns)",
+        "self._parts.log_service.start(head.index, 0, head.time_ns)",
     ),
     Mutant(
         "after a start entries are counted for commands",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index, head.index, head.time_ns)",
     ),
     Mutant(
         "after a start all that is in the log counts as applied",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(log.last_index, head.applied, head.time_ns)",
     ),
     Mutant(
         "after a start it is forgotten where the snapshot stands in the log",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied",
         "start(0, head.applied",
     ),
     Mutant(
         "after a start the log is as late as the time of day",
-        ACTOR,
-        "self.log_service.start(head.index, head.applied, head.time_ns)",
-        "self.log_service.start(head.index, head.applied, self.wall_ns())",
+        ACTIONS,
+        "self._parts.log_service.start(head.index, head.applied, head.time_ns)",
+        "self._parts.log_service.start(head.index, head.applied, member.wall_ns())",
     ),
     Mutant(
         "after a start the term of the snapshot's last entry is forgotten",
-        ACTOR,
+        ACTIONS,
         "Log(head.members, head.index, head.term, found.entries)",
         "Log(head.members, head.index, 0, found.entries)",
     ),
     Mutant(
         "after a start the snapshot's last entry is of the present term",
-        ACTOR,
+        ACTIONS,
         "Log(head.members, head.index, head.term, found.entries)",
         "Log(head.members, head.index, found.hard_state.term, found.entries)",
     ),
     Mutant(
         "after a start the log begins without a snapshot",
-        ACTOR,
+        ACTIONS,
         "Log(head.members, head.index, head.term, found.entries)",
         "Log(head.members, 0, 0, found.entries)",
     ),
     Mutant(
         "after a start entries of earlier terms are missing",
-        ACTOR,
+        ACTIONS,
         "Log(head.members, head.index, head.term, found.entries)",
         "Log(head.members, head.index, head.term, [e for e in found.entries if e.term == found.hard_state.term])",
     ),
     Mutant(
         "after a start term and vote are forgotten (5.1, 5.2)",
-        ACTOR,
+        ACTIONS,
         "Raft(me, log, found.hard_state, settings",
         "Raft(me, log, found.hard_state.__class__(), settings",
     ),
     Mutant(
         "a save in which term and vote are as before has none",
-        ACTOR,
-        "self._storage.save, self.core.hard_state, save)",
-        "self._storage.save, save.hard_state or self.core.hard_state.__class__(), save)",
+        ACTIONS,
+        "self._storage.save, self._raft.hard_state, save)",
+        "self._storage.save, save.hard_state or self._raft.hard_state.__class__(), save)",
     ),
     Mutant(
         "a snapshot has the term of the last entry, not of its own",
@@ -605,39 +606,39 @@ MUTANTS = (
     ),
     Mutant(
         "after a start the log stands one earlier",
-        ACTOR,
+        ACTIONS,
         "Log(head.members, head.index, head.term",
         "Log(head.members, max(0, head.index - 1), head.term",
     ),
     Mutant(
         "after a start the snapshot's last entry is applied again",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index - 1, head.applied, head.time_ns)",
     ),
     Mutant(
         "after a start the first entry behind the snapshot is not applied",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index + 1, head.applied, head.time_ns)",
     ),
     Mutant(
         "after a start one command more is counted than was made",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index, head.applied + 1, head.time_ns)",
     ),
     Mutant(
         "after a start one command less is counted than was made",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index, max(0, head.applied - 1), head.time_ns)",
     ),
     Mutant(
         "after a start the log is as late as the own clock",
-        ACTOR,
+        ACTIONS,
         "start(head.index, head.applied, head.time_ns)",
-        "start(head.index, head.applied, self.now_ns())",
+        "start(head.index, head.applied, member.now_ns())",
     ),
     Mutant(
         "after a start leases do not end in the order of their times",

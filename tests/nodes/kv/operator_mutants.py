@@ -33,7 +33,7 @@ SHARED = (
         "replicas: a running peer links only first members",
         "zactor/replication/roster.py",
         "for other in others}",
-        "for other in others if not member.has_group or other.name in member.founding.known.genesis}",
+        "for other in others if not member.has_group or other.name in self._parts.founding.known.genesis}",
     ),
     Mutant(
         "recover: a group that went back before keeps its identity",
@@ -59,7 +59,7 @@ RAFT = (
     Mutant(
         "lose_folder: only the first name of a node is replaced",
         "nodes/raft/membership.py",
-        "with_newcomer(raft.members, message.identity, self._actor.roster.node_of)",
+        "with_newcomer(raft.members, message.identity, self._parts.roster.node_of)",
         "with_newcomer(raft.members, message.identity, lambda name: node if name == message.identity else name)",
     ),
     *SHARED,

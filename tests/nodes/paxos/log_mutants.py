@@ -132,14 +132,14 @@ MUTANTS = (
     Mutant(
         "a snapshot forgets how many commands it stands for",
         SNAPSHOTS,
-        "self._storage.head(index, actor.applied, actor.log_service.time_ns",
-        "self._storage.head(index, 0, actor.log_service.time_ns",
+        "self._storage.head(index, actor.applied, self._parts.log_service.time_ns",
+        "self._storage.head(index, 0, self._parts.log_service.time_ns",
     ),
     Mutant(
         "a snapshot is as late as the time of day, not as the log",
         SNAPSHOTS,
-        "actor.applied, actor.log_service.time_ns, actor",
-        "actor.applied, actor.wall_ns(), actor",
+        "actor.applied, self._parts.log_service.time_ns, configs",
+        "actor.applied, actor.wall_ns(), configs",
     ),
     Mutant(
         "a journal that begins again forgets the promise",
@@ -157,7 +157,7 @@ MUTANTS = (
     Mutant(
         "a snapshot forgets who the acceptors are",
         SNAPSHOTS,
-        ", actor.core.configs.as_of(index))",
+        ", configs)",
         ")",
     ),
     Mutant(
@@ -206,8 +206,8 @@ MUTANTS = (
     Mutant(
         "after a start commands are counted from the beginning",
         MEMBER,
-        "self.log_service.start(head.index, head.applied, head.time_ns)",
-        "self.log_service.start(head.index, 0, head.time_ns)",
+        "self._member_parts.log_service.start(head.index, head.applied, head.time_ns)",
+        "self._member_parts.log_service.start(head.index, 0, head.time_ns)",
     ),
     Mutant(
         "after a start what follows on the snapshot is counted twice",
@@ -218,8 +218,8 @@ MUTANTS = (
     Mutant(
         "after a start the log is as late as the time of day",
         MEMBER,
-        "self.log_service.start(head.index, head.applied, head.time_ns)",
-        "self.log_service.start(head.index, head.applied, self.wall_ns())",
+        "self._member_parts.log_service.start(head.index, head.applied, head.time_ns)",
+        "self._member_parts.log_service.start(head.index, head.applied, self.wall_ns())",
     ),
     Mutant(
         "after a start slots that are in the snapshot are open again",

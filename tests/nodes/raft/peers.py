@@ -136,7 +136,7 @@ class Peers:
         return sorted(serving, key=lambda name: self.term(name))
 
     def _is_up(self, name: str) -> bool:
-        return hasattr(self.stage.actor(name), "snapshotter")
+        return hasattr(self.stage.actor(name), "saving")
 
     def term(self, name: str) -> Any:
         raft = self.peer(name).raft

@@ -5,6 +5,7 @@ from __future__ import annotations
 from nodes.raft import RaftPeer
 from nodes.raft.invariants import RaftIsSafe, agree
 from zactor import Actor, Message, on
+from zactor.replication import Member
 
 
 class Touch(Message[None]):
@@ -22,7 +23,7 @@ def test_two_shards_that_lead_in_the_same_term_are_no_violation(virtual):
     virtual.add("things", Thing, shards=2)
     virtual.run(1.0)
     actors = {name: cell.actor for node in ("kv", "things") for name, cell in virtual.kernel(node).cells.items()}
-    assert sum(isinstance(each, RaftPeer) and each.is_serving for each in actors.values()) == 3
+    assert sum(isinstance(each, Member) and each.is_serving for each in actors.values()) == 3
 
     assert RaftIsSafe()(actors) is None
     assert agree(actors) is None

@@ -55,7 +55,7 @@ def joins_only_copies(kernel: Kernel, process: str) -> bool:
     groups = set()
     for name, cell in kernel.cells.items():
         if cell.parent is None and not name.startswith("@"):
-            if not (cell.sharding or getattr(cell.kind, "_is_member", False)):
+            if not (cell.sharding or hasattr(cell.kind, "_member_parts_class")):
                 return False
             groups.add(name.partition("/")[0])
     theirs = {name.partition("/")[0] for name, home in kernel.peers.nodes.items() if home == process}

@@ -1,0 +1,140 @@
+"""The actions of a Raft core, carried out on a real disk and a real state machine.
+
+A Raft peer and a copy of a shard differ in how they find their group and whom they serve. Both hold a `RaftActions`.
+
+A member that has just won an election has all committed entries, but does not know yet which entries are committed. An
+answer from the state machine could be stale. So the member serves only after it has applied the empty entry of its own
+term (thesis 6.4; `apply`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from functools import partial
+
+from zactor.replication.member import Member
+
+from .core import Raft, RaftReady, RaftSettings
+from .log import RaftLog
+from .messages import EntryType
+from .storage import RaftDiskState, RaftStorage
+
+
+class RaftActions:
+    """Connects one Raft core with its member. `saved_index` is the last entry that was handed to the disk."""
+
+    def __init__(self, member: Member[Raft], storage: RaftStorage, *, explains: bool = False) -> None:
+        self._member = member
+        self._parts = member._member_parts
+        self._storage = storage
+        self._explains = explains
+        self.saved_index = 0
+
+    def begin(self, me: str, found: RaftDiskState) -> None:
+        """Start the core under the identity `me`, with the state that was `found` on the disk."""
+        member = self._member
+        head = found.head
+        log = RaftLog(head.members, head.index, head.term, found.entries)
+        # A node `kv` without replicas becomes `kv/0` when it gets some, and its folder still says `kv`.
+        if f"{me}/0" in (member.own_name, *log.members.all):
+            me = f"{me}/0"
+        settings = RaftSettings(member.heartbeat, member.election_timeout)
+        self._raft: Raft = Raft(me, log, found.hard_state, settings, member.rng, member.now_ns())
+        self._parts.use_core(self._raft, self)
+        self._parts.log_service.start(head.index, head.applied, head.time_ns)
+        if [f"{name}/0" for name in log.members.all] == [me]:
+            self._raft.stand_alone(member.now_ns())  # to put the new name into the log
+        if found.torn_size:
+            member.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
+        for text in found.damaged:
+            member.log.error("journal_damaged", because=text, rule="who leads has it, and brings it")
+        member.log.info(
+            "log_recovered",
+            peer=me,
+            term=found.hard_state.term,
+            first_index=log.first_index,
+            last_index=log.last_index,
+            commands=head.applied,
+        )
+        self._parts.core_driver.go_on()
+
+    def order(self, body: bytes) -> tuple[int, int] | None:
+        """Propose a batch of commands as one entry. Return the entry's index and term, or None."""
+        index = self._raft.propose(body)
+        return None if index is None else (index, self._raft.term)
+
+    def note(self) -> None:
+        """Log each change of role. If this peer no longer leads, fail the requests that wait."""
+        raft = self._raft
+        if not raft.roles:
+            return
+        roles = raft.roles
+        raft.roles = []
+        for role in roles:
+            self._member.log.info(
+                f"became_{role.name}", term=role.term, leader=role.leader, because=role.because, rule=role.rule
+            )
+        if self._member.has_stopped_serving():
+            self._parts.founding.give_up(self._member.not_leader())
+
+    def save(self, ready: RaftReady) -> None:
+        """Begin to make hard state and entries durable."""
+        save = ready.save
+        if save is None:
+            return
+        if save.first_index <= self.saved_index:
+            because = "the leader has others in their place"
+            self._member.log.info(
+                "log_cut", first=save.first_index, last=self.saved_index, because=because, rule="Raft 5.3"
+            )
+        self.saved_index = save.first_index + len(save.entries) - 1
+        self._member.saving.save(save.number, partial(self._storage.save, self._raft.hard_state, save))
+
+    def apply(self, ready: RaftReady) -> bool:
+        """Apply committed entries to the machine, and answer the clients that wait for them."""
+        if not ready.committed:
+            return False
+        raft = self._raft
+        for index, entry in enumerate(ready.committed, ready.committed_index):
+            if entry.kind is EntryType.COMMAND:
+                self._parts.log_service.apply(index, entry.term, entry.body)
+            elif entry.kind is EntryType.MEMBERS:
+                members = raft.log.members_at(index)
+                self._member.log.info("members_changed", index=index, voters=members.voters, learners=members.learners)
+            elif entry.term == raft.term and raft.leadership is not None:  # this leader's own empty entry
+                self._member.serve()
+                self._member.log.info("serving", term=raft.term, commands=self._member.applied, rule="Raft thesis 6.4")
+        last = ready.committed_index + len(ready.committed) - 1
+        if self._explains:
+            rule = "Raft 5.3, 5.4.2: a majority has them"
+            self._member.log.info("applied", first=ready.committed_index, last=last, rule=rule)
+        self._parts.log_service.has_applied(last)
+        self._parts.snapshotter.look()
+        return True
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """The term and index of the last entry, by which logs are compared (paper 5.4.1)."""
+        return self._raft.log.last_term, self._raft.log.last_index
+
+    def can_commit_without(self, nodes: Container[str]) -> bool:
+        """Return whether a majority is left without these nodes."""
+        return not self._raft.members.refuse(lambda name: self._parts.roster.node_of(name) in nodes)
+
+
+def best_voter(member: Member[Raft], nodes: set[str]) -> str:
+    """Return the other voter with the longest log, among the `nodes` that have free space; "" if there is none."""
+    raft = member.core
+    parts = member._member_parts
+    nodes = nodes.difference(parts.disk_space.full_nodes)
+    assert raft.leadership is not None, "it leads"
+    known = raft.leadership.progress
+    able = [name for name in known if name in raft.members.voters and parts.roster.node_of(name) in nodes]
+    return max(able, key=lambda name: known[name].match_index, default="")
+
+
+async def become_only_voter(member: Member[Raft]) -> None:
+    """Append the entry that names this member as the only voter, and wait until the entry is durable."""
+    member.core.stand_alone(member.now_ns())
+    member._member_parts.core_driver.go_on()
+    await member.disk.synced()
