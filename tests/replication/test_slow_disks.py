@@ -32,6 +32,15 @@ def test_calls_go_on_when_the_disk_of_the_leader_stalls(simulated, tmp_path, kin
 
 
 @pytest.mark.parametrize("kind", KINDS)
+def test_calls_go_on_soon_after_all_disks_were_very_slow_for_a_moment(simulated, tmp_path, kind):
+    address = group(simulated, kind, tmp_path)
+    for name in NAMES:
+        simulated.do("slow_disk", name, for_s=0.5, times=1_000_000)
+
+    assert simulated.ask(address, Add(), 10.0) == 1
+
+
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.share(3)
 def test_a_leader_whose_disk_is_much_slower_than_the_others_hands_over_once(simulated, tmp_path, kind):
     address = group(simulated, kind, tmp_path)

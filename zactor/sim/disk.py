@@ -36,6 +36,9 @@ from zactor.world import (
 
 UNBOUNDED = 1 << 40
 
+OVERHANG_NS = 2 * 10**9
+"""The time by which a slow operation may outlast its fault. Without a limit, a healed disk could hang for minutes."""
+
 Key = tuple[str, str]
 """A node's folder, and the name of a file in it."""
 
@@ -235,6 +238,7 @@ class Machine(MemoryDisk):
         self.failing_syncs = 0  # the number of syncs to fail next
         self.misdirected_reads = 0
         self.slowness = 1
+        self.slow_left_ns: Callable[[], int] | None = None  # returns the time until the end of that fault
         self.stalled: list[Callable[[], None]] | None = None  # the ends of the syncs that wait, during a stall
 
     def stall(self) -> None:
@@ -294,6 +298,8 @@ class Machine(MemoryDisk):
         if self.slowness > 1:
             self._acted["slow_disk"] += 1
             span_ns *= self.slowness
+            if self.slow_left_ns is not None:
+                span_ns = min(span_ns, max(0, self.slow_left_ns()) + OVERHANG_NS)
         return span_ns
 
     def limit(self, room_bytes: int | None) -> None:

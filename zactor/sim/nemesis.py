@@ -259,6 +259,8 @@ class Nemesis:
         match fault.do:
             case "slow_disk":
                 machine.slowness = 10 * fault.times
+                end_ns = self._sim.now_ns + fault.for_ns
+                machine.slow_left_ns = lambda: end_ns - self._sim.now_ns
                 self._later(fault, self._set, machine, "slowness", 1)
             case "stall_disk":
                 machine.stall()
