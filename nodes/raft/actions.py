@@ -11,13 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Container
 from functools import partial
-
-from zactor.replication.member import Member
+from typing import TYPE_CHECKING
 
 from .core import Raft, RaftReady, RaftSettings
 from .log import RaftLog
 from .messages import EntryType
 from .storage import RaftDiskState, RaftStorage
+
+if TYPE_CHECKING:
+    from zactor.replication.member import Member
 
 
 class RaftActions:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
 
-from zactor.replication.member import Member
 from zactor.replication.regrouping import Contact, Regrouping
 
 from .core import Raft
 from .membership import BEHIND_MAX
 from .progress import Progress, ProgressState
 
+if TYPE_CHECKING:
+    from zactor.replication.member import Member
 
-class RaftRegrouping(Regrouping[Member[Raft]]):
+
+class RaftRegrouping(Regrouping["Member[Raft]"]):
     """Adds nodes as learners, and removes several nodes in one joint change."""
 
     def __init__(self, actor: Member[Raft], choose_successor: Callable[[set[str]], str]) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from zactor.errors import Refused
-from zactor.replication.member import Member
 
 from .core import Raft
 from .messages import Progressed, RaftStatus
+
+if TYPE_CHECKING:
+    from zactor.replication.member import Member
 
 
 def role_of(raft: Raft) -> str:
