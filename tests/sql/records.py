@@ -7,6 +7,8 @@ from typing import Any
 
 from zactor import Actor, Message, Refused, Table, Workflow, on
 
+__wire__ = "records"  # also where a test has copied this file
+
 
 class Colour(enum.Enum):
     RED = "red"

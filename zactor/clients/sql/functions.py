@@ -84,7 +84,8 @@ class ExactFunctions:
             return _Term(Decimal(value), _WHOLE)
         long = self._stand_ins.long_number(value)
         if long is not None:
-            return _Term(long, _DECIMAL)
+            is_big_int = long.as_tuple().exponent == 0 and int(long) not in INT64
+            return _Term(long, _WHOLE if is_big_int else _DECIMAL)
         return _Term(Decimal(repr(value)), _DECIMAL if float(f"{value:.15g}") == value else _ROUNDED)
 
     def _sort(self, value: SqlValue) -> int | None:

@@ -1,0 +1,72 @@
+"""Queries after a deploy: before, during and after `state upgrade`."""
+
+import warnings
+
+import pytest
+
+from tests.sql.records import Put
+from zactor import QueryWarning
+from zactor.entities.messages import RewriteEntities
+
+CODE = """
+class Size(enum.Enum):
+    SMALL = 1
+    LARGE = 2
+
+@dataclasses.dataclass
+class Line:
+    qty: int
+    size: Size
+
+class Box(Actor, durable=True, keyed=True):
+    def on_start(self):
+        self.name = self.key
+        self.euros = 2
+        self.line = Line(5, Size.SMALL)
+        self.rows = Table({1: Line(6, Size.LARGE)})
+        if self.key == "never":
+            self.rare = 1
+
+    @on
+    def put(self, message: Put) -> None:
+        self.name = "box"
+"""
+IMPORTS = "import dataclasses, enum\nfrom tests.sql.records import Put\nfrom zactor import Actor, Table, field, on\n"
+OUTDATED = "2 of 3 entities of t still need a default or an upgrade, and have NULL there; run: zactor state upgrade t"
+VERSION = "keyed=True):", "keyed=True, version=2):\n    def upgrade(self, version):\n        {}\n"
+
+CHANGES = {  # the edits, an expression, and its value before and after the upgrade of an entity
+    "a new attribute": ([("euros = 2", "euros = 2; self.vat = 19")], "vat", None, 19),
+    "a renamed attribute": (
+        [("self.euros", "self.price"), (VERSION[0], VERSION[1].format("self.price = self.euros; del self.euros"))],
+        "price",
+        None,
+        2,
+    ),
+    "another unit": ([(VERSION[0], VERSION[1].format("self.euros *= 100"))], "euros", None, 200),
+    "a change in place": ([(VERSION[0], VERSION[1].format("self.line.qty += 1"))], "line ->> 'qty'", None, 6),
+    "a renamed field": ([("qty: int", "n: int = field(was='qty')")], "line ->> 'n' + value ->> 'n'", 11, 11),
+    "a new field": ([("size: Size", "size: Size\n    vat: int = 7")], "line ->> 'vat' + value ->> 'vat'", None, 14),
+    "other numbers of members": ([("SMALL = 1", "SMALL = 2"), ("LARGE = 2", "LARGE = 1")], "line ->> 'size'", 2, 2),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_an_old_entity_has_the_new_value_or_null_with_a_warning(change):
+    edits, expression, before, after = CHANGES[change]
+    code = CODE
+    for old, new in edits:
+        code = code.replace(old, new)
+    sql = f"select {expression}, name, rare from t join t_rows using (key) order by key"
+    with deployed(CODE) as (stage, first):
+        for key in "abc":
+            stage.ask(f"t:{key}", Put(values={}))
+    with deployed(code, first) as (stage, _):
+        stage.ask("t:a", Put(values={}))
+        with warnings.catch_warnings(action="ignore", category=QueryWarning):
+            rows = stage.query(sql)
+        assert rows == [(value, "box", None) for value in (after, before, before)]
+        assert rows.warnings == ([OUTDATED] if before is None else [])
+
+        assert stage.ask("t#0", RewriteEntities()).rewritten == 2
+        assert stage.query(sql) == [(after, "box", None)] * 3
