@@ -13,6 +13,7 @@ from tests.sql.records import Put, Record
 from zactor.clients.sql.scanning import RunningState
 from zactor.durability.scans import pages
 from zactor.entities import scanning
+from zactor.kernel.addresses import slot_of
 
 pytestmark = pytest.mark.filterwarnings("ignore:some numbers have more than 15 digits")
 
@@ -62,7 +63,7 @@ def test_each_key_comes_once_while_leaders_fail(simulated, monkeypatch):
             sorted(lines.items()),
         )
         for sql, parameters, rows in (counts, model.question()):
-            leaders = {address: simulated.leader(address) for address in ("t#0", "t#32")}
+            leaders = {f"t#{slot_of(key) // 32 * 32}": simulated.leader(f"t:{key}") for key in lines}
             planned[:] = [fault]
             assert simulated.query(sql, parameters) == rows, (sql, parameters)
             struck += not planned

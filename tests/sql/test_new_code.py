@@ -5,6 +5,8 @@ import warnings
 import pytest
 
 from tests.sql.records import Put
+from tests.upgrades.places import Deployment
+from tests.values.samples import module
 from zactor import QueryWarning
 from zactor.entities.messages import RewriteEntities
 
@@ -52,21 +54,28 @@ CHANGES = {  # the edits, an expression, and its value before and after the upgr
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_an_old_entity_has_the_new_value_or_null_with_a_warning(change):
+def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, change):
+    def deployed(code):
+        return deployment.started({"t": module(IMPORTS + code, "things").Box})
+
+    deployment = Deployment(monkeypatch)
     edits, expression, before, after = CHANGES[change]
     code = CODE
     for old, new in edits:
         code = code.replace(old, new)
     sql = f"select {expression}, name, rare from t join t_rows using (key) order by key"
-    with deployed(CODE) as (stage, first):
+    with deployed(CODE) as stage:
         for key in "abc":
             stage.ask(f"t:{key}", Put(values={}))
-    with deployed(code, first) as (stage, _):
+    with deployed(code) as stage:
         stage.ask("t:a", Put(values={}))
         with warnings.catch_warnings(action="ignore", category=QueryWarning):
             rows = stage.query(sql)
         assert rows == [(value, "box", None) for value in (after, before, before)]
         assert rows.warnings == ([OUTDATED] if before is None else [])
 
-        assert stage.ask("t#0", RewriteEntities()).rewritten == 2
+        start = b""
+        while start := stage.ask("t#0", RewriteEntities(start=start)).start:
+            with warnings.catch_warnings(action="ignore", category=QueryWarning):
+                assert {value for value, _, _ in stage.query(sql)} <= {before, after}
         assert stage.query(sql) == [(after, "box", None)] * 3

@@ -34,3 +34,11 @@ class Device(Counter):
     @on
     def expire(self, message: Expire) -> None:
         self.erase()
+
+
+class Order(Counter):
+    def on_start(self) -> None:
+        self.total = 0
+        self.customer = ""
+        self.status = "open"
+        self.placed = None

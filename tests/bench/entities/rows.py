@@ -25,6 +25,7 @@ from typing import Any
 from tests.bench.costs import cpu_s, memory_bytes, temporary_disk
 from tests.bench.durable.rows import POSTGRES, costing, postgres
 from tests.bench.entities.actors import Add
+from tests.bench.entities.queries import query_rows
 from tests.bench.entities.runs import Work
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale, figure_of, median_us
 from tests.bench.peers import restate_server, temporal_server
@@ -497,6 +498,7 @@ GROUPS = {
     "backlog": _backlog,
     "shards": _shards,
     "purge": _purge,
+    "query": lambda stack, size: query_rows(Running(stack, "query"), size),
 }
 
 
