@@ -65,7 +65,7 @@ class ReplicaQueries:
     async def _ask_one(self, name: str, query: Message[A], timeout_s: float) -> A:
         addressed: Any = msgspec.structs.replace(query, node=name)  # type: ignore[type-var]
         try:
-            answer: A = await self._client.query(name, addressed, max(timeout_s, 0.001))
+            answer: A = await self._client.ask_kernel(name, addressed, max(timeout_s, 0.001))
         except (ActorStopped, ConnectionLost):
             self._avoided_until_s[name] = asyncio.get_running_loop().time() + AVOID_S
             raise

@@ -45,7 +45,8 @@ def client_of(running, kind=Client):
 
 @pytest.fixture(scope="module")
 def running():
-    with served(NODES, RECORDS, processes={"all": {"nodes": ["t", "tills/0", "tills/1", "jobs"]}}) as running:
+    processes = {"all": {"nodes": ["t", "tills/0", "tills/1", "jobs"]}}
+    with served(NODES, RECORDS, processes=processes, hosts={"a": {"address": "127.0.0.1"}}) as running:
         with client_of(running) as client:
             values = {
                 "a": Decimal("-1.50"),
@@ -57,7 +58,6 @@ def running():
             client.ask("t:b\x1b;=c", Put(values=dict.fromkeys(values)), PATIENCE_S)
             client.ask("tills/1", Put(values={}, lines={1: 5}), PATIENCE_S)
             client.start("jobs:1", Begin(value=3), PATIENCE_S)
-        (running.place.folder / "records.py").write_text("raise SystemExit('a query imports no code')")
         yield running
 
 
@@ -78,6 +78,16 @@ def test_each_format_has_the_same_rows(running):
         assert export.execute("select a, at, row_key from t natural join t_lines").fetchall() == [("-1.50", at, "tea")]
         assert export.execute("select * from tills_lines").fetchall() == [("1", 1, 5)]
     assert {(folder / name).stat().st_mode & 0o777 for name in ("t.csv", "all.sqlite")} == {0o600}
+
+
+def test_a_query_imports_no_code_and_the_node_still_replays(running):
+    file = running.place.folder / "records.py"
+    file.write_text("raise SystemExit('imported')")
+    done = running.place.run("zactor state query 'select message, value from jobs, tills_lines' --json")
+    file.write_text(RECORDS.read_text())
+
+    assert done == (0, '{"message":{"value":3},"value":5}\n', "")
+    running.zactor("replay tills/1")
 
 
 def test_a_save_has_the_same_tables_and_a_damaged_one_is_refused(running):

@@ -47,8 +47,7 @@ def test_each_key_comes_once_while_leaders_fail(simulated, monkeypatch):
 
     def ask_under_a_fault(self, address, title, message):
         if planned and (getattr(message, "start", b"") or getattr(message, "offset", 0)) and rng.random() < 0.6:
-            heap = simulated.sim.heap
-            heap.push(heap.now_ns + rng.randrange(500_000), planned.pop(), leaders[address])
+            simulated.sim.push(simulated.now_ns + rng.randrange(500_000), planned.pop(), leaders[address])
         return ask(self, address, title, message)
 
     monkeypatch.setattr(RunningState, "_ask", ask_under_a_fault)

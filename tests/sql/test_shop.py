@@ -31,7 +31,8 @@ PATIENCE_S = 300
 NOW = datetime.now(UTC)
 
 OPEN = "select key from orders where customer = 'customer-7' and status = 'open'"
-WEEK = "select sum(cents) as cents from orders where placed between datetime('now', '-8 days') and datetime('now', '-1 day')"
+WEEK = """select sum(cents) as cents from orders
+    where placed between datetime('now', '-8 days') and datetime('now', '-1 day')"""
 
 
 def cents_of(order):
@@ -130,7 +131,9 @@ def test_duckdb_opens_the_exports(exports, source):
     duckdb = pytest.importorskip("duckdb", reason="DuckDB is not installed: pip install duckdb")
     with duckdb.connect(config={"autoinstall_known_extensions": False}) as database:
         if source.startswith("sqlite"):
-            extension = os.environ.get("ZACTOR_TEST_DUCKDB_SQLITE") or pytest.skip("ZACTOR_TEST_DUCKDB_SQLITE is not set")
+            extension = os.environ.get("ZACTOR_TEST_DUCKDB_SQLITE") or pytest.skip(
+                "ZACTOR_TEST_DUCKDB_SQLITE is not set"
+            )
             database.load_extension(extension)
         database.execute(f"create table orders as from {source.format(exports)}")
         assert database.execute(TOTALS.format("orders") + " and placed::timestamptz < now()").fetchone() == EXPECTED

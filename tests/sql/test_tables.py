@@ -13,6 +13,9 @@ from zactor.clients.sql import engine, scanning
 from zactor.clients.sql.statement import SqlStatement, tokens_of
 from zactor.durability.scans import pages
 from zactor.entities.messages import CountShard
+from zactor.entities.rows import head_of
+from zactor.entities.store import DamagedRows
+from zactor.errors import Corrupt
 from zactor.values.secret import has_secret
 
 ENDLESS = "with recursive c(n) as (select 1 union all select n + 1 from c) "
@@ -44,6 +47,7 @@ def test_each_shape_of_a_durable_node_is_a_table(virtual, monkeypatch, kind, key
 class Counter(Actor, durable=True, keyed=True):
     left: int = 3
     url: str = "https://user:password@example.org"
+    headers: dict[str, str] = {}  # noqa: RUF012
     level = "new"
 
     def on_start(self):
@@ -59,7 +63,7 @@ class Counter(Actor, durable=True, keyed=True):
 
 
 def test_the_code_gives_columns_and_the_values_that_are_not_stored(virtual):
-    virtual.add("t", Counter, left=5, shards=1)
+    virtual.add("t", Counter, left=5, headers={"token": "x"}, shards=1)
     assert virtual.query("select * from t").columns == ["key", "shelves", "left", "level"]
     assert virtual.query("select * from t_seen") == []
 
@@ -102,6 +106,27 @@ def test_a_query_reads_only_its_tables_and_columns_and_activates_nothing(simulat
     assert [simulated.ask(shard, CountShard()).active for shard in ("t#0", "t#32")] == [0, 0]
     with pytest.raises(Failure, match=r"shard 0 of other cannot be read|other is stopped"):
         simulated.query("select count(*) from other", timeout_s=3)
+
+
+def test_a_damaged_block_or_entity_fails_the_query_by_name(virtual, monkeypatch):
+    def scan(*_):
+        raise DamagedRows("a block is damaged", b"e", b"f")
+
+    filled(virtual, n=[1])
+    shard = virtual.kernel("t").cells["t"].durable.shards[1]
+    monkeypatch.setattr(shard, "scan", scan)
+    with pytest.raises(Corrupt, match="shard 1 of t cannot be read: a block is damaged"):
+        virtual.query("select count(*) from t")
+    monkeypatch.setattr(shard, "scan", lambda _start, end, _limit: ([(head_of("ada"), b"\xc1")], end))
+    with pytest.raises(Corrupt, match="shard 1 of t cannot be read: the key 'ada'"):
+        virtual.query("select count(*) from t")
+
+
+def test_an_attribute_that_is_not_always_a_table_gets_a_warning(virtual):
+    filled(virtual, lines=[{"tea": 1}])
+
+    with pytest.warns(QueryWarning, match="lines is a Table in only some entities of t"):
+        virtual.query("select count(*) from t_lines")
 
 
 def test_a_natural_join_has_all_columns(virtual):

@@ -62,6 +62,8 @@ def test_numbers_that_share_a_float_stay_apart(virtual):
     assert repr(column(virtual, "select sum(n) from t")) == f"[{2**65}]"
     with pytest.warns(QueryWarning, match="more than 15 digits"):
         virtual.query("select a + 1 from t")
+    with pytest.warns(QueryWarning, match="more than 15 digits"):
+        assert shown(virtual, "select json_array(json_extract(j, '$')) from t where key = 2") == '[{"p":0.1}]'
 
 
 def test_a_sum_may_outgrow_its_terms(virtual):

@@ -190,7 +190,7 @@ class GatewayClient(_SidecarClient):
             return False
         return capacity.is_stuck
 
-    async def query(self, node: str, query: Message[A], timeout_s: float) -> A:
+    async def ask_kernel(self, node: str, query: Message[A], timeout_s: float) -> A:
         """Ask the kernel of a node. Raises `Failure`: `Refused` if its zactor is too old to answer."""
         process = self.book.nodes.get(node)
         if process is None:

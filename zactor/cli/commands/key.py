@@ -87,8 +87,6 @@ def new(
             f"{place.home.name} does not run, and its hosts have no fixed ports: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
         )
-    if rights.may_query:
-        raise UserError("no gateway runs SQL, so a token cannot have the right query; leave it out, or make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
     server = KeyPair.of(place.curve()).public.decode()
@@ -109,6 +107,8 @@ def _new_token(place: _Place, rights: Rights, file: Path | None) -> None:
     """Make a token, and print it or write it to a file. The topology keeps only its hash."""
     if rights.may_erase:
         raise UserError("no gateway erases, so a token cannot have the right erase; leave it out, or make a key file")
+    if rights.may_query:
+        raise UserError("no gateway runs SQL, so a token cannot have the right query; leave it out, or make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)

@@ -7,6 +7,7 @@ wait in such a file, too: a statement may fail at its last row, or have to run a
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import marshal
@@ -25,7 +26,7 @@ from zactor.clients.sql.rewriting import StatementWriter, stand_in_for
 from zactor.clients.sql.statement import SqlStatement
 from zactor.clients.sql.tables import LoadedTable
 from zactor.durability.scans.messages import ScanState
-from zactor.errors import Refused, TooLarge, UserError
+from zactor.errors import DiskFull, Refused, TooLarge, UserError
 from zactor.units import format_size
 from zactor.values.secret import is_secret
 
@@ -51,6 +52,11 @@ def temporary_database() -> sqlite3.Connection:
     database.executescript(f"pragma journal_mode = off; pragma temp_store = file; pragma cache_size = -{CACHE_KIB}")
     database.execute("begin")
     return database
+
+
+def no_space(because: object) -> DiskFull:
+    """Return the error for a temporary file that cannot be written."""
+    return DiskFull(f"the query cannot write its temporary file ({because}); free some space, or set TMPDIR")
 
 
 class QueryDatabase:
@@ -89,7 +95,8 @@ class QueryDatabase:
         """Free the memory and the files."""
         self._database.close()
         self._helper.close()
-        self._result.close()
+        with contextlib.suppress(OSError):  # of rows that nobody will read
+            self._result.close()
 
     def new_table(self, node: str, request: ScanState) -> LoadedTable:
         """Return an empty table for a scan. The statement can read it after `publish`."""
@@ -130,10 +137,13 @@ class QueryDatabase:
         for _ in range(PASSES_MAX):
             self._functions.begin_pass()
             limbs = self._functions.limbs if is_exact else ()
-            writer = StatementWriter(self._parameters, self._stand_ins, limbs, has_times=has_times)
-            sql = writer.write(self.statement.tokens)
             if is_misread or (inner and self._stand_ins.has_long):
                 self._functions.read_json_exactly(has_floats=any("float" in each.sorts for each in inner))
+            reads_json = self._functions.reads_json
+            writer = StatementWriter(
+                self._parameters, self._stand_ins, limbs, has_times=has_times, reads_json=reads_json
+            )
+            sql = writer.write(self.statement.tokens)
             try:
                 if not self._stand_ins.is_stale:
                     self._keep_rows(sql, writer.bindings, size_max)
@@ -214,6 +224,9 @@ class QueryDatabase:
                 size += len(content) + ROW_SIZE + VALUE_SIZE * len(row)
                 if size > size_max:
                     raise TooLarge(f"the result has more than {format_size(size_max)}; ask for fewer rows or columns")
+            self._result.flush()
+        except OSError as problem:
+            raise no_space(problem.strerror) from None
         finally:
             self._database.set_authorizer(None)
 

@@ -12,12 +12,12 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from functools import partial
 from typing import Protocol, TypeAlias, TypeVar
 
-from zactor.clients.sql.database import VALUE_SIZE_MAX, QueryDatabase
+from zactor.clients.sql.database import VALUE_SIZE_MAX, QueryDatabase, no_space
 from zactor.clients.sql.result import QueryParameters, QueryResult, QueryWarning
 from zactor.clients.sql.statement import SqlStatement
 from zactor.clients.sql.tables import TABLE_COLUMNS, LoadedTable
 from zactor.durability.scans.messages import ScanPage, ScanState
-from zactor.errors import AskTimeout, DiskFull, TooLarge, UserError
+from zactor.errors import AskTimeout, TooLarge, UserError
 
 A = TypeVar("A")
 
@@ -76,7 +76,12 @@ class QueryEngine:
             while (name := await in_thread(database, database.missing_table)) is not None:
                 table = await self._table_named(database, name)
                 await in_thread(database, partial(database.publish, name, table))
-            await in_thread(database, partial(database.run, size_max))
+            # The database looks at the clock only after many steps, and a step with a large value is slow.
+            alarm = asyncio.get_running_loop().call_later(self._deadline_s - time.monotonic(), database.interrupt)
+            try:
+                await in_thread(database, partial(database.run, size_max))
+            finally:
+                alarm.cancel()
             yield database
 
     async def tables(self) -> dict[str, list[str]]:
@@ -140,7 +145,7 @@ class QueryEngine:
         if time.monotonic() > database.deadline_s:
             return AskTimeout(_TIME_IS_OVER)
         if code.startswith(("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CANTOPEN")):
-            return DiskFull(f"the query cannot write its temporary file ({text}); free some space, or set TMPDIR")
+            return no_space(text)
         if code == "SQLITE_TOOBIG":
             return TooLarge(f"a value of the query has more than {VALUE_SIZE_MAX >> 20} MiB; ask for its parts")
         if text.startswith("no such column: "):

@@ -37,6 +37,7 @@ class ExactFunctions:
 
     def __init__(self, database: sqlite3.Connection, helper: sqlite3.Connection, stand_ins: StandIns) -> None:
         self.limbs = [0]
+        self.reads_json = False
         self.error: Exception | None = None
         self._needed_limbs = {0}
         self._has_floats = False  # within JSON
@@ -51,10 +52,11 @@ class ExactFunctions:
         database.create_function("$window_sum", -1, self._window_sum, deterministic=True)
 
     def read_json_exactly(self, *, has_floats: bool) -> None:
-        """Replace the functions that read a number from JSON, and would round it."""
+        """Replace `->>`, and add `$json_number` for `json_extract`: both would round a number."""
         self._has_floats = has_floats
         self._database.create_function("->>", 2, self._extracted, deterministic=True)
-        self._database.create_function("json_extract", 2, self._extracted, deterministic=True)
+        self._database.create_function("$json_number", -1, self._json_number, deterministic=True)
+        self.reads_json = True
 
     def begin_pass(self) -> None:
         """Prepare for a run of the statement, with the stand-ins and limbs that are known by now."""
@@ -113,6 +115,10 @@ class ExactFunctions:
         parts = (EXACT.scaleb(each, limb * LIMB_DIGITS) for limb, each in zip(self.limbs, sums, strict=True))
         total = functools.reduce(EXACT.add, parts).normalize(EXACT)
         return float(total) if self.lacks_limbs else self.total(Decimal(f"{total:f}"), sort)
+
+    def _json_number(self, document: SqlValue, *paths: SqlValue) -> SqlValue:
+        value = self._extracted(document, *paths) if len(paths) == 1 else None
+        return value if isinstance(value, int | float) else None
 
     def _extracted(self, document: SqlValue, path: SqlValue) -> SqlValue:
         value: SqlValue

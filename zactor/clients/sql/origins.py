@@ -31,12 +31,17 @@ class ValueOrigins:
     def __init__(self, tokens: Sequence[SqlToken], columns: Mapping[str, list[SqlColumn]], stand_ins: StandIns) -> None:
         self._stand_ins = stand_ins
         own = [column for token in tokens for column in columns.get(token.name or token.text, ())]
-        if any(token.text == "*" and token_at(tokens, index + 1).text != ")" for index, token in enumerate(tokens)):
+        if any(
+            token.text == "*" and token_at(tokens, index + 1).keyword in ("", ",", "from")
+            for index, token in enumerate(tokens)
+        ):
             own = own or [column for each in columns.values() for column in each]
         inner = [column.inner for column in own if column.inner is not None]
         self._columns = list(dict.fromkeys((*own, *inner)))
         self._places = max((column.places for column in self._columns), default=0)
         sorts = {sort for column in own for sort in column.sorts}
+        if any(token.name == "key" for token in tokens):
+            sorts.add("text")
         self._only = next(iter(sorts)) if len(sorts) == 1 and _keeps_values(tokens) else None
         self._sorts = sorts.union(*(_sorts_at(tokens, column) for column in inner))
 
@@ -47,7 +52,7 @@ class ValueOrigins:
         if isinstance(value, int):
             if abs(value) >= SHORT_INT and "decimal" in self._sorts and "wide int" not in self._sorts:
                 return Decimal(value)
-            return bool(value) if self._only == "bool" else value
+            return bool(value) if self._only == "bool" and value in (0, 1) else value
         if not isinstance(value, str) or self._only in (None, "text"):
             return value
         with contextlib.suppress(ValueError):  # the text is from a column of the same name

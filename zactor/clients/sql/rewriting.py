@@ -29,7 +29,13 @@ class StatementWriter:
     """Writes the statement for one pass, and collects its `bindings`. Without `limbs`, no number is exact."""
 
     def __init__(
-        self, parameters: Sequence[SqlValue], stand_ins: StandIns, limbs: Sequence[int], *, has_times: bool
+        self,
+        parameters: Sequence[SqlValue],
+        stand_ins: StandIns,
+        limbs: Sequence[int],
+        *,
+        has_times: bool,
+        reads_json: bool,
     ) -> None:
         self.bindings: dict[str, SqlValue] = {}
         self._numbers: dict[tuple[type, SqlValue], int] = {}
@@ -37,6 +43,7 @@ class StatementWriter:
         self._stand_ins = stand_ins
         self._limbs = limbs
         self._has_times = has_times
+        self._reads_json = reads_json
 
     def write(self, tokens: Sequence[SqlToken]) -> str:
         """Return the text for a statement, or for a part of it."""
@@ -50,6 +57,8 @@ class StatementWriter:
             index += 1
             if self._limbs and token.name == "sum" and after.text == "(" and not _is_definition(tokens, index):
                 text, index = self._sum(tokens, index)
+            elif self._reads_json and token.name == "json_extract" and after.text == "(":
+                text, index = self._json_extract(tokens, index)
             elif self._limbs and token.text == "-" and after.sort == "number" and _is_before_a_sign(before):
                 text = self._number(f"-{after.text}")
                 index += 1
@@ -113,6 +122,12 @@ class StatementWriter:
             return ",".join(map(self._bound, (value, moment, moment.removesuffix(" 00:00:00"))))
         is_date = moment == f"{value} 00:00:00"
         return f" ({self._bound(value if is_date else moment)} collate moment) "
+
+    def _json_extract(self, tokens: Sequence[SqlToken], start: int) -> tuple[str, int]:
+        """Write a call as `_sum` does. Only SQLite's own function can mark a result as JSON, so it gets all others."""
+        end = behind(tokens, start)
+        arguments = self.write(tokens[start:end])
+        return f" coalesce(`$json_number`{arguments}, json_extract{arguments})", end
 
     def _sum(self, tokens: Sequence[SqlToken], start: int) -> tuple[str, int]:
         """Return the text for a call of `sum` whose bracket is at `start`, and the index behind the call."""

@@ -31,8 +31,8 @@ RETRY_S = 0.2
 ATTEMPTS = 8
 """Attempts to fetch all pieces of a large page. A failover, or other large pages, make a node drop the pieces."""
 
-PAUSE_S_MAX = 0.05
-"""A busy process is left alone for as long as its page has taken, up to this time. So calls keep half of it."""
+PAUSE_S_MAX = 0.025
+"""A busy process is left alone for twice the time of its page, up to this time. So calls keep most of it."""
 
 read_page = msgspec.msgpack.Decoder(ScanPage).decode
 
@@ -79,7 +79,7 @@ class RunningState:
                 if not start:
                     break
                 if page.is_busy:
-                    await asyncio.sleep(min(ended_s - began_s, PAUSE_S_MAX))
+                    await asyncio.sleep(min(2 * (ended_s - began_s), PAUSE_S_MAX))
 
     async def _parts(self, node: str) -> dict[str, str]:
         """Return the addresses of a node's shards or replicas, each with its name for people."""

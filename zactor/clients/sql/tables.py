@@ -124,6 +124,8 @@ class LoadedTable:
                 yield f"{what}, and are shown as stored; before the next save, run: zactor state upgrade {node}"
             else:
                 yield f"{what}, and have NULL there; run: zactor state upgrade {node}"
+        for name in self.tables.keys() & self.attributes.keys() & {self.request.table, *self.columns}:
+            yield f"{name} is a Table in only some entities of {node}; the others have it in the column {name}"
         for field in sorted(self._unknown_fields):
             yield f"{field} is NULL in the values of {node} that were stored before that field was added"
         for name, attribute in self.named_columns().items():

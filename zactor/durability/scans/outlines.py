@@ -21,6 +21,7 @@ from zactor.actor import Actor, describe
 from zactor.durability.scans.messages import ClassOutline
 from zactor.kernel.runtime import class_of
 from zactor.table import Table
+from zactor.values.comparing import same
 from zactor.values.stored import Unkeepable, dumps
 
 _JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
@@ -48,12 +49,16 @@ class _Uses(msgspec.Struct):
 def outline_with(kind: type[Actor], given: Mapping[str, object]) -> ClassOutline:
     """Return the outline of a class whose objects get these settings."""
     outline = outline_of(kind)
+    # A list or dict from the topology is a column only once an entity has changed it: it may hold a password.
+    defaults = class_of(kind).changeable
+    configured = {name for name in defaults if name in given and not same(given[name], defaults[name])}
+    columns = tuple(name for name in outline.columns if name not in configured)
     unchanged = {}
-    for name in outline.columns:
+    for name in columns:
         if name in given or (name not in outline.started and hasattr(kind, name)):
             with contextlib.suppress(Unkeepable):  # then no state has such a value either
                 unchanged[name] = dumps(given[name] if name in given else getattr(kind, name))
-    return msgspec.structs.replace(outline, unchanged=unchanged)
+    return msgspec.structs.replace(outline, columns=columns, unchanged=unchanged)
 
 
 @functools.lru_cache(maxsize=256)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -84,8 +85,13 @@ class SavedState:
             elif name == CLASS:
                 _, of_the_shard = decode_any(value)
                 version = max(version, of_the_shard)
-        classes = _newest_classes(shared.values())
-        for batch in _batches(shard_files().read_rows(folders, stored_shards(kind), is_keyed=is_keyed, own_first=True)):
+        read_rows = partial(shard_files().read_rows, folders, stored_shards(kind), is_keyed=is_keyed, own_first=True)
+        used = set()  # a shard also keeps the shapes that no entity has any more
+        for batch in _batches(read_rows()) if len(shared) > 1 else ():
+            used |= {read_head(value).shared_id for row, value in batch if rows.is_head(row)}
+            yield ScanPage(None)  # lets the query look at its time
+        classes = _newest_classes(shared[each] for each in sorted(used or shared))
+        for batch in _batches(read_rows()):
             _, first = batch[0]
             runs = WorkflowColumns() if is_run(read_head(first).attributes) else None
             writer = PageWriter(request, None, shared.__getitem__)
