@@ -149,6 +149,7 @@ def test_on_a_nearly_full_disk_nothing_is_recorded(tmp_path: Path, monkeypatch: 
         written(tmp_path / "p.rec", 1)
 
 
+@pytest.mark.linux
 def test_a_disk_that_has_no_blocks_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_values: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -184,6 +185,7 @@ EXT4, BTRFS = 0xEF53, 0x9123683E
 
 
 @pytest.mark.parametrize("file_system", [EXT4, BTRFS])
+@pytest.mark.linux
 def test_a_page_is_made_ready_before_it_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_system: int
 ) -> None:

@@ -29,6 +29,7 @@ def order(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return seen
 
 
+@pytest.mark.linux
 def test_a_file_is_synced_before_it_has_its_name_and_the_name_after_that(tmp_path: Path, order: list[str]) -> None:
     write_whole(tmp_path / "note", b"x")
 
@@ -41,6 +42,7 @@ def test_a_file_that_need_not_last_is_not_waited_for(tmp_path: Path, order: list
     assert order == ["rename book.part book"]
 
 
+@pytest.mark.linux
 def test_each_new_folder_has_its_name_durably(tmp_path: Path, order: list[str]) -> None:
     make_folders(tmp_path / "a" / "b")
     assert order == ["sync a", f"sync {tmp_path.name}"]

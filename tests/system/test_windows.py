@@ -11,6 +11,7 @@ from tests.nodes.gateway.serving import make_certificate
 from zactor import UserError
 from zactor.clients.httpaccess import read_certificate
 from zactor.home.keyfile import KeyFile, KeyHome
+from zactor.plugins import registry
 from zactor.version import VERSION
 
 SENTENCE = "on Windows, install and run zactor inside WSL, which `wsl --install` sets up"
@@ -59,3 +60,10 @@ def test_a_certificate_and_its_private_key(tmp_path, encoding):
     read_certificate(*pems)  # OpenSSL checks that the two belong together
     with pytest.raises(UserError, match=r"tls\.key, .*tls\.pem: "):
         read_certificate(*reversed(pems))
+
+
+def test_a_source_in_utf_16_gets_its_fix(tmp_path):
+    save(tmp_path / "wide.py", "class Wide: ...\n", "utf-16-le")
+
+    with pytest.raises(UserError, match="save it as UTF-8"):
+        registry.find("./wide.py:Wide", tmp_path)

@@ -74,6 +74,7 @@ def test_the_model_and_the_mistakes_are_those_of_an_import_here() -> None:
     ],
 )
 @pytest.mark.usefixtures("folder")
+@pytest.mark.linux
 def test_an_import_that_ends_its_process_is_a_message(at_import: str, text: str) -> None:
     with pytest.raises(UserError, match=text):
         load_file(topology_with(at_import))

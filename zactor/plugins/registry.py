@@ -558,6 +558,8 @@ def _guarded(what: str, folder: Path | None, run: Callable[[], T]) -> T:
     except (Exception, SystemExit) as error:
         text = error.msg if isinstance(error, SyntaxError) else str(error)
         place = place_of(error, folder)
+        if "cannot contain null bytes" in text:  # Windows PowerShell writes UTF-16, which Python does not read
+            text += "; if the file is UTF-16, save it as UTF-8"
         import_failed(text)
         raise UserError(f"{what}: {place}{type(error).__name__}: {text}") from error
 

@@ -21,11 +21,22 @@ app = typer.Typer()
 
 BASH = """\
 _zactor() {
-    local IFS=$'\\n'
-    COMPREPLY=($(ZACTOR_COMPLETE=1 "$1" ${COMP_WORDS[@]:1:COMP_CWORD-1} "${COMP_WORDS[COMP_CWORD]}" 2>/dev/null))
-    [[ ${COMPREPLY[0]} == *[=:] ]] && compopt -o nospace 2>/dev/null
+    local word=${COMP_WORDS[COMP_CWORD]} found line
+    found=$(ZACTOR_COMPLETE=1 "$1" "${COMP_WORDS[@]:1:COMP_CWORD-1}" "$word" 2>/dev/null)
+    COMPREPLY=()
+    [[ -n $found ]] || return 0
+    while IFS= read -r line; do
+        if ((BASH_VERSINFO[0] < 4)); then  # as on macOS: `--flag=value` is one word, and there is no compopt
+            line=${line:${#word}-${#2}}
+            [[ $line == *[=:] ]] || line="$line "
+        elif [[ $line == *[=:] ]]; then
+            compopt -o nospace
+        fi
+        COMPREPLY+=("$line")
+    done <<<"$found"
 }
 complete -o default -F _zactor zactor bin/zactor
+((BASH_VERSINFO[0] > 3)) || complete -o default -o nospace -F _zactor zactor bin/zactor
 """
 
 ZSH = """\
