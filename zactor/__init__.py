@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.attempts import Attempt
+    from zactor.durability.feeds.messages import Missed, Reset, WrongOffset
     from zactor.durability.idempotency import AnswerErased, IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.outcomes import NotStorable
     from zactor.durability.session import Session
@@ -99,6 +100,7 @@ moved.lend_names(
         "zactor.jobs.limit": "Limit",
         "zactor.durability.session": "Session",
         "zactor.durability.attempts": "Attempt",
+        "zactor.durability.feeds.messages": "Missed Reset WrongOffset",
         "zactor.durability.outcomes": "NotStorable",
         "zactor.workflows.messages": (
             "CancelRun GetResult GetStatus RunCancelled RunEnded RunNotReplayable RunParked RunStatus start_of"
@@ -182,6 +184,7 @@ __all__ = [
     "LocalAddress",
     "MachineName",
     "Message",
+    "Missed",
     "Nanoseconds",
     "Need",
     "NeverAnswered",
@@ -203,6 +206,7 @@ __all__ = [
     "Refs",
     "Refused",
     "Replicated",
+    "Reset",
     "RunCancelled",
     "RunEnded",
     "RunNotReplayable",
@@ -227,6 +231,7 @@ __all__ = [
     "WorkerLost",
     "Workflow",
     "Workload",
+    "WrongOffset",
     "Zone",
     "clear_setback",
     "field",

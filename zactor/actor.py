@@ -122,7 +122,7 @@ def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[Any]) -
     return True
 
 
-_DURABLE_OPTIONS = {"version", "snapshot_bytes", "keyed"}
+_DURABLE_OPTIONS = {"version", "snapshot_bytes", "keyed", "feed_items"}
 
 
 def _bases_after_actor(kind: type) -> tuple[type, ...]:
@@ -386,6 +386,7 @@ class Actor:
 
     if typing.TYPE_CHECKING:
         publish: signatures.PublishMethod | Any
+        emit: signatures.EmitMethod | Any
         count: signatures.CountMethod | Any
         observe: signatures.ObserveMethod | Any
         every: signatures.EveryMethod | Any
@@ -537,6 +538,20 @@ class Actor:
             With the setting `thread_pool_size`, a generator that blocks uses the actor's own threads.
             """
             return self._cell.kernel.streams.iterate(self._cell, source, values, named)
+
+        def emit(self, item: object) -> None:
+            """Add an item to the feed of this run, entity or durable actor: `self.emit(Progress(done=3))`.
+
+            The item is stored with this turn, exactly once; `Client.follow` reads it. A feed keeps its last 10,000
+            items, and at most 8 MiB. The option `feed_items=` of the class sets another count, up to 100,000.
+
+            Raises:
+                NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
+                TypeError: The actor is not durable.
+            """
+            if self._durability is None:
+                raise TypeError(f"{type(self).__name__} has no feed: write durable=True at its class, or use a topic")
+            self._durability.emit(self, item)
 
         def count(self, name: str, by: float = 1) -> None:
             """Add to a counter of this node, for `top` and `/metrics`."""

@@ -37,7 +37,19 @@ WITH_ENVELOPE = 4
 RENAMED_HOOKS = {"check_config": "misplaced", "disk_bytes": "room_on_disk"}
 """Class methods that a kind may define, with their names in 0.1.0."""
 
-COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "step", "stream", *RENAMED_HOOKS)
+COMMON_NAMES = (
+    "count",
+    "emit",
+    "every",
+    "forward",
+    "iterate",
+    "map",
+    "observe",
+    "publish",
+    "step",
+    "stream",
+    *RENAMED_HOOKS,
+)
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
 _BASES = ("zactor.actor", "zactor.workflows.workflow")

@@ -360,6 +360,17 @@ class InterruptibleCalls(Protocol):
 
 
 @runtime_checkable
+class StepItems(Protocol):
+    """A part of each world that runs steps: the way of their items to a feed."""
+
+    has_threads: bool
+    """Whether the kernel goes on while the function of a step blocks."""
+
+    def report(self, deliver: Callable[[list[bytes]], None], item: bytes) -> None:
+        """Take an item in any thread. Deliver it between two turns, in order, and before its step completes."""
+
+
+@runtime_checkable
 class Replaying(Protocol):
     """An optional part of a world: it repeats a recording."""
 

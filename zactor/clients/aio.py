@@ -14,7 +14,7 @@ import threading
 import time
 import weakref
 from collections import Counter, deque
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Literal, Self, TypeVar, overload
 
@@ -22,6 +22,7 @@ from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RoutedAskFuture, RunConnection, SessionAskFuture, SharedAskFuture
 from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of, without_key
 from zactor.clients.erasure import Erasure
+from zactor.clients.feeds import FeedCursor, FeedPolls, async_items
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.sql.result import QueryParameters, QueryResult
 from zactor.clients.streams import AsyncStream
@@ -115,6 +116,7 @@ class AsyncClient(AsyncRunCalls):
         self._lost: Counter[str] = Counter()  # the tells to entities that earlier runs have not confirmed
         self._held: list[RoutedAskFuture] = []  # asks of entities that wait for the next run
         self._looked_ns = 0
+        self._polls = FeedPolls()
         self._new_book = asyncio.Event()  # wakes its waiters at each new book
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
         self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
@@ -426,6 +428,12 @@ class AsyncClient(AsyncRunCalls):
         subscription._join(joined.kernel)
         self._subscriptions.add(subscription)
         return subscription
+
+    def follow(
+        self, feed: str | Ref[Any], *, after: int | None = None, timeout_s: TimeSpan | None = None
+    ) -> AsyncGenerator[tuple[int, Any]]:
+        """Read a feed, as `Client.follow` does: `async for offset, item in client.follow("chats:17")`."""
+        return async_items(FeedCursor(self, feed, after, timeout_s))
 
     async def keys(
         self, node: str, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import os
 from collections import deque
@@ -29,6 +30,7 @@ from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.blocking_map import blocking_map
 from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
 from zactor.clients.erasure import Erasure
+from zactor.clients.feeds import FeedCursor, blocking_items
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.sql.result import QueryParameters, QueryResult
 from zactor.clients.streams import AsyncStream, BlockingStream
@@ -305,6 +307,31 @@ class Client(RunCalls):
             return subscription
 
         return Subscription(self._wait, self._wait(subscribe), timeout_s)
+
+    def follow(
+        self, feed: str | Ref[Any], *, after: int | None = None, timeout_s: TimeSpan | None = None
+    ) -> Iterator[tuple[int, Any]]:
+        """Read the feed of a run, an entity or a durable actor: `for offset, item in client.follow("chats:17")`.
+
+        You get each committed item once and in order, through kills and moves. An item may be a `Reset` or a `Missed`.
+        An object whose class this program cannot import comes as a dict. The loop ends when the run is done. The feed
+        of an entity or an actor has no end, and an entity that is not stored yet is waited for.
+
+        Args:
+            after: The offset of the last item that you have. None begins at the oldest item that is kept. So does 0,
+                but with a `Missed` first if the feed has dropped any. Offsets grow, with gaps.
+            timeout_s: The longest wait for the next item. None also waits as long as the node is away.
+
+        Raises:
+            Refused: After the last item, the error of `result`. `NoSuchEntity` also means an erasure or a new run.
+            WrongOffset: The feed has no offset `after`, or a restore has undone items that you have read.
+            AskTimeout: No item came within `timeout_s`.
+            ConnectionLost: The topology was stopped. Go on with `after` when it runs again.
+            Forbidden: The client's key does not have the right `watch`.
+            UserError: The address has no feed, or `after` is no whole number from 0 on.
+        """
+        cursor = FeedCursor(self._client, feed, after, timeout_s)
+        return blocking_items(functools.partial(self._wait, cursor.next_page))
 
     def keys(self, node: str, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0) -> Iterator[str]:
         """Return the keys of the stored entities of a node, sorted: `for key in client.keys("carts", prefix="a")`.

@@ -13,17 +13,23 @@ import inspect
 import threading
 import time
 import typing
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
+from zactor.durability.feeds.emitter import Emitter, NoWait, replaced
+from zactor.durability.feeds.messages import stored_item
 from zactor.errors import Cancelled
 from zactor.units import TimeSpan, to_seconds
+from zactor.values.stored import loads
 
 KEY_PARAMETER = "idempotency_key"
 
 BY_NAME = 1 << 30
 """The position of a keyword-only parameter."""
+
+_first_emit = threading.Lock()
+"""Gives an attempt only one emitter, also if several threads of the step emit."""
 
 
 class Attempt:
@@ -37,7 +43,10 @@ class Attempt:
     A test calls such a function with `Attempt()`.
     """
 
-    __slots__ = ("_event", "_inline_thread", "_is_cancelled", "_is_stopping", "_key", "_listeners", "_number")
+    __slots__ = (
+        "_emitted", "_emitter", "_event", "_inline_thread", "_is_cancelled", "_is_over", "_is_stopping", "_key",
+        "_listeners", "_new_emitter", "_number",
+    )  # fmt: skip
 
     def __init__(
         self, number: int = 1, key: str = "", *, is_cancelled: bool = False, is_stopping: bool = False
@@ -49,6 +58,10 @@ class Attempt:
         self._event = threading.Event()
         self._listeners: list[Callable[[], Any]] = []
         self._inline_thread = 0  # the runner's thread, in which a stage calls the function
+        self._is_over = False
+        self._new_emitter: Callable[[int], Emitter] | None = None  # set by a runner; most attempts never emit
+        self._emitter: Emitter | None = None
+        self._emitted: list[Any] = []
         if is_cancelled or is_stopping:
             self._interrupt(is_cancelled=is_cancelled, is_stopping=is_stopping)
 
@@ -77,6 +90,35 @@ class Attempt:
     def is_stopping(self) -> bool:
         """Whether the node stops or hands over. The attempt has the node's `stop_timeout` to end."""
         return self._is_stopping
+
+    def emit(self, item: object) -> Awaitable[None]:
+        """Add an item to the feed of the step's owner: `attempt.emit(Token(text="Hel"))`.
+
+        Readers get the item as soon as it is committed. If this attempt gives no result, a `Reset` takes its items
+        back, unless the run was cancelled. A thread waits here while 1 MiB or 2,048 items are not committed. In an
+        `async def`, write `await attempt.emit(item)` to wait in the same way.
+
+        Raises:
+            NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
+            Cancelled: The attempt is over, and another one may have replaced it. Do not catch the exception.
+            Overloaded: An `async def` that does not await this call is 128 MiB or 260,000 items ahead of the disk.
+        """
+        body = stored_item(item)
+        if self._is_over:
+            raise replaced()
+        if self._new_emitter is None:
+            self._emitted.append(loads(body))
+            return NoWait()
+        if self._emitter is None:
+            with _first_emit:
+                self._emitter = self._emitter or self._new_emitter(self._inline_thread)
+        self._emitter.emit(body)
+        return self._emitter
+
+    @property
+    def emitted(self) -> list[Any]:
+        """The items of an `Attempt()` that a test has made. Those of a real step are only in the feed."""
+        return self._emitted
 
     def check(self) -> None:
         """Give up if the step is cancelled or the node stops.

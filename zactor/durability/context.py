@@ -14,17 +14,21 @@ from __future__ import annotations
 import random
 import traceback
 from collections.abc import Callable
-from typing import Any, Protocol, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias
 
 from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.durability.attributes import Attributes
 from zactor.durability.durable_asks import DurableAsk, serve_ask
 from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
+from zactor.durability.feeds.feed import Feed
+from zactor.durability.feeds.fitting import has_current_items
+from zactor.durability.feeds.messages import FeedOwner, ReadFeed, stored_item
+from zactor.durability.feeds.writing import append_items, fit_feed
 from zactor.durability.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.step_jobs import step_options
 from zactor.durability.step_runner import StepRunner
-from zactor.durability.steps import begin_step
+from zactor.durability.steps import STEPS, begin_step
 from zactor.durability.strikes import CRASH_MARKER, MarkerFile
 from zactor.durability.timers import Timers
 from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, UserError
@@ -39,6 +43,9 @@ from zactor.message import Envelope, Message, Ref, detached
 from zactor.topics import Topic
 from zactor.values.codec import PLAIN
 from zactor.values.text import readable
+
+if TYPE_CHECKING:
+    from zactor.durability.shell import DurableShell
 
 FAILURE_LENGTH_MAX = 10_000
 
@@ -74,6 +81,8 @@ class DurableContext:
     common: Entries
     timers: Timers
     delivery: Outboxes
+    shell: DurableShell
+    feed: Feed | None = None  # once it was used: see `feeds.writing.feed_of`
     asker: DurableAsk | None = None  # while the ask of a workflow is handled
     is_asked = False
     may_refuse = False  # the current message can come again, so the outbox of a keyed node may refuse it
@@ -121,6 +130,28 @@ class DurableContext:
     def _add_parked(self, kept: Kept, because: str) -> None:
         raise NotImplementedError
 
+    # --- for the feed
+    @property
+    def is_open(self) -> bool:
+        """Whether the object is there, so that the entries fit the present classes."""
+        return self._actor is not None
+
+    def save(self) -> None:
+        """Have entries written that were changed between two transactions."""
+        self.must_write = True
+
+    def has_step(self, key: str) -> bool:
+        """Return whether the step with an idempotency key may still give its result."""
+        return key in getattr(self._actor, STEPS, ())
+
+    def erased_offset(self) -> int:
+        """Return an offset above those of all erased feeds that had this address."""
+        return 0
+
+    def feed_owner(self, _read: ReadFeed, /) -> FeedOwner:
+        """Describe the object for a reader of its feed. Raises a `Failure` if the reader's feed is gone."""
+        return FeedOwner()
+
     # --- starts
     def _create(self, attributes: Attributes, source: Entries) -> None:
         attributes.reset(self._about.defaults)
@@ -141,6 +172,8 @@ class DurableContext:
             raise UserError(f"the state is that of a {name}; for {own_name} to take it, give it version={version + 1}")
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
         self._forget_transaction()
+        if not has_current_items(source):
+            fit_feed(self, source, version)
         if version == own_version or not hasattr(self._actor, "upgrade"):
             attributes.load(source)
         else:
@@ -310,6 +343,10 @@ class DurableContext:
         self.common.message(message)
         self._effects.append((self.hold, (self._publish, topic.name, detached(message))))
 
+    def emit(self, item: object) -> None:
+        """Queue an item for the feed. Encode the item now, while an error can still undo the handler."""
+        self._effects.append((append_items, (self, (stored_item(item),))))
+
     def call_outside(
         self, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, *options: Any
     ) -> str:
@@ -334,7 +371,7 @@ class DurableContext:
             self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
 
 
-OUTSIDE_OF_A_TRANSACTION = "a durable actor sends, sets timers and draws only in its handlers and in on_start"
+OUTSIDE_OF_A_TRANSACTION = "a durable actor sends, emits, sets timers and draws only in its handlers and in on_start"
 
 
 def lose(cell: Cell, reason: str, target: str, message: Message[Any]) -> None:

@@ -39,7 +39,9 @@ LAYOUT = "l"  # with the kind of a message; or with the mark of its shapes, see 
 SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1.0 takes it for a layout
 DELETED = LAYOUT + "$deleted"  # the defaults that a handler has deleted; older versions keep it as a layout
 RUN_SHAPES = LAYOUT + "$run"  # of the classes in the values of a run, see `zactor.workflows.run_values`
-OWN = CLASS + ATTRIBUTES + ROW + RNG + TIMER + LAYOUT
+FEED = "F"  # alone, or with a further letter: see `feeds/feed.py`; older versions keep a capital letter unread
+FEED_SHAPES = LAYOUT + "$feed"  # of the classes in the items of the feed
+OWN = CLASS + ATTRIBUTES + ROW + RNG + TIMER + LAYOUT + FEED
 """The sorts of entries in an export. All other sorts concern the exchange with peers, and never go back in time."""
 
 EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages again

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from crc32c import crc32c
 
-from zactor.durability.entries import ATTRIBUTES, CLASS, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries, Kept
+from zactor.durability.entries import ATTRIBUTES, CLASS, FEED, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries, Kept
 from zactor.durability.messages import PutCopy
 from zactor.durability.opening import rows_by_table
 from zactor.durability.timers import Timer
@@ -24,8 +24,9 @@ from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
-FORMAT = 3
+FORMAT = 4
 """The newest format. Format 2 has longer timers, and more forms of objects. Format 3 has timers with a `Cron`.
+Format 4 has a feed.
 
 An export gets the lowest format that suffices, so older versions refuse only an export that they would misread.
 """
@@ -55,6 +56,7 @@ _TYPES: dict[str, Any] = {
     TIMER: _Timer,
     LAYOUT: bytes,
     NUMBER: int,
+    FEED: bytes | tuple[int, bytes],
 }
 _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _TYPES.items()}
 
@@ -65,6 +67,8 @@ def _entry(name: str, content: msgspec.Raw) -> Any:
 
 
 def _format_of(entries: Entries) -> int:
+    if FEED in entries.values:
+        return 4
     timers = [_Timer(*entry) for _, entry in entries.of(TIMER)]
     if any(timer.line for timer in timers):
         return 3
@@ -72,7 +76,7 @@ def _format_of(entries: Entries) -> int:
 
 
 def write_copy(entries: Entries) -> bytes:
-    """Return an export of attributes, tables, timers and rng."""
+    """Return an export of attributes, tables, timers, feed and rng."""
     values = entries.values
     number = _format_of(entries)
     exported = {name: values[name] for name in sorted(values) if name[0] in OWN or name == NUMBER + TIMER}

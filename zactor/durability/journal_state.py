@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.durability.commits import RECORDS_MAX
 from zactor.durability.delivery import KnownReceivers
 from zactor.durability.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes, Entries
+from zactor.durability.feeds.writing import take_batch
 from zactor.durability.kept_values import KeptValue
 from zactor.durability.outbox import Outbox, Outgoing
 from zactor.durability.parked import ParkedMessages
@@ -22,6 +23,7 @@ from zactor.durability.scans.outlines import outline_with
 from zactor.durability.scans.pages import page_of_actor
 from zactor.durability.shell import DurableShell
 from zactor.durability.state_store import DurableRequest
+from zactor.durability.step_jobs import StepJob
 from zactor.durability.store import DurableStore
 from zactor.durability.strikes import STRIKES_MAX, StrikeCounter, Suspect
 from zactor.kernel.addresses import channel_of
@@ -82,6 +84,10 @@ class JournalState:
     def serve(self, request: DurableRequest) -> Any:
         """Answer the message of a tool. Raises a `Failure`."""
         return self.shell.operating.serve(request)
+
+    def take_items(self, job: StepJob, bodies: list[bytes]) -> None:
+        """Store the items that an attempt has emitted."""
+        take_batch(self._actor, job, bodies)
 
     # --- commits
     def keep(self) -> None:

@@ -15,8 +15,22 @@ from zactor.context import Later
 from zactor.durability.attributes import Attributes
 from zactor.durability.context import DurableContext, NoRoom, Outcome, refusal_of_an_export
 from zactor.durability.durable_asks import DurableAsk
-from zactor.durability.entries import CLASS, DELETED, EPOCH, LAYOUT, NUMBER, OUTGOING, OWN, RNG, SHAPES, Entries, Kept
+from zactor.durability.entries import (
+    CLASS,
+    DELETED,
+    EPOCH,
+    FEED_SHAPES,
+    LAYOUT,
+    NUMBER,
+    OUTGOING,
+    OWN,
+    RNG,
+    SHAPES,
+    Entries,
+    Kept,
+)
 from zactor.durability.export import write_copy
+from zactor.durability.feeds.writing import feed_of, follow_on
 from zactor.durability.journal_state import JournalState
 from zactor.durability.kept_values import KeptCheck, changed_marks, kept_in, shapes_in
 from zactor.durability.messages import Due
@@ -111,10 +125,13 @@ class JournaledActor(DurableContext):
             raise refusal_of_an_export(error) from None
         finally:
             self.timers.source = entries
-        for name in [name for name in entries.values if name == DELETED or (name[0] in OWN and name[0] != LAYOUT)]:
-            entries.drop(name)
+        floor = feed_of(self).floor
+        for name in list(entries.values):
+            if name in (DELETED, FEED_SHAPES) or (name[0] in OWN and name[0] != LAYOUT):
+                entries.drop(name)
         for name, value in export.values.items():
             entries.put(name, value)
+        follow_on(self, floor)
         attributes.entries = entries
         self._attributes = attributes
         self.must_write = True
@@ -252,7 +269,8 @@ class JournaledActor(DurableContext):
     def checkpoint(self) -> Any:
         """Return the state of actor and shell, for a recording. No turn may be waiting for the disk."""
         shell = self.shell
-        if len(self.entries.values) > CHECKPOINT_ENTRIES_MAX:
+        feed = feed_of(self)
+        if len(self.entries.values) - (feed.last + 1 - feed.first) > CHECKPOINT_ENTRIES_MAX:
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
         acknowledged = shell.continuity.acknowledged
@@ -266,15 +284,17 @@ class JournaledActor(DurableContext):
             self.state.noted,
             shell.receiving.publications.before,
             {counter.removeprefix(NUMBER + OUTGOING): number for counter, number in acknowledged.items()},
+            shell.feed_writer,
         )
         return given, encode(content)
 
     def from_checkpoint(self, content: bytes) -> None:
-        """Go on from the second part of a `checkpoint`. One of zactor 0.1.0 lacks the last two values."""
+        """Go on from the second part of a `checkpoint`. One of an older zactor lacks the last values."""
         values, changes, durable, plain, tokens, exports, noted, *newer = decode_any(content)
         published = newer.pop(0) if newer else {}
         acknowledged = newer.pop(0) if newer else {}
         shell = self.shell
+        shell.feed_writer = newer.pop(0) if newer else 0
         self._use(values)
         self._attributes.reset({})
         self._attributes.note_defaults()

@@ -21,11 +21,14 @@ import msgspec
 
 from zactor.actor import SYNC, Actor, Handler, describe
 from zactor.durability.durable_asks import AskProbe, DurableAsk
+from zactor.durability.feeds.feed import ITEMS, ITEMS_MAX
+from zactor.durability.feeds.messages import ReadFeed
 from zactor.durability.journaled import JournaledActor
 from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, ReadKept, WentBack
 from zactor.durability.permits.messages import PermitsWait, StepDueByPermit
 from zactor.durability.permits.process import permits_wait
 from zactor.durability.scans.messages import ScanState
+from zactor.durability.shell import HELD
 from zactor.durability.step_jobs import StepEnded, StepsInterrupted
 from zactor.durability.steps import StepDue, step_due, step_ended, step_permitted, steps_interrupted
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
@@ -66,11 +69,12 @@ _OWN["supervision"] = "undoes a handler that fails and goes on; remove this attr
 class Durable:
     """Facts about a durable class. `handlers` are the user's functions, without the shell."""
 
-    def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int, is_keyed: bool = False) -> None:
+    def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int, is_keyed: bool, feed_items: int) -> None:
         self._kind = kind
         self.version = version
         self.snapshot_bytes = snapshot_bytes
         self.is_keyed = is_keyed
+        self.feed_items = feed_items
         self.handlers = kind._handlers
 
     def prepare(self, cell: Cell) -> None:
@@ -87,6 +91,13 @@ class Durable:
         from zactor.entities.runtime import EntityRuntime
 
         return EntityRuntime(cell, actor)
+
+    def emit(self, actor: Actor, item: object) -> None:
+        """Do `Actor.emit`, for the `self` of a run or of a handler."""
+        if hasattr(self._kind, "_declare_handlers"):
+            actor._execution.emit(item)  # type: ignore[attr-defined]
+        else:
+            runtime_of(actor._cell).transaction().emit(item)
 
     @functools.cached_property
     def changeable(self) -> dict[str, Any]:
@@ -190,6 +201,9 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     for name, value, least in (("version", version, 1), ("snapshot_bytes", snapshot_bytes, SNAPSHOT_BYTES_MIN)):
         if value.__class__ is not int or not least <= value < 1 << 63:
             raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number from {least} on")
+    feed_items = options.get("feed_items", getattr(kind._durability, "feed_items", ITEMS))
+    if feed_items.__class__ is not int or not 1 <= feed_items <= ITEMS_MAX:
+        raise TypeError(f"{kind.__name__} has feed_items={feed_items!r}; expected a number from 1 to {ITEMS_MAX:,}")
     is_keyed = options.get("keyed", getattr(kind._durability, "is_keyed", False))
     if is_keyed.__class__ is not bool:
         raise TypeError(f"{kind.__name__} has keyed={is_keyed!r}; expected True or False")
@@ -203,7 +217,7 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
         elif getattr(kind._durability, "is_keyed", False):
             raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
     kind._handlers = _STEPS_AND_ASKS | kind._handlers
-    kind._durability = Durable(kind, version, snapshot_bytes, is_keyed)
+    kind._durability = Durable(kind, version, snapshot_bytes, is_keyed, feed_items)
     for name, value in _CONTEXT.items():
         if inspect.getattr_static(kind, name) is vars(Actor)[name]:
             setattr(kind, name, value)
@@ -240,6 +254,15 @@ def _serve(actor: Actor, message: Message[Any]) -> Any:
     return runtime_of(actor._cell).receive(None, message)
 
 
+def _read_feed(actor: Actor, message: ReadFeed) -> object:
+    runtime = runtime_of(actor._cell)
+    if not isinstance(runtime, JournaledActor):
+        return runtime.receive(None, message)
+    if (ask := actor._cell.kernel.current.ask) is not None:
+        runtime.shell.feed_readers().read(runtime, ask, message)
+    return HELD
+
+
 def _ignore(_actor: Actor, _message: Message[Any]) -> None:
     """Do nothing: only a workflow waits for others."""
 
@@ -247,6 +270,7 @@ def _ignore(_actor: Actor, _message: Message[Any]) -> None:
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
 _BUILT_IN[ScanState] = Handler(_serve, SYNC, ScanState, decoder(ScanState), False)
+_BUILT_IN[ReadFeed] = Handler(_read_feed, SYNC, ReadFeed, decoder(ReadFeed), False)
 _BUILT_IN[PermitsWait] = Handler(permits_wait, SYNC, PermitsWait, decoder(PermitsWait), False)
 
 _FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableAsk: _ignore, AskProbe: _ignore}

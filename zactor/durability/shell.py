@@ -22,6 +22,7 @@ from zactor.durability.context import DurableContext, NoRoom, lose
 from zactor.durability.continuity import Continuity
 from zactor.durability.delivery import Delivery, KnownReceivers
 from zactor.durability.entries import Entries, Kept, name_of
+from zactor.durability.feeds.readers import FeedReaders
 from zactor.durability.operating import Operating
 from zactor.durability.parked import PARKED_MAX, ParkedMessages
 from zactor.durability.receiving import Receiving
@@ -46,8 +47,8 @@ class DurableShell:
     """
 
     __slots__ = (
-        "_kernel", "cell", "commits", "continuity", "delivery", "entries", "is_closed", "must_write",
-        "operating", "parked", "receiving", "steps", "store",
+        "_kernel", "cell", "commits", "continuity", "delivery", "entries", "feed_writer", "is_closed", "must_write",
+        "operating", "parked", "readers", "receiving", "steps", "store",
     )  # fmt: skip
 
     parked: ParkedMessages
@@ -65,6 +66,8 @@ class DurableShell:
         self.delivery = Delivery(self, receivers)
         self.operating = Operating(self)
         self.steps: StepRunner | None = None
+        self.readers: FeedReaders | None = None
+        self.feed_writer = 0  # marks this start or term in feeds, from its first item on: see `feeds/offsets.py`
 
     def open(self, parked: ParkedMessages) -> None:
         """Begin to take messages. The store has filled the entries."""
@@ -84,12 +87,20 @@ class DurableShell:
                 run_for(mail, lose, self.cell, "stopped", *values)
         if self.steps is not None:
             self.steps.close()
+        if self.readers is not None:
+            self.readers.give_back(error())
 
     def step_runner(self) -> StepRunner:
         """Return the runner of the calls of the outside world."""
         if self.steps is None:
-            self.steps = StepRunner(self.cell, self.hold)
+            self.steps = StepRunner(self.cell, self.hold, self.store.take_items)
         return self.steps
+
+    def feed_readers(self) -> FeedReaders:
+        """Return the readers of the feeds. Most shells never have any."""
+        if self.readers is None:
+            self.readers = FeedReaders(self)
+        return self.readers
 
     def park(self, key: str, kept: Kept, sender: str, error: Failure | None) -> Failure:
         """Park a failed message, and return the error for the asker. No `error`: the message kills the process."""
@@ -115,6 +126,8 @@ class DurableShell:
     def end_turn(self) -> None:
         """Hand the record of this turn to the store, and send the committed messages of the outboxes."""
         publications = self.receiving.publications
+        if self.readers is not None and self.readers.due:
+            self.readers.answer_due()
         if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
             self.must_write = False
             if publications.changes:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from zactor.durability.kept_values import KeptValue
     from zactor.durability.outbox import OutboxLog
     from zactor.durability.scans.messages import ScanState
+    from zactor.durability.step_jobs import StepJob
 
 
 class DurableRequest(msgspec.Struct):
@@ -64,6 +65,9 @@ class StateStore(Protocol):
 
     def page(self, request: ScanState) -> list[bytes]:
         """Return the pieces of a page for a SQL query. Raises as `activate` does."""
+
+    def take_items(self, job: StepJob, bodies: list[bytes]) -> None:
+        """Store the items that an attempt has emitted, before any message that is posted later."""
 
     # --- commits
     def keep(self) -> None:

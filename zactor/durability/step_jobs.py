@@ -11,6 +11,7 @@ import msgspec
 
 from zactor.backoff import Backoff
 from zactor.durability.attempts import Attempt
+from zactor.durability.feeds.recorded_batches import RecordedBatches
 from zactor.durability.stored_errors import error_text
 from zactor.jobs.limit import StepLimit
 from zactor.kernel.cell import Mail, Wait
@@ -122,3 +123,5 @@ class StepJob(msgspec.Struct, eq=False):
     deadline_ns: int = 0
     signals: Attempt | None = None
     ended: Message[None] | None = None
+    batches: RecordedBatches | None = None
+    has_emitted: bool = False  # the feed has items of this attempt

@@ -22,6 +22,8 @@ import msgspec
 from zactor.durability.attempt_hooks import HookedFunction, hooks_of
 from zactor.durability.attempts import KEY_PARAMETER, Attempt, traits_of, with_attempt
 from zactor.durability.draining import steps_of
+from zactor.durability.feeds.emitter import Emitter
+from zactor.durability.feeds.recorded_batches import RecordedBatches
 from zactor.durability.library_errors import read_body
 from zactor.durability.lost_steps import HELD, SuspectSteps
 from zactor.durability.outcomes import stored_value
@@ -39,7 +41,7 @@ from zactor.kernel.formats.wire import IsDurable
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import Tap
 from zactor.message import Message, Ref
-from zactor.world import Call, InThread, Threads
+from zactor.world import Call, InThread, StepItems, Threads
 
 RUNNING_MAX = 256
 """Attempts without a limit that one actor or shard runs at once. Further attempts wait before their timeout begins."""
@@ -59,10 +61,13 @@ class StepsLeft(ZactorError):
 class StepRunner:
     """The attempts whose ends no owner has taken yet, by idempotency key. `hold` waits for the commit."""
 
-    def __init__(self, cell: Cell, hold: Callable[..., None]) -> None:
+    def __init__(
+        self, cell: Cell, hold: Callable[..., None], take_items: Callable[[StepJob, list[bytes]], None]
+    ) -> None:
         self._cell = cell
         self._kernel: RuntimeKernel = cell.kernel
         self._hold = hold
+        self._take_items = take_items
         self._jobs: dict[str, StepJob] = {}
         self._running: dict[StepJob, None] = {}
         self._limited_count = 0  # among `_running`; their limits bound these attempts, and not `RUNNING_MAX`
@@ -123,6 +128,8 @@ class StepRunner:
         job = self._jobs.pop(key, None)
         if job is not None:
             self.gate.keep_place(job.owner, key)
+            if job.batches is not None:
+                job.batches.close()
             if job in self._running:
                 self._remove_running(job)
             if job.wait is not None and job.wait.id in self._kernel.pending:
@@ -214,6 +221,39 @@ class StepRunner:
             _interrupt(job, is_stopping=True)
             self._stop(job, None)
 
+    # --- items for the feed
+    def job_of(self, key: str) -> StepJob | None:
+        """Return the present attempt of a step."""
+        return self._jobs.get(key)
+
+    def emitting_jobs(self, owner: str) -> list[StepJob]:
+        """Return the attempts of an owner that have items in its feed."""
+        return [job for job in self._jobs.values() if job.has_emitted and job.owner == owner]
+
+    def replace(self, job: StepJob) -> None:
+        """End an attempt whose items the feed cannot take. If the step is still wanted, its watchdog repeats it."""
+        if self._jobs.get(job.key) is job:
+            _interrupt(job, is_cancelled=True)
+            self._uncommitted.discard(job.key)
+            self._drop(job)
+
+    def _new_emitter(self, job: StepJob, loop_thread: int) -> Emitter:
+        """Return the emitter of an attempt, in the thread of its first `emit`."""
+        world = self._kernel.world
+        assert isinstance(world, StepItems), "the world runs steps"
+        return Emitter(world, functools.partial(self._emitted, job), loop_thread)
+
+    def _emitted(self, job: StepJob, bodies: list[bytes]) -> None:
+        """Take a batch from the world, between two turns."""
+        if job.wait is None or _has_ended(job):  # a timeout or a stop has ended the attempt
+            return
+        if job.batches is not None:
+            job.batches.add(bodies)
+        elif not job.is_alone:
+            self._take_items(job, bodies)
+        elif job.signals is not None and job.signals._emitter is not None:  # the feed was erased with its entity
+            job.signals._emitter.release(bodies)
+
     # --- a stop or a handover
     @property
     def is_busy(self) -> bool:
@@ -269,6 +309,7 @@ class StepRunner:
         traits = traits_of(job.function)
         if traits.attempt_position is not None:
             job.signals = Attempt(job.attempt, job.key)
+            job.signals._new_emitter = functools.partial(self._new_emitter, job)
             values, named = with_attempt(traits, values, named, job.signals)
         if traits.key_position is not None and KEY_PARAMETER not in named and len(values) <= traits.key_position:
             named = named | {KEY_PARAMETER: job.key}
@@ -280,6 +321,8 @@ class StepRunner:
         )
         wait.mail = job.mail
         wait.notify = functools.partial(self._returned, job)
+        if job.signals is not None and self._cell.sharding is None:
+            job.batches = RecordedBatches(wait, functools.partial(self._take_items, job))
         if kernel.tap is not None:
             kernel.tap.operation(self._cell, wait.id, wait.operation)
         self._running[job] = None
@@ -336,6 +379,9 @@ class StepRunner:
             self._look_at(job.deadline_ns)
 
     def _returned(self, job: StepJob, wait: Wait) -> None:
+        if job.batches is not None:
+            job.batches.close()
+            job.batches = None
         if job not in self._running:
             return
         if isinstance(wait.error, StepsLeft):
@@ -374,6 +420,10 @@ class StepRunner:
 
     def _note_end(self, job: StepJob, message: Message[None]) -> None:
         job.ended = message
+        if job.signals is not None:
+            job.signals._is_over = True
+            if job.signals._emitter is not None:
+                job.signals._emitter.close()
         job.wait = job.gated_call = job.function = job.signals = None
         job.values = ()
         job.named = {}
@@ -384,6 +434,10 @@ class StepRunner:
             self._begin(self._waiting.popleft())
 
     def _stop(self, job: StepJob, error: Exception | None) -> None:
+        if job.signals is not None:
+            job.signals._is_over = True
+            if job.signals._emitter is not None:
+                job.signals._emitter.close()
         if job.wait is not None and job.wait.id in self._kernel.pending:
             if job.gated_call is not None:
                 self.gate.node.left_calls[job.gated_call.id] = job.name

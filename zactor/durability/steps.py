@@ -24,7 +24,8 @@ import msgspec
 from zactor.actor import Actor, Handler, describe
 from zactor.backoff import Backoff
 from zactor.clocks.hlc import WALL_MASK
-from zactor.durability.entries import TIMER, Entries
+from zactor.durability.entries import FEED, TIMER, Entries
+from zactor.durability.feeds.writing import before_attempt, keep_items, take_back
 from zactor.durability.kept_shapes import KeptType, kept_type
 from zactor.durability.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.durability.outcomes import stored_value
@@ -133,6 +134,7 @@ def step_due(actor: Actor, message: StepDue) -> None:
         losses = 0
     if losses == KILLS:
         del vars(actor)[STEPS][message.key]
+        _end_items(context, message.key, has_result=False)
         _park(context, message.step, message.key, row, killer_text(message.step))
         return
     if losses:
@@ -181,6 +183,7 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
     context.timers.cancel(row["timer"])
     options = StepOptions(*row["options"])
     if message.has_failed and not message.is_final and message.attempt <= options.retries:
+        _end_items(context, key, has_result=False)
         row["attempt"] += 1
         row["timer"] = context.timers.after(options.pause_after(message.attempt), StepDue(step=message.step, key=key))
         return
@@ -195,10 +198,17 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
             context.timers.after(0, _filled(handler.message, fields, RESULT, loads(message.body)))
         except (TypeError, ValueError, Failure) as problem:
             because = f"NotStorable: the result of the step {message.step} cannot be stored: {problem}"
+    _end_items(context, key, has_result=not because)
     if because and handler is not None and ERROR in getattr(handler.message, "__struct_fields__", ()):
         context.timers.after(0, _filled(handler.message, fields, ERROR, because))
     elif because:
         _park(context, message.step, key, row, f"the step {message.step} has failed: {because}")
+
+
+def _end_items(context: DurableContext, key: str, *, has_result: bool) -> None:
+    """Keep or take back the items that an attempt has emitted."""
+    if FEED in context.entries.values:
+        context.effect(keep_items if has_result else take_back, context, key)
 
 
 def steps_interrupted(actor: Actor, message: StepsInterrupted) -> None:
@@ -286,6 +296,8 @@ def _attempt(context: DurableContext, key: str, row: StepRow, span_ns: int, sinc
     if row.get(LOSSES) != HELD:
         job = job_of(context.cell, context.name, context.post, key, row)
         job.since_ns = since_ns
+        if FEED in context.entries.values:
+            context.effect(before_attempt, context, key)
         context.effect(context.step_runner().add, job)
 
 

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from zactor.actor import Handler
 from zactor.durability.attributes import Attributes
 from zactor.durability.context import DurableContext, Outcome, refusal_of_an_export
-from zactor.durability.entries import ATTRIBUTES, CLASS, NUMBER, RNG, TIMER, Entries, Kept
+from zactor.durability.entries import ATTRIBUTES, CLASS, FEED, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.durability.export import write_copy
+from zactor.durability.feeds.messages import FeedOwner, ReadFeed
+from zactor.durability.feeds.writing import feed_of, follow_on
 from zactor.durability.large_attributes import WATCHED_SIZE
 from zactor.durability.step_jobs import StepJob
 from zactor.durability.step_runner import StepRunner
@@ -145,7 +147,7 @@ class Entity(DurableContext):
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
         "_counters", "_first", "_head", "_is_erasing", "_sender", "_shared", "_tap",
-        "key", "may_refuse", "memory", "place", "record", "segment", "shard", "size", "slot",
+        "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot",
     )  # fmt: skip
 
     entries: EntityEntries
@@ -155,6 +157,7 @@ class Entity(DurableContext):
     def __init__(self, shard: Shard, key: str, found: list[tuple[bytes, bytes]]) -> None:
         super().__init__(shard.cell)
         self.shard = shard
+        self.shell = shard.shell
         self.key = key
         self.slot = slot_of(key)
         self._head = rows.head_of(key)
@@ -293,6 +296,7 @@ class Entity(DurableContext):
         self._first = None
         self.segment = -1
         if self.entries.before:
+            self.feed = None
             self.entries.roll_back()
 
     def _close_memory(self) -> None:
@@ -324,6 +328,8 @@ class Entity(DurableContext):
         """Replace attributes and timers from an export, or else change nothing and raise `Refused`."""
         self.close()
         export.values.pop(RNG, None)
+        floor = feed_of(self).floor or self.erased_offset()
+        has_feed = FEED in self.entries.values or FEED in export.values
         last = max(export.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
         for name in list(self.entries.values):
             self.entries.drop(name)
@@ -337,6 +343,8 @@ class Entity(DurableContext):
         except FAILURES as error:
             self.close()
             raise refusal_of_an_export(error) from None
+        if has_feed:
+            follow_on(self, floor)
         self._finish()
 
     # --- transactions
@@ -380,8 +388,10 @@ class Entity(DurableContext):
         return self.shard.shell.step_runner()
 
     def wake_askers(self) -> None:
-        """Handle the asks again that this entity has answered by `NotYet`."""
+        """Handle the asks again that this entity has answered by `NotYet`, and those of its feed's readers."""
         self.shard.askers.wake(self.key)
+        if self.shell.readers is not None:
+            self.shell.readers.wake(self)
 
     def note_waiting(self, *, is_waiting: bool) -> None:
         """Note whether this run is unfinished, for the shard's count. A failed transaction drops the note."""
@@ -435,7 +445,7 @@ class Entity(DurableContext):
             if self.timers.changes:
                 size += sum(map(_size_of, self.timers.changes.values()))
             size_max = runtime.entity_size_max or ENTITY_SIZE_MAX
-            if size > size_max and size > self.size:
+            if size > size_max and size > self.size and (size := size - self.feed_size()) > size_max:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
                 most = f"an entity may have {size_max >> 20} MiB"
@@ -489,6 +499,30 @@ class Entity(DurableContext):
         if runner is not None:
             for step_key in runner.keys_of(self.name):
                 self.hold(runner.withdraw, step_key)
+
+    # --- for the feed
+    def has_step(self, key: str) -> bool:
+        """Return whether the step with an idempotency key may still give its result."""
+        kind: Any = self.cell.kind
+        return bool(kind._has_step(self, key)) if self.shard.runtime.has_runs else super().has_step(key)
+
+    def erased_offset(self) -> int:
+        """Return the highest offset of the erased feeds in the entity's slot."""
+        return int(self.common.values.get(f"{rows.ERASED_OFFSET}{self.slot:02}", 0))
+
+    def feed_owner(self, read: ReadFeed, /) -> FeedOwner:
+        """Describe the entity for a reader of its feed. Raises `NoSuchEntity`."""
+        kind: Any = self.cell.kind
+        if self.shard.runtime.has_runs:
+            owner: FeedOwner = kind._feed_owner(self, read.run)
+            return owner
+        if read.after and not self._shared:
+            raise NoSuchEntity(f"nothing is stored for {self.name}, so its feed has no offset {read.after}")
+        return FeedOwner()
+
+    def feed_size(self) -> int:
+        """Return the part of `size` that the feed has. A feed has its own bounds."""
+        return sum(_size_of(value) for _, value in self.entries.of(FEED))
 
     # --- the rows
     def save(self) -> None:
@@ -566,6 +600,8 @@ class Entity(DurableContext):
         if self.must_write:
             shard.shell.must_write = True
         self._cancel_steps()
+        if self.is_stored and (FEED in self.entries.values or self.shell.readers is not None):
+            shard.feeds.erasing(self)
         self.close()
         if self.is_stored:
             for name, value in self.entries.values.items():
@@ -582,6 +618,7 @@ class Entity(DurableContext):
         self.grow(-self.size)
         self.wake_askers()
         self.entries = EntityEntries({})
+        self.feed = None
         self._shared = ""
         self._counters = []
 

@@ -13,7 +13,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zactor.durability.context import Outcome
-from zactor.durability.entries import ATTRIBUTES, RNG, ROW
+from zactor.durability.entries import ATTRIBUTES, FEED, RNG, ROW
+from zactor.durability.feeds.writing import append_items
 from zactor.durability.step_jobs import StepJob
 from zactor.durability.timers import CANCELLED
 from zactor.entities import rows
@@ -49,6 +50,7 @@ RUN_STATE = "run 2"
 """The kind of the deed with the state of a run. Version 0.2.0 wrote other rows, and left the kind empty."""
 
 _STATE = ATTRIBUTES + ROW
+_UNRECORDED = rows.IS_SHARED + FEED  # shared entries are recorded once, and no handler reads a feed
 
 DeedFields: TypeAlias = tuple[str, str, str, object]
 """A `Deed` as a plain tuple. Each handler has deeds, and a named tuple would cost a Python call for each."""
@@ -117,6 +119,10 @@ class EntityTap:
                 job = values[0]
                 if not job.target:
                     self.add("step", job.key, job.name, digest_of((job.attempt, job.values, job.named)))
+            elif function is append_items:
+                _, bodies = values
+                for body in bodies:
+                    self.add("emit", "", "", body)
             elif function == entity.delivery.add:
                 address, (kind, body), _ = values
                 self.add("tell", address, kind, body)
@@ -172,11 +178,12 @@ class EntityRecorder(EntityTap):
         if is_new or entity.segment != recorder.segment:
             goes_on = not is_new and entity.segment >= 0
             entity.segment = recorder.segment
-            if recorder.has_room_for(entity.size):
+            size = entity.size - entity.feed_size() if FEED in entity.entries.values else entity.size
+            if recorder.has_room_for(size):
                 self._write_state(entity, (is_new, goes_on))
             elif not goes_on:
                 hint = "a ring has little room for entities above 4 KiB, and `record: full` keeps 16 MiB"
-                self._write_opened(entity, (is_new, False), "", unkept(ValueError(f"{entity.size:,} bytes; {hint}")))
+                self._write_opened(entity, (is_new, False), "", unkept(ValueError(f"{size:,} bytes; {hint}")))
             self.deeds = [] if is_new else None
         return True
 
@@ -196,7 +203,7 @@ class EntityRecorder(EntityTap):
         if shared and shared not in self._shared:
             self._shared.add(shared)
             recorder.write((INPUT, runtime.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
-        own = {name: value for name, value in values.items() if name[0] not in rows.IS_SHARED}
+        own = {name: value for name, value in values.items() if name[0] not in _UNRECORDED}
         self._write_opened(entity, how, shared, own)
 
     def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: object) -> None:

@@ -28,6 +28,7 @@ from zactor.debug.shown import code_of, kind_of, same_value, text_of
 from zactor.durability.delivery import KnownReceivers
 from zactor.durability.durable_asks import DurableAsk
 from zactor.durability.entries import ATTRIBUTES, RNG, ROW, TIMER
+from zactor.durability.feeds.messages import FeedItem
 from zactor.durability.outbox import is_too_much
 from zactor.entities.entity import Entity
 from zactor.entities.recorded import RUN_STATE, EntityTap, is_run
@@ -370,6 +371,9 @@ class EntityReplay(EntityTap):
             return f"log {(to, kind)}" if error is None else f"{kind}: {error}"
         if what == "state" and is_replayed:
             return f"state, digest {body:08x}: {', '.join(self._state().splitlines())}"
+        if what == "emit" and body.__class__ is bytes:
+            item = FeedItem(0, "item", body)
+            return f"emit {item.class_name()} {text_of(item.plain())}"
         if body.__class__ is bytes:
             content = text_of(_opaque(deed), self._type_of(deed))
         else:
@@ -429,4 +433,5 @@ def _name_of(deed: Deed) -> str:
     wire = deed.wire.removeprefix(BUILT_IN)
     names = {"tell": f"{wire} to {to}", "publish": f"{wire} on {to}", "timer": f"the timer {wire}"}
     names |= {"step": f"the step {kind}", "log": "a log event", "state": "its state", "answer": "its answer"}
+    names["emit"] = "an item of its feed"
     return names.get(what, "its outcome" if what == "error" else "what it does")

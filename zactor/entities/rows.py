@@ -3,7 +3,7 @@
 | row key | value |
 | --- | --- |
 | `e` KEY | the head of an entity: the id of the shared entries, the attributes, the counters |
-| `e` KEY NAME | another entry of that entity: a row of a table, a timer |
+| `e` KEY NAME | another entry of that entity: a row of a table, a timer, an item of its feed |
 | `o` SLOT CHANNEL NUMBER | a message that its receiver has not acknowledged |
 | `s` NAME | an entry of the shard itself; all of these are in memory |
 | `t` DUE KEY NUMBER | the root id of a timer, sorted by due time |
@@ -56,12 +56,15 @@ WAITING = "W"  # with a slot: the number of its runs of workflows that have not 
 CHANNEL = "O"  # with a slot and a receiver: the epoch, and the number of the last message
 PARKED_COUNT = "X"  # with a slot
 ERASED_STEP = "Z"  # with a slot and the idempotency key of a step that goes on after the erasure of its entity
+ERASED_OFFSET = "G"  # with a slot: the highest offset in the feeds of its erased entities
 ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was erased: when that key expires
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
 
-_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER
+_OF_A_SLOT = (
+    RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET
+)
 _SLOT_BYTE = 1  # in the row key of a message in an outbox
 
 IN_THE_HEAD = ATTRIBUTES + NUMBER

@@ -20,6 +20,7 @@ from zactor.context import Later
 from zactor.durability.context import OUTSIDE_OF_A_TRANSACTION
 from zactor.durability.draining import GetStepsState, steps_of
 from zactor.durability.entries import CLASS, Entries
+from zactor.durability.feeds.fitting import has_current_items
 from zactor.durability.large_attributes import LargeAttributes
 from zactor.durability.permits.process import limit_counts, limit_warnings
 from zactor.durability.shell import HELD
@@ -323,7 +324,9 @@ class EntityRuntime:
         if shared not in self._is_current:
             shapes = entries.shapes()
             is_own = tuple(entries.values[CLASS]) == (self.cell.kind.__name__, self.version)
-            self._is_current[shared] = is_own and shapes is not None and are_current(shapes)
+            self._is_current[shared] = (
+                is_own and shapes is not None and are_current(shapes) and has_current_items(entries)
+            )
         return self._is_current[shared]
 
     def shard_of(self, key: str) -> int:

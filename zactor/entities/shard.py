@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.durability.commits import RECORDS_MAX, CommitQueue, PendingTurn
 from zactor.durability.entries import CLASS, RNG, Changes, Entries
+from zactor.durability.feeds.messages import ReadFeed
 from zactor.durability.kept_values import KeptValue
 from zactor.durability.parked import ParkedMessages
 from zactor.durability.shell import DurableShell
@@ -31,6 +32,7 @@ from zactor.entities.common import SharedEntries, SlotCounter
 from zactor.entities.entity import Entity
 from zactor.entities.erased_steps import ErasedSteps
 from zactor.entities.erasures import ShardErasures
+from zactor.entities.feeds import BatchRequest, ShardFeeds
 from zactor.entities.keyless import KeylessStart
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
@@ -106,6 +108,8 @@ class Shard:
         self.askers: WaitingAskers = WaitingAskers(self)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.page = ShardScans(self).pieces
+        self.feeds: ShardFeeds = ShardFeeds(self)
+        self.take_items = self.feeds.queue
         self.may_try = runtime.strikes.may_try
         self.is_running: bool = True
         self.is_loaded: bool = False
@@ -245,6 +249,9 @@ class Shard:
         return True
 
     def _posted(self, request: DurableRequest) -> None:
+        if request.__class__ is BatchRequest:
+            self.feeds.store(request)
+            return
         try:
             entity = self.entity(request.key)
         except Corrupt:
@@ -259,7 +266,10 @@ class Shard:
             entity.save()
 
     def _ask_for_result(self, request: DurableRequest) -> None:
-        """Handle an ask that was answered by `NotYet` before. Such an ask changes nothing, and so needs no session."""
+        """Handle a read of a feed, or an ask that got `NotYet` before. Neither changes anything, or needs a session."""
+        if isinstance(request.message, ReadFeed):
+            self.feeds.read(request, request.message)
+            return
         ask = request.mail.ask
         assert ask is not None, "it came from a router"
         value, _, error = self.shell.receiving.run(request, request.key, ask.id, is_asked=True)

@@ -31,6 +31,9 @@ SENT = "$sent"  # a tell in a session
 INSPECTED = "$inspected"  # a question of a tool
 WAITING = "$waiting"  # an ask that got `NotYet`, and comes again outside of the session, for the shard to hold
 
+READ_FEED = f"{BUILT_IN}ReadFeed"
+"""The wire name of the only message that is `WAITING` from its first attempt on."""
+
 ROUTED = (ASKED, REPEATED, SENT, INSPECTED, WAITING)
 """The sorts of a router's messages to a shard, besides `TOLD`.
 

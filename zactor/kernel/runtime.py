@@ -23,6 +23,7 @@ class DurableClass(Protocol):
 
     version: int
     snapshot_bytes: int
+    feed_items: int
     is_keyed: bool
     handlers: dict[type, Handler]
 
@@ -33,6 +34,9 @@ class DurableClass(Protocol):
     @property
     def defaults(self) -> dict[str, Any]:
         """The tables and containers of the class body, of which each object gets its own."""
+
+    def emit(self, actor: Actor, item: object) -> None:
+        """Do `Actor.emit`."""
 
     def prepare(self, cell: Cell) -> None:
         """Give a new cell the handlers that its topology needs. Raises `UserError`."""

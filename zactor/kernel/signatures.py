@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 
         def __call__(self, name: str, by: float = 1) -> None: ...
 
+    class EmitMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.emit`."""
+
+        def __call__(self, item: object) -> None: ...
+
     class EveryMethod(Any):  # type: ignore[misc]
         """The signature of `Actor.every`."""
 

@@ -14,6 +14,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias
 
+from zactor.live.step_items import ItemBatches
 from zactor.world import Call, CallCancelled, Given, InThread, Iterate, Threads, as_result
 
 Outcome: TypeAlias = tuple[Any, BaseException | None]
@@ -43,6 +44,7 @@ class LibraryCalls:
         self.on_thread_freed: Callable[[], None] = lambda: None
         """Called when a shared thread has returned from a call that was given up."""
         self._is_closed = False
+        self.items = ItemBatches(self._loop)
 
     def begin(self, token: int, operation: Call | InThread, context: Context) -> None:
         """Start a call in a context."""
@@ -123,6 +125,8 @@ class LibraryCalls:
         """Complete a call. With a `context`, a coroutine that it has returned is awaited first."""
         if self._futures.pop(token, None) is None:
             return
+        if self.items.waiting:
+            self.items.deliver()
         value, error = (None, CallCancelled("the coroutine was cancelled")) if future.cancelled() else future.result()
         if context is not None and inspect.iscoroutine(value):
             self.begin(token, Call(Given(value), ()), context)

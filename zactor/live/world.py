@@ -82,6 +82,8 @@ class LiveWorld:
         self.book_readers: set[asyncio.Event] = set()  # the same; each is set by a new book
         self._timer: asyncio.TimerHandle | None = None
         self._calls = LibraryCalls(self._call_done)
+        self.report = self._calls.items.report
+        self.has_threads = True
         self._operations: set[int] = set()
         self._lines = None if log is None else Lines(log)
         self.thread = threading.get_ident()

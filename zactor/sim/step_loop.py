@@ -14,7 +14,7 @@ from contextvars import Context
 from types import FrameType
 from typing import Any
 
-from zactor.sim.escapes import escape
+from zactor.sim.escapes import escape, sleeps_s
 from zactor.workflows.loop.driven import DrivenLoop
 from zactor.workflows.loop.frames import PRIMITIVE_MODULES, as_coroutine
 from zactor.workflows.loop.tasks import LoopFuture, LoopTask, LoopTimer
@@ -35,6 +35,7 @@ class StepLoop(DrivenLoop):
         self._plan = plan
         self._complete = complete
         self._steps: dict[int, LoopTask] = {}  # by the tokens of their operations
+        self._batches: dict[tuple[int, Callable[[list[bytes]], None]], list[bytes]] = {}  # by time and receiver
 
     def __del__(self) -> None:
         self.unload()
@@ -51,6 +52,18 @@ class StepLoop(DrivenLoop):
         """Cancel the coroutine of an operation, if that is a step of this loop."""
         if token in self._steps:
             self._steps[token].cancel()
+
+    def report(self, deliver: Callable[[list[bytes]], None], item: bytes) -> None:
+        """Do a `StepItems.report`. A function for a thread runs at once, so its item comes after the time it slept."""
+        at_ns = self._now_ns() + int(sum(sleeps_s) * 1e9)
+        if (at_ns, deliver) not in self._batches:
+            self._plan(at_ns, functools.partial(self._deliver, at_ns, deliver))
+        self._batches.setdefault((at_ns, deliver), []).append(item)
+
+    def _deliver(self, at_ns: int, deliver: Callable[[list[bytes]], None]) -> None:
+        items = self._batches.pop((at_ns, deliver))
+        if not self.is_unloaded:
+            deliver(items)
 
     def _end(self, token: int, value: Any, error: BaseException | None) -> None:
         del self._steps[token]

@@ -177,6 +177,8 @@ class VirtualWorld:
         self._alarm = 0
         self._cancelled: set[int] = set()
         self.steps = StepLoop(self.now_ns, self._push, self._complete)
+        self.report = self.steps.report
+        self.has_threads = False
 
     def now_ns(self) -> int:
         return self.virtual.now_ns

@@ -197,6 +197,8 @@ class ProcessWorld:
         self._alarm = self._alarm_ns = 0
         self._cancelled: set[int] = set()
         self.steps = StepLoop(lambda: sim.now_ns, self._plan_for_steps, self._complete_call)
+        self.report = self.steps.report
+        self.has_threads = False
         self.send = partial(sim.network.send, self)
         self._queues: dict[str, deque[tuple[int, Operation]]] = {}  # by folder: operations that run one after another
         self.kernel = Kernel(

@@ -89,6 +89,12 @@ class ClientCalls(RunCalls):
         """Report when a node goes `Down` and is `Up` again, as `Client.watch` does."""
         return self._as_client().watch(name_of(node), timeout_s)
 
+    def follow(
+        self, feed: Addressee, *, after: int | None = None, timeout_s: TimeSpan | None = None
+    ) -> Iterator[tuple[int, Any]]:
+        """Read a feed, as `Client.follow` does. Time passes while the test waits for an item."""
+        return self._as_client().follow(name_of(feed), after=after, timeout_s=timeout_s)
+
     def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
         """Erase entities or runs, as `Client.erase` does."""
         return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)

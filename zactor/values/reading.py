@@ -165,7 +165,11 @@ class ValueReader:
             return extension(code, content, self._extension)
         if code == DECLARED:
             return self.of_stored(bytes(content))
-        return stored.loads(bytes(content), unchanged, make=self._object_or_fields)
+        return self.loose(bytes(content))
+
+    def loose(self, content: bytes) -> Any:
+        """Do `of_stored` where any value may stand: an object of an unknown class becomes its fields."""
+        return stored.loads(content, unchanged, make=self._object_or_fields)
 
     def of_stored(self, content: bytes) -> Any:
         """Decode a value in the form of `stored.py`. Raises ValueError."""

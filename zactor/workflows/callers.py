@@ -30,6 +30,7 @@ from zactor.workflows.history import (
     PARKED,
     REFUSED,
     RUNNING,
+    RunHeader,
     last_turn,
     stored,
 )
@@ -56,7 +57,7 @@ def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
     header = run.header
     name = run.context.name
     asker = run.context.asker
-    mark = header.started_ns % RUN_MARK_MAX + 1  # not the nonce, which `continue_as_new` changes
+    mark = mark_of(header)
     awaited_mark = run_mark_in(chain_of(run.context.cell.kernel.current.ask))
     if awaited_mark not in (0, mark):
         raise NoSuchEntity(f"a new run of {name} has replaced the run that this call waited for, and its result")
@@ -67,9 +68,19 @@ def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
         _add_asker(name, run.table(ASKERS), asker, asked)
         probe(run, ((asker.asker, asker.key),))
     elif header.status == PARKED:
-        at = f" at {header.place}" if header.place else ""
-        raise RunParked(f"{name} is parked{at}, see `zactor lost`: {header.error}")
+        raise parked_error(name, header)
     raise NotYet(f"{name} has not ended", str(mark))
+
+
+def mark_of(header: RunHeader) -> int:
+    """Return the number that tells the runs of a key apart. The nonce would change with `continue_as_new`."""
+    return header.started_ns % RUN_MARK_MAX + 1
+
+
+def parked_error(address: str, header: RunHeader) -> RunParked:
+    """Return the error for those who wait for a parked run."""
+    at = f" at {header.place}" if header.place else ""
+    return RunParked(f"{address} is parked{at}, see `zactor lost`: {header.error}")
 
 
 def probe(run: RunState, path: AskPath) -> None:

@@ -19,6 +19,8 @@ from typing import Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.durable_asks import failure_of, wrapped
+from zactor.durability.entries import FEED
+from zactor.durability.feeds.writing import append_items, close_attempts, keep_items, take_back
 from zactor.durability.lost_steps import EXCUSED
 from zactor.durability.outcomes import stored_value
 from zactor.durability.permits.messages import StepDueByPermit
@@ -71,6 +73,7 @@ from zactor.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
 from zactor.workflows.queued_steps import unqueue_all, unqueue_step
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
+from zactor.workflows.run_feed import end_attempt
 from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
 
@@ -85,6 +88,9 @@ SHORT_TURNS = 32
 
 One that keeps getting signals stays there when more than so many wait.
 """
+
+SHORT_ENTRIES = 256
+"""A run whose feed gives it more entries stays in memory, too."""
 
 _NEVER = 1 << 63
 
@@ -234,6 +240,8 @@ class RunDriver:
         runner = run.context.step_runner()
         for key, attempt in attempts.items():
             runner.forget(key, attempt)  # as an effect it would store an entity that was erased
+            if FEED in run.context.entries.values and run.header.status == RUNNING and not run.header.is_cancelled:
+                run.context.effect(take_back, run.context, key)
         if run.header.status == RUNNING:
             run.attributes.setdefault(LOSSES, {}).update(dict.fromkeys(attempts, EXCUSED))
             run.unload()  # the replay makes the arguments again that they have used up
@@ -384,6 +392,11 @@ class RunDriver:
             log_commit(run, execution, turn)
         if execution.loop.warnings:
             log_warnings(run, execution)
+        if FEED in run.context.entries.values and arrived is not None and isinstance(arrived.arrival, StepArrival):
+            end_attempt(run, arrived.arrival.message)
+        if execution.emitted:
+            run.context.effect(append_items, run.context, execution.emitted)
+            execution.emitted = None
         if execution.outputs:
             self._effects.send(execution, encoded)
         if execution.abandoned:
@@ -429,6 +442,8 @@ class RunDriver:
         run.set_alarm(alarm_ns)
         is_long = not alarm_ns or alarm_ns > run.now_ns + WATCHDOG_NS_MIN
         is_short = execution.turns + len(execution.keyed) <= SHORT_TURNS
+        if FEED in run.context.entries.values and len(run.context.entries.values) > SHORT_ENTRIES:
+            return
         if is_long and is_short and len(execution.keyed) == len(run.attributes.get(QUEUED, ())):
             run.context.release()
 
@@ -438,6 +453,8 @@ class RunDriver:
         header = run.header
         run.unload()
         unqueue_all(run)
+        if FEED in run.context.entries.values:
+            run.context.effect(close_attempts, run.context, keep_items if header.is_cancelled else take_back)
         if isinstance(error, ContinueAsNew):
             run.renew()
             if has_got_cancel:

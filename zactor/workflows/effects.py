@@ -12,6 +12,8 @@ from typing import Any
 import msgspec
 
 from zactor.durability.durable_asks import DurableAsk, WrappedValue
+from zactor.durability.entries import FEED
+from zactor.durability.feeds.writing import before_attempt
 from zactor.durability.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.step_jobs import StepJob
@@ -68,6 +70,8 @@ class RunEffects(msgspec.Struct):
             limit=step.details.limit,
             since_ns=since_ns,
         )
+        if FEED in context.entries.values:
+            context.effect(before_attempt, context, step.key)
         context.effect(context.step_runner().add, job)
 
     def attempt_again(self, step: CommandPromise) -> None:

@@ -19,6 +19,7 @@ from itertools import zip_longest
 from threading import get_ident
 from typing import Any
 
+from zactor.durability.feeds.messages import stored_item
 from zactor.durability.stored_errors import error_from
 from zactor.errors import Refused
 from zactor.kernel import events
@@ -113,6 +114,7 @@ class Execution:
         "calls",
         "caught",
         "cleanups",
+        "emitted",
         "exits",
         "failed",
         "has_ended",
@@ -173,6 +175,7 @@ class Execution:
         self.receiving: dict[CommandPromise, None] = {}
         self.in_flight: dict[CommandPromise, None] = {}  # steps and asks that a crash could lose
         self.outputs: list[CommandPromise] = []
+        self.emitted: list[bytes] | None = None  # the items of this turn, if it is live
         self.abandoned: list[CommandPromise] = []  # steps, in this turn
         # Steps and asks that have failed, each with the index of the turn that has its error:
         self.failed: dict[CommandPromise, int] = {}
@@ -476,6 +479,17 @@ class Execution:
         if sort not in (SLEEP, RECEIVE):
             self.outputs.append(promise)
         return promise
+
+    def emit(self, item: object) -> None:
+        """Add an item to a live turn. A replay only encodes the item, since the code may have caught that error."""
+        if self.is_closed and self.is_silent:
+            return
+        if self.loop.thread != get_ident():
+            raise RuntimeError("a workflow uses self.emit only in its `run`; in a step, write attempt.emit(item)")
+        body = stored_item(item)
+        if self.is_live:
+            self.emitted = self.emitted or []
+            self.emitted.append(body)
 
     def _keep_span(self, command: RunCommand, recorded: RunCommand) -> None:
         """Keep the recorded length of a time. Under another Python, a new length may mean that two tasks swapped."""

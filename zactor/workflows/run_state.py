@@ -12,6 +12,8 @@ from typing import Any
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.context import NoRoom
+from zactor.durability.entries import FEED
+from zactor.durability.feeds.writing import begin_anew
 from zactor.durability.stored_errors import error_text
 from zactor.entities.messages import NoSuchEntity
 from zactor.kernel import events
@@ -102,6 +104,10 @@ class RunState:
         """Make room for the next run of this key. Raises `NoRoom` while workflows still wait for the old result."""
         if ASKERS in self.attributes:
             raise NoRoom(f"the last run of {self.context.name} still gives its result to workflows; try again")
+        if (readers := self.context.shell.readers) is not None:  # the old run may have ended in this very turn
+            readers.answer_now(self.context.name)
+        if FEED in self.context.entries.values:
+            self.context.effect(begin_anew, self.context)
         self.unload()
         self.set_alarm(0)
         for name in (SIGNALS, ARRIVALS, LOSSES):

@@ -184,7 +184,9 @@ class _ReadOnlyExecution:
 
     def __getattr__(self, name: str) -> NoReturn:
         hint = "do that in `run`, after a signal"
-        raise TypeError(f"a query only reads the attributes of its run, and cannot send, wait, draw or patch: {hint}")
+        raise TypeError(
+            f"a query only reads the attributes of its run, and cannot send, wait, draw, emit or patch: {hint}"
+        )
 
 
 class _FutureView:

@@ -23,7 +23,7 @@ from zactor.jobs.limit import take_limit
 from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
-from zactor.workflows import awaiting, handlers
+from zactor.workflows import awaiting, handlers, run_feed
 from zactor.workflows.arguments import StepCall
 from zactor.workflows.calls import Call, call_of
 from zactor.workflows.ending import ContinueAsNew
@@ -135,6 +135,8 @@ class Workflow(Actor):
 
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
+    _has_step = staticmethod(run_feed.has_step)
+    _feed_owner = staticmethod(run_feed.feed_owner)
     _first: ClassVar[tuple[type[Message[Any]], ...]] = ()
     _signal_classes: ClassVar[frozenset[type[Message[Any]]]] = frozenset()
     if typing.TYPE_CHECKING:

@@ -77,6 +77,14 @@ class Waits:
         cell.outstanding += 1
         return wait
 
+    def wait_beside(self, operation: Wait) -> Wait:
+        """Return a `Wait` for a partial result of an operation. It uses no token, so other tokens stay the same."""
+        wait = Wait(operation.cell, -1 - operation.id)
+        wait.mail = operation.mail
+        self._kernel.pending[wait.id] = wait
+        wait.cell.outstanding += 1
+        return wait
+
     def forget(self, wait: Wait) -> None:
         """Remove a `Wait` that will get no result."""
         del self._kernel.pending[wait.id]

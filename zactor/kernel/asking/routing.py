@@ -24,6 +24,7 @@ from zactor.errors import (
 from zactor.kernel.addresses import (
     ASKED,
     INSPECTED,
+    READ_FEED,
     SENT,
     WAITING,
     instances_of,
@@ -193,4 +194,6 @@ def _sort_of(message: Any, wait: Wait | None) -> tuple[str, Chain]:
         if sort == AGAIN and not number:  # an idempotency key
             return ASKED, ((session, 0),)
     wire: str = message.name if message.__class__ is Opaque else message.wire
+    if wire == READ_FEED:
+        return WAITING, ()
     return INSPECTED if wire.startswith(BUILT_IN) and is_idempotent(message) else ASKED, ()

@@ -112,6 +112,8 @@ class ShardRoute:
         if routed.sort in IN_SESSION:
             self._ordered[number] = None
             self._in_session[place] = count + 1
+        elif routed.sort == WAITING:
+            self._waiting += 1
         self._unsent.append(routed)
         if self not in self._due:
             self._send_soon()

@@ -15,7 +15,7 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WAITING, WhoLeads
+from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, REPEATED, ROUTED, SENT, WAITING, WhoLeads
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
@@ -80,6 +80,8 @@ class Rights(msgspec.Struct, frozen=True):
 
     def needed_for(self, wire: str, usual: Right) -> Right:
         """Return the right by which this client may send a message: `erase`, `query`, or else the usual one."""
+        if wire == READ_FEED:
+            return "watch"
         if wire == FOR_QUERIES or (self.may_query and wire in _ABOUT_SHARDS):
             return "query"
         return "erase" if wire in FOR_ERASERS or (self.may_erase and wire in _ABOUT_SHARDS) else usual
@@ -111,7 +113,7 @@ class Rights(msgspec.Struct, frozen=True):
         chain = () if letter.ask is None else letter.ask.chain
         if wire == WhoLeads.wire:
             return "" if self.concern(target) else self.refusal("ask", target)
-        is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS or wire == FOR_QUERIES
+        is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS or wire in (FOR_QUERIES, READ_FEED)
         if (kind.startswith(BUILT_IN) and not is_open) or wire in FOR_OPERATORS:
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):

@@ -1,0 +1,102 @@
+"""Brings the items of one attempt from its thread or coroutine to the loop of its process.
+
+To wait for the commit of each item would limit a step to one item for each sync. So `emit` only hands the item to the
+world, which delivers batches. The items that are not committed are bounded by a *window*. A thread blocks while the
+window is full. A coroutine must not block the loop that commits, so it gets an awaitable.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from collections.abc import Callable, Generator
+from typing import Any
+
+from zactor.errors import Cancelled, Overloaded
+from zactor.world import StepItems
+
+ITEM_OVERHEAD = 512
+WINDOW_SIZE = 1 << 20
+"""The bytes that an item counts for besides its own, and those of a window. So a window has at most 2,048 items."""
+
+UNAWAITED_SIZE_MAX = 128 << 20
+"""The uncommitted bytes at which `emit` fails in a coroutine that does not await it."""
+
+
+def replaced() -> Cancelled:
+    """Return the error of an `emit` that comes too late."""
+    return Cancelled("this attempt is over, so it can emit no more")
+
+
+class Emitter:
+    """The window of one attempt. Awaiting the emitter waits for room. `deliver` gets each batch, on the loop."""
+
+    def __init__(self, world: StepItems, deliver: Callable[[list[bytes]], None], loop_thread: int) -> None:
+        self._world = world
+        self._deliver = deliver
+        self._loop_thread = loop_thread
+        self._lock = threading.Lock()
+        self._size = 0
+        self._is_closed = False
+        self._waiters: list[Callable[[], object]] = []
+
+    def emit(self, body: bytes) -> None:
+        """Hand on an item, from any thread. Raises `Cancelled` and `Overloaded`."""
+        if self._size >= WINDOW_SIZE and self._world.has_threads:
+            self._hold_back()
+        with self._lock:
+            if self._is_closed:
+                raise replaced()
+            self._size += len(body) + ITEM_OVERHEAD
+            self._world.report(self._deliver, body)
+
+    def _hold_back(self) -> None:
+        if threading.get_ident() != self._loop_thread:
+            room = threading.Event()
+            if self._add_waiter(room.set):
+                room.wait()
+        elif self._size >= UNAWAITED_SIZE_MAX:
+            raise Overloaded("the step emits faster than the disk takes its items: write `await attempt.emit(item)`")
+
+    def __await__(self) -> Generator[Any, None, None]:
+        if self._size >= WINDOW_SIZE:
+            import asyncio  # only now: a program without a loop never loads it
+
+            room = asyncio.Event()
+            if self._add_waiter(functools.partial(asyncio.get_running_loop().call_soon_threadsafe, room.set)):
+                yield from room.wait().__await__()
+
+    def _add_waiter(self, wake: Callable[[], object]) -> bool:
+        """Have a function called when the window has room. Return False instead if it has room now."""
+        with self._lock:
+            must_wait = self._size >= WINDOW_SIZE and not self._is_closed
+            if must_wait:
+                self._waiters.append(wake)
+            return must_wait
+
+    def release(self, bodies: list[bytes]) -> None:
+        """Free the room of items that are committed."""
+        with self._lock:
+            self._size -= sum(map(len, bodies)) + len(bodies) * ITEM_OVERHEAD
+            if self._waiters and self._size < WINDOW_SIZE:
+                self._wake_all()
+
+    def close(self) -> None:
+        """Refuse further items, also those that wait for room."""
+        with self._lock:
+            self._is_closed = True
+            self._wake_all()
+
+    def _wake_all(self) -> None:
+        for wake in self._waiters:
+            with contextlib.suppress(RuntimeError):  # the waiter's loop has ended
+                wake()
+        self._waiters.clear()
+
+
+class NoWait:
+    """The result of an `emit` whose item goes to no feed."""
+
+    def __await__(self) -> Generator[Any, None, None]:
+        yield from ()
