@@ -44,7 +44,7 @@ class CopyCondition:
         return CopyReport(
             raft.me,
             self._folder.lineage,
-            copy.progress,
+            copy.actions.progress,
             raft.members.voters,
             flaw=self.flaw or ("" if takes_part else "damaged"),
             takes_part=takes_part,

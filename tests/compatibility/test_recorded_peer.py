@@ -4,6 +4,7 @@ Both archives are from f72aab8b, of one of three peers of a store in `zactor sim
 after a power failure. In `peers_with_faults.tar.xz`, each peer meets a case for which a rule has changed since.
 """
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from nodes.paxos import PaxosPeer
 from nodes.raft import RaftPeer
 from tests.live.running import unpack
+from tests.support.older import python_with
 from zactor.debug.replay import Replay
 from zactor.recording.file import read
 
@@ -38,6 +40,23 @@ def test_a_peer_of_0_2_0_is_replayed_by_the_rules_that_it_had(tmp_path, file, no
     unpack(Path(__file__).with_name("peers_with_faults.tar.xz"), tmp_path)
 
     outcome = Replay(read(tmp_path / file), node, kind).run()
+
+    assert outcome.difference is None
+    assert outcome.outputs > 100
+
+
+@pytest.mark.live
+@pytest.mark.extra
+@pytest.mark.parametrize(("name", "kind"), [("raft", RaftPeer), ("paxos", PaxosPeer)])
+def test_a_lone_peer_of_0_2_0_goes_on_ticking_in_its_replay(tmp_path, tmp_path_factory, name, kind):
+    node = f"{{kind: {name}.peer, settings: {{machine: kv.store}}}}"
+    sim = "{workload: kv.workload, clients: 1, settings: {rest_ms: 100}, for: 3s}"
+    topology = f"name: lone\nnodes:\n  kv: {node}\n  fenced: {{kind: kv.fenced}}\nsim: {sim}\nnemesis: []\n"
+    (tmp_path / "lone.yaml").write_text(topology)
+    older = python_with("0.2.0", tmp_path_factory)
+    subprocess.run([older, "-m", "zactor", "sim", "lone.yaml", "--seed", "1", "--record=full", "--dir=."], cwd=tmp_path)
+
+    outcome = Replay(read(min(tmp_path.rglob("kv.*.rec"))), "kv", kind).run()
 
     assert outcome.difference is None
     assert outcome.outputs > 100
