@@ -658,7 +658,7 @@ class Actor:
     @property
     def rng(self) -> random.Random:
         """A `random.Random` for this actor alone. A simulation seeds it, and a replay repeats it."""
-        return self._cell.kernel.rng(self._cell)
+        return self._cell.rng()
 
     @property
     def disk(self) -> Disk:

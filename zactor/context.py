@@ -15,6 +15,8 @@ from zactor.storage.disk import Disk as Disk
 from zactor.world import Hear, Listen, ListenAs, Say
 
 if TYPE_CHECKING:
+    from zactor.actor import Actor
+    from zactor.clocks.clock import Clock
     from zactor.kernel.cell import Cell
     from zactor.kernel.events import Level
 
@@ -225,6 +227,11 @@ def datagrams(heard: Sequence[Sequence[bytes]]) -> list[Datagram]:
         Datagram(address.decode(), content, int.from_bytes(stamp, "big"), bool(rest))
         for address, content, stamp, *rest in heard
     ]
+
+
+def clock_of(actor: Actor) -> Clock:
+    """Return the clock of an actor's process, for an invariant. Readings of `actor.clock` would be recorded."""
+    return actor._cell.kernel.clock
 
 
 class ClusterClock(msgspec.Struct):

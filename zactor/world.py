@@ -281,6 +281,9 @@ def check_file_name(operation: DiskOperation) -> None:
 class World(Protocol):
     """Down: what a kernel may ask of its world."""
 
+    boot: int
+    """Equal in two processes if their `now_ns` is the same clock."""
+
     def now_ns(self) -> int:
         """Nanoseconds of a clock that never goes back, for deadlines and timers."""
 

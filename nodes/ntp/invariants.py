@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from zactor.actor import Actor
 from zactor.clocks.clock import Clock
+from zactor.context import clock_of
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
 
@@ -24,7 +25,7 @@ class NtpTruthInside:
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Name a client whose bounds exclude the true time."""
         for name, actor in actors.items():
-            clock: Clock = actor._cell.kernel.clock
+            clock = clock_of(actor)
             if isinstance(actor, NtpServer) and actor.offset == 0:
                 self._truth = clock
             elif isinstance(actor, NtpClient) and self._truth is not None:

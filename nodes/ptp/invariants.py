@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from zactor.actor import Actor
 from zactor.clocks.clock import Clock as KernelClock
+from zactor.context import clock_of
 
 from .actor import PtpClock
 from .bmca import PRIMARY_CLASS_MAX
@@ -24,7 +25,7 @@ class PtpTruthInside:
         for name, actor in actors.items():
             if not isinstance(actor, PtpClock):
                 continue
-            clock: KernelClock = actor._cell.kernel.clock
+            clock = clock_of(actor)
             if not actor.slave_only:
                 self._truth = clock
             if self._truth is None or clock.steering is None:

@@ -383,7 +383,7 @@ def test_after_a_reboot_a_timer_waits_at_most_its_span(shape: Shape, error_ns) -
         boot = 0
 
         def _fill(self, kernel: Any) -> None:
-            kernel.boot = self.boot
+            kernel.world.boot = self.boot
             super()._fill(kernel)
 
     error_ns[0] = HOUR_NS

@@ -1,4 +1,4 @@
-"""Code outside of the kernel uses only the members that `zactor.kernel.interface` declares for its role."""
+"""Code outside of the kernel uses only what `zactor.kernel.interface` declares, and that interface stays small."""
 
 from __future__ import annotations
 
@@ -7,22 +7,20 @@ import functools
 from collections.abc import Iterator
 from pathlib import Path
 
-from zactor.kernel.interface import ClientKernel, KernelCore, OwnedKernel, RuntimeKernel
+from zactor.kernel import interface
+from zactor.kernel.interface import OwnedKernel, RuntimeKernel
 from zactor.sim.virtual import Virtual
 
 ROOT = Path(__file__).parents[2]
 
-ROLES = {
-    RuntimeKernel: ("zactor/durability/", "zactor/entities/", "zactor/workflows/", "zactor/replication/", "nodes/"),
-    ClientKernel: ("zactor/clients/", "zactor/testing/"),
-    OwnedKernel: ("zactor/live/", "zactor/sim/", "zactor/recording/"),
-}
-"""All other files have `KernelCore`."""
+OWNERS = ("zactor/live/", "zactor/sim/", "zactor/recording/", "zactor/clients/")
+"""These packages have `OwnedKernel`, and all others `RuntimeKernel`."""
 
 INSIDE = (
     "zactor/kernel/",
     *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations")),
     *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "whatif")),
+    "zactor/entities/replay.py",
 )
 
 FOR_TRIALS = ("nodes/balancer/invariants.py", "nodes/balancer/workload.py")
@@ -36,12 +34,38 @@ def members(role: type) -> set[str]:
     return {name for name in names if not name.startswith("_")}
 
 
+def declared(role: type) -> set[str]:
+    """Return the members of a role, and those of its parts, such as `waits.sleep`."""
+    names = members(role)
+    for name in members(role):
+        if isinstance(part := getattr(role, name, None), property):
+            names |= {f"{name}.{each}" for each in members(getattr(interface, part.fget.__annotations__["return"]))}
+    return names
+
+
+PARTS = {name.partition(".")[0] for name in declared(OwnedKernel) if "." in name}
+
+
+def is_kernel(node: ast.expr) -> bool:
+    return getattr(node, "id", None) == "kernel" or getattr(node, "attr", None) in ("kernel", "_kernel")
+
+
 def used_members(source: str) -> Iterator[str]:
-    """Yield the attributes that a source takes from anything with the name `kernel` or `_kernel`."""
-    for node in ast.walk(ast.parse(source)):
+    """Yield the attributes that a source takes from anything with the name `kernel` or `_kernel`, or from a part."""
+    nodes = list(ast.walk(ast.parse(source)))
+    variables = {
+        ast.unparse(node.targets[0]): node.value.attr
+        for node in nodes
+        if isinstance(node, ast.Assign) and isinstance(node.value, ast.Attribute) and is_kernel(node.value.value)
+    }
+    for node in nodes:
         match node:
-            case ast.Attribute(value=ast.Name(id="kernel") | ast.Attribute(attr="kernel" | "_kernel")):
+            case ast.Attribute(value=holder) if is_kernel(holder):
                 yield node.attr
+            case ast.Attribute(value=ast.Attribute(value=holder, attr=part)) if is_kernel(holder) and part in PARTS:
+                yield f"{part}.{node.attr}"
+            case ast.Attribute(value=ast.Name(id=name)) if variables.get(name) in PARTS:
+                yield f"{variables[name]}.{node.attr}"
 
 
 @functools.cache
@@ -55,34 +79,33 @@ def uses() -> set[tuple[str, str]]:
     return found
 
 
-def role_of(file: str) -> type:
-    return next((role for role, folders in ROLES.items() if file.startswith(folders)), KernelCore)
-
-
 def test_uses_are_found_however_the_kernel_is_held():
-    source = "kernel.serving\nself._kernel.slow.add()\ncell.kernel.unsent += 1\nother.cycles"
+    source = "kernel.serving\nself._kernel.waits.heap\nours = cell.kernel.peers\nours.due\nother.cycles"
 
-    assert set(used_members(source)) == {"serving", "slow", "unsent"}
+    assert set(used_members(source)) == {"serving", "waits", "waits.heap", "peers", "peers.due"}
 
 
 def test_each_file_uses_only_the_members_of_its_role():
+    for_owners = declared(OwnedKernel)
+    for_others = declared(RuntimeKernel)
     beyond = [
-        f"{file}: kernel.{member} is not in {role_of(file).__name__} (zactor/kernel/interface.py)"
+        f"{file}: kernel.{member} is not declared for this package in zactor/kernel/interface.py"
         for file, member in sorted(uses())
-        if member not in members(role_of(file))
+        if member not in (for_owners if file.startswith(OWNERS) else for_others)
     ]
 
     assert beyond == [], "\n".join(beyond)
 
 
-def test_each_declared_member_exists_and_is_needed():
-    kernel = Virtual().add("a")
-    for role in ROLES:
-        needed = {member for file, member in uses() if role_of(file) is role}
+def test_each_declared_member_is_needed():
+    assert declared(OwnedKernel) - {member for _, member in uses()} == set()
+    assert members(RuntimeKernel) - {member for file, member in uses() if not file.startswith(OWNERS)} == set()
 
-        assert [member for member in members(role) if not hasattr(kernel, member)] == []
-        assert members(role) - members(KernelCore) - needed == set()
-    assert members(KernelCore) <= {member for _, member in uses()}
+
+def test_the_interface_is_small_and_does_not_grow_behind_its_parts():
+    assert len(members(RuntimeKernel)) <= 27
+    assert len(members(OwnedKernel)) <= 35
+    assert len(declared(OwnedKernel)) <= 103
 
 
 def test_no_part_of_the_kernel_has_too_many_methods():

@@ -62,7 +62,7 @@ def joined(rights: Rights) -> tuple[Virtual, Kernel, RawClient]:
     back.life.add("open", Counter)
     back.life.add("shut", Sealed)
     back.peers.us.key = "the run's"
-    back.peers.rights_of = lambda source: rights if source.startswith("@") else None
+    back.hooks.rights_of = lambda source: rights if source.startswith("@") else None
     virtual.start()
     virtual.run(seconds=0.01)
     program = RawClient(virtual, back)
@@ -146,7 +146,7 @@ def test_a_program_cannot_speak_for_others(number: int, ask: Any) -> None:
 
 def test_a_program_cannot_greet_as_a_process_or_as_another_program() -> None:
     virtual, back, program = joined(Rights("report"))
-    back.peers.rights_of = lambda _source: Rights("other")
+    back.hooks.rights_of = lambda _source: Rights("other")
 
     assert not program.hello()
     assert not RawClient(virtual, back, "kv/0").hello()
@@ -211,7 +211,7 @@ def test_who_asks_for_the_book_cannot_take_the_name_of_another() -> None:
         asked.append(source)
         return True
 
-    back.peers.tell_book = tell_book
+    back.hooks.tell_book = tell_book
 
     def ask(name: str) -> bool:
         return back.receive(str(ConnectionRoute(name, 1, CONTROL, "other")), greeting(0, BOOK, None))

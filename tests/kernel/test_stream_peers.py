@@ -163,7 +163,7 @@ def raw_client(rights: Rights | None, name: str = "@raw") -> tuple[Virtual, Any,
     virtual = Virtual()
     back = virtual.add("back")
     back.life.add("source", Source)
-    back.peers.rights_of = lambda _source: rights
+    back.hooks.rights_of = lambda _source: rights
     virtual.start()
     virtual.run(seconds=0.01)
     client = RawClient(virtual, back, name)

@@ -370,7 +370,7 @@ def test_a_new_subscription_is_drawn_and_restarts_only_the_subscriber() -> None:
 def test_a_program_needs_the_right_to_watch(may: Any, count: int) -> None:
     world = World().add("ear", "p").start(ear="*")
     kernel = world.kernels["p"]
-    kernel.peers.rights_of = lambda source: Rights("report", may) if source.startswith("@") else None
+    kernel.hooks.rights_of = lambda source: Rights("report", may) if source.startswith("@") else None
     program = RawClient(world.virtual, kernel)
     assert program.hello(expected="p")
 

@@ -90,7 +90,7 @@ def test_a_seed_is_the_same_run_in_other_versions_of_python() -> None:
 def test_a_failure_is_told_without_the_folder_in_which_the_code_stands() -> None:
     """What an asker is told travels in frames: with the folder in it, each checkout had traces of its own."""
     sim = Simulation(1, Knobs(), 0)
-    told = sim.boot("process", 1, 1).kernel.life.told
+    told = sim.boot("process", 1, 1).kernel.hooks.failure_detail
 
     try:
         raise ValueError

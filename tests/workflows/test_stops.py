@@ -87,7 +87,7 @@ class Node:
         reasons = {}
         for name in self.names:
             kernel = self.stage.kernel(name)
-            kernel.observer = lambda node, state, because: state == "stopped" and reasons.update({node: because})
+            kernel.hooks.on_state = lambda node, state, because: state == "stopped" and reasons.update({node: because})
             kernel.stopping.stop_node(name, "stopped")
         self.stage.until(lambda: set(self.names) <= reasons.keys(), 11)
         for name in self.names:

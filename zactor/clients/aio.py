@@ -187,8 +187,7 @@ class AsyncClient(AsyncRunCalls):
                 watch._end()
         for subscription in self._subscriptions:
             subscription.close()
-        for inflow in list(self._joined.kernel.streams.inflows.values()):
-            inflow.close(ActorStopped("the client was closed before the stream ended"))
+        self._joined.caller.close_streams("the client was closed before the stream ended")
         for answer in list(self._unsettled):
             if not answer.done():
                 answer.fail(ActorStopped("the client was closed before the answer came"))
@@ -302,7 +301,7 @@ class AsyncClient(AsyncRunCalls):
         if routed:
             raise UserError(f"{node_of(target.name)} is durable, so it has no streams: ask for one page after another")
         assert self._loop is not None, "it is entered"
-        return AsyncStream(joined.kernel.streams.open(joined.cell, target, message, to_ns(timeout_s)), self._loop)
+        return AsyncStream(joined.caller.stream(target, message, to_ns(timeout_s)), self._loop)
 
     @overload
     def map(
@@ -369,9 +368,7 @@ class AsyncClient(AsyncRunCalls):
             made = make()
             return None if made is None else (joined.ref(made[0].name), made[1])
 
-        return SharedAskFuture(
-            loop, joined, joined.kernel.ask_soon(joined.cell, aimed, to_ns(timeout_s)), self._unsettled
-        )
+        return SharedAskFuture(loop, joined, joined.caller.ask_soon(aimed, to_ns(timeout_s)), self._unsettled)
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
@@ -390,7 +387,7 @@ class AsyncClient(AsyncRunCalls):
         joined, target, routed = self._aim(node, message, "tell")
         gone = joined.all_gone(node_of(target.name)) if routed else joined.gone(target.name)
         if gone is None:
-            return self._answer(joined, joined.kernel.send(joined.cell, target, message, to_ns(timeout_s)))
+            return self._answer(joined, joined.caller.send(target, message, to_ns(timeout_s)))
         lost = ConnectionLost(f"{target.name}: {gone}", "not sent")
         return self._answer(joined, Wait(joined.cell, 0, done=True, error=lost))
 
@@ -709,7 +706,7 @@ class AsyncClient(AsyncRunCalls):
         if held:
             self._watches[name] = [each for each, _ in held]
         elif self._watches.pop(name, None) is not None and not self._closed and self._joined is not None:
-            self._joined.unwatch(name)
+            self._joined.caller.unwatch(name)
         return [watch for _, watch in held]
 
 

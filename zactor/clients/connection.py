@@ -21,6 +21,7 @@ from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import ConnectionLost, Forbidden
 from zactor.kernel.addresses import instances_of
 from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.caller import Caller
 from zactor.kernel.cell import GATEWAY, Cell, Wait
 from zactor.kernel.connections.rights import Right
 from zactor.kernel.formats.wire import SHIELDED
@@ -94,7 +95,7 @@ class AskFuture(asyncio.Future[Any]):
             return False
         self._unsettled.discard(self)
         self._waiting.notify = None
-        self._joined.abandon(self._waiting)
+        self._joined.caller.abandon(self._waiting)
         return True
 
 
@@ -255,7 +256,7 @@ class SharedAskFuture:
         """Cancel the wait, so that whoever works for it need not go on."""
         self._unsettled.discard(self)
         self._waiting.notify = None
-        self._joined.abandon(self._waiting)
+        self._joined.caller.abandon(self._waiting)
 
 
 class RunConnection:
@@ -285,11 +286,12 @@ class RunConnection:
         )
         self.kernel = self._world.kernel
         self.cell: Cell = self.kernel.life.spawn(_Outside, name).cell
+        self.caller = Caller(self.cell)
         assert isinstance(self.cell.actor, _Outside)
         self.cell.actor._heard = heard
         self.cell.ask_flags = SHIELDED if is_gateway else 0
         self._unsent_tells: Counter[str] = Counter()  # by target
-        self.kernel.ledger.on_unsent_tell = self._note_unsent
+        self._world.hooks.on_unsent_tell = self._note_unsent
         self._refs: dict[str, Ref[Any]] = {}
         self._world.use_book(book)
 
@@ -326,9 +328,7 @@ class RunConnection:
 
     def watch(self, name: str, *, is_down: bool) -> None:
         """Be told of a node; one that is down here may be up there, or come up."""
-        self.kernel.life.watch(self.cell, Ref(name))
-        if is_down:  # the kernel tells Up only to whom it has told Down
-            self.kernel.watching.notice(self.cell.name, Down(ref=Ref(name), reason="another run", final=False))
+        self.caller.watch(name, "another run" if is_down else "")
 
     def gone(self, name: str) -> str | None:
         """Return why the process of an actor will not come back, or None."""
@@ -341,17 +341,6 @@ class RunConnection:
             return None
         reasons = [self.gone(name) for name in instances_of(node, list(self.book.nodes))]
         return reasons[0] if reasons and None not in reasons else None
-
-    def unwatch(self, name: str) -> None:
-        """Be told no more."""
-        self.kernel.life.unwatch(self.cell, Ref(name))
-
-    def abandon(self, wait: Wait) -> None:
-        """Drop a wait that no task needs any more: whoever works for it need not go on."""
-        if wait.id in self.kernel.pending:
-            self.kernel.waits.forget(wait)
-            if wait.target is not None:
-                self.kernel.cancel_ask(wait)
 
     async def undelivered(self, timeout_s: float) -> Counter[str]:
         """Wait for the tells to entities. Return how many are left for each node."""

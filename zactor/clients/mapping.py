@@ -48,7 +48,7 @@ class ClientTransport:
             return future.cancel
         wait = joined.kernel.ask(joined.cell, joined.ref(self._node), message, timeout_ns, None, PATIENT)
         wait.notify = ended
-        return partial(joined.abandon, wait)
+        return partial(joined.caller.abandon, wait)
 
     def cancel(self, ask: Callable[[], object]) -> None:
         """Cancel a task. The collector may drop a map in any thread, also after its client was closed."""

@@ -21,7 +21,6 @@ from zactor.clients.subscriptions import SubscriptionLosses as SubscriptionLosse
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import ActorStopped, Failure, Refused
-from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.addresses import NoLeader as NoLeader
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.connections.progress import RATE_MIN as RATE_MIN
@@ -93,7 +92,7 @@ def listening(host: str, port: int) -> AbstractAsyncContextManager[socket.socket
 def stop_timeout_s() -> float:
     """Return the `stop_timeout` of the actor's node."""
     world, node = _caller()
-    return world.kernel.stopping.timeouts_ns.get(node, STOP_TIMEOUT_NS) / 1e9
+    return world.kernel.stopping.timeout_ns(node) / 1e9
 
 
 def folder() -> Path:
@@ -137,12 +136,12 @@ class GatewayClient(_SidecarClient):
     def pause_answers(self) -> None:
         """Take no more large answers and items, since callers have many to read. They wait at their nodes meanwhile."""
         if self._joined is not None:
-            self._joined.kernel.backlogs.pause(True)
+            self._joined.caller.pause_answers(True)
 
     def resume_answers(self) -> None:
         """Take large answers and items again."""
         if self._joined is not None:
-            self._joined.kernel.backlogs.pause(False)
+            self._joined.caller.pause_answers(False)
 
     @property
     def last_id(self) -> int:

@@ -18,7 +18,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell
-from zactor.kernel.interface import ClientKernel
+from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.topics.missed import MissedCount
 from zactor.kernel.topics.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
@@ -128,10 +128,7 @@ class AsyncSubscription(Generic[M]):
         if self._earlier:
             return [self._earlier.popleft() for _ in range(min(count_max, len(self._earlier)))]
         cell = self._cell
-        mail = [cell.mailbox.popleft() for _ in range(min(count_max, len(cell.mailbox)))]
-        cell.kernel.free(cell, sum(each.size for each in mail))
-        cell.kernel.handled += len(mail)
-        return [each.message for each in mail]
+        return [mail.message for mail in cell.kernel.subscribing.read(cell, count_max)]
 
     async def _wait(self) -> None:
         self._check()
@@ -143,7 +140,7 @@ class AsyncSubscription(Generic[M]):
             if feed.refusal:
                 raise UserError(feed.refusal)
 
-    def _join(self, kernel: ClientKernel) -> None:
+    def _join(self, kernel: RuntimeKernel) -> None:
         """Subscribe in the kernel of a run: the first one, or the next."""
         if self._has_ended:
             return

@@ -30,6 +30,7 @@ class ReplayWorld:
 
     def __init__(self, on_log: OnLog, version: str = VERSION) -> None:
         self.version = version
+        self.boot = 0
         self.time_ns = 0
         self.log = on_log
 

@@ -115,7 +115,7 @@ class Replay:
         self._world = ReplayWorld(on_log, version)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
-        kernel.boot = about.get("boot", 0)  # the timers in an export depend on this
+        self._world.boot = about.get("boot", 0)  # the timers in an export depend on this
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)
         self._cell = cell = kernel.cells[name]

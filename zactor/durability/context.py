@@ -376,9 +376,7 @@ OUTSIDE_OF_A_TRANSACTION = "a durable actor sends, emits, sets timers and draws 
 
 def lose(cell: Cell, reason: str, target: str, message: Message[Any]) -> None:
     """Make a dead letter of a message that a handler has told or published, and that never leaves."""
-    kernel = cell.kernel
-    cause = cell.kernel.current
-    kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, cell), target)
+    cell.kernel.ledger.lose(cell, reason, target, message)
 
 
 def kept_failure(error: Failure) -> tuple[str, str, str]:

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.cell import NOTHING, Cell, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import BUILT_IN, Message, Ref
@@ -98,7 +97,7 @@ class NodeSteps:
 
     @property
     def _timeout_ns(self) -> int:
-        return self._kernel.stopping.timeouts_ns.get(self._cell.name, STOP_TIMEOUT_NS)
+        return self._kernel.stopping.timeout_ns(self._cell.name)
 
     def _drain_of(self, runner: Drainable, now_ns: int) -> _Drain:
         drain = self._runners[runner]
@@ -197,10 +196,6 @@ class NodeSteps:
 
 def steps_of(cell: Cell) -> NodeSteps:
     """Return the steps of a node, and have the node's stop wait for the steps from now on."""
-    stopping = cell.kernel.stopping
-    steps = stopping.steps.get(cell)
-    if not isinstance(steps, NodeSteps):
-        steps = stopping.steps[cell] = NodeSteps(cell)
-        if cell in stopping.stops:
-            steps.begin_stop(cell.kernel.world.now_ns())
+    steps = cell.kernel.stopping.steps_of(cell, NodeSteps)
+    assert isinstance(steps, NodeSteps)
     return steps

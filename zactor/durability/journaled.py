@@ -45,7 +45,6 @@ from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
 from zactor.message import Message, Opaque, Ref, encode
 from zactor.values.codec import decode_any
-from zactor.values.secret import Secret
 
 CHECKPOINT_ENTRIES_MAX = 10_000
 
@@ -78,7 +77,7 @@ class JournaledActor(DurableContext):
             self._check_kept_values()
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
         else:
-            rng = self._kernel.rng(self.cell)
+            rng = self.cell.rng()
             entries.put(EPOCH, f"${rng.getrandbits(63):x}")
             entries.put(RNG, (rng.getrandbits(63), 0))
             entries.put(CLASS, (self.cell.kind.__name__, self._about.version))
@@ -211,8 +210,7 @@ class JournaledActor(DurableContext):
     def _failed(self, error: BaseException, where: str) -> Failure:
         failure = super()._failed(error, where)
         if failure is not error:
-            self._kernel.observer(self.name, "restarting", Secret.masked(f"{type(error).__name__}: {error}"))
-            self._kernel.observer(self.name, "ready", "the handler was undone")
+            self._kernel.life.report_undone(self.name, error)
         return failure
 
     def ref(self) -> Ref[Any]:

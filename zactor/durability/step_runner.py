@@ -132,7 +132,7 @@ class StepRunner:
                 job.batches.close()
             if job in self._running:
                 self._remove_running(job)
-            if job.wait is not None and job.wait.id in self._kernel.pending:
+            if job.wait is not None and job.wait.is_pending:
                 self._kernel.waits.forget(job.wait)
 
     def losses_after(self, owner: str, step: str, key: str, losses: int) -> int:
@@ -350,7 +350,7 @@ class StepRunner:
         kernel = self._kernel
         node = self.gate.node
         operation = wait.operation
-        if wait.id not in kernel.pending:  # the node has failed meanwhile
+        if not wait.is_pending:  # the node has failed meanwhile
             release()
             return
 
@@ -438,7 +438,7 @@ class StepRunner:
             job.signals._is_over = True
             if job.signals._emitter is not None:
                 job.signals._emitter.close()
-        if job.wait is not None and job.wait.id in self._kernel.pending:
+        if job.wait is not None and job.wait.is_pending:
             if job.gated_call is not None:
                 self.gate.node.left_calls[job.gated_call.id] = job.name
                 self.gate.node.background.interrupt(job.gated_call, is_async=isinstance(job.wait.operation, Call))
@@ -535,7 +535,7 @@ def _key_field(owner: str) -> dict[str, Any]:
 
 def _has_ended(job: StepJob) -> bool:
     """Return whether the end of a running attempt waits for the next turn of its actor."""
-    return job.wait is not None and job.wait.id not in job.wait.cell.kernel.pending
+    return job.wait is not None and not job.wait.is_pending
 
 
 def _interrupt(job: StepJob, *, is_cancelled: bool = False, is_stopping: bool = False) -> None:

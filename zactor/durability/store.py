@@ -14,7 +14,7 @@ from typing import Any
 
 from crc32c import crc32c
 
-from zactor.actor import Actor, assemble
+from zactor.actor import Actor
 from zactor.durability.batches import Batch
 from zactor.durability.entries import STRIKES, Changes
 from zactor.durability.journals import Journals
@@ -142,7 +142,7 @@ class DurableStore(Actor):
         for wait in keeping:
             kernel.settle(wait, None, None)
         if loading:
-            await self._ownership.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.id in kernel.pending))
+            await self._ownership.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.is_pending))
         for wait in loading:
             # Of long `bytes` a ring would record only the checksum.
             kernel.settle(wait, bytearray(encode(self.journals.states.get(wait.cell.name))), None)
@@ -153,11 +153,7 @@ def store_of(kernel: Kernel, snapshot_bytes: int) -> DurableStore:
     name = durable_folder(kernel.process)
     is_new = name not in kernel.cells
     if is_new:
-        cell = kernel.cells[name] = Cell(kernel, name, DurableStore, {})
-        cell.actor = assemble(DurableStore, cell, {})
-        cell.recorded = False
-        cell.state = "starting"
-        kernel.direct(cell, "start", None)
+        kernel.life.start_service(DurableStore, name)
     store = kernel.cells[name].actor
     assert isinstance(store, DurableStore)
     if is_new or snapshot_bytes < store.journals.snapshot_bytes:

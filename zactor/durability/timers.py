@@ -11,7 +11,6 @@ nothing after a reboot. So a timer has both. The timer of a `Cron` has only the 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
@@ -20,7 +19,7 @@ from zactor.durability.messages import Due
 from zactor.durability.permits.messages import StepDueByPermit, read_queued
 from zactor.errors import Failure, Unhandled
 from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
-from zactor.kernel.cell import NOTHING, Cell, Mail
+from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque
 
@@ -180,7 +179,7 @@ class Timers:
         # A declared timer needs no shapes: each start declares the timer again, with the classes of that time.
         kept = self._entries.message(message) if sort == DECLARED else self._entries.timer_message(message)
         wall_ns, steady_ns = self._now()
-        return Timer(wall_ns + span_ns, span_ns, kept, sort, self._cell.kernel.boot, steady_ns + span_ns)
+        return Timer(wall_ns + span_ns, span_ns, kept, sort, self._cell.kernel.world.boot, steady_ns + span_ns)
 
     def _now(self) -> tuple[int, int]:
         """Return the time by the wall clock and by the steady clock. A recording has both for each turn."""
@@ -190,7 +189,9 @@ class Timers:
     def due_in(self, left_ns: int, timer: Timer) -> Timer:
         """Return a timer that is due after this time."""
         wall_ns, steady_ns = self._now()
-        return timer._replace(due_ns=wall_ns + left_ns, boot=self._cell.kernel.boot, steady_due_ns=steady_ns + left_ns)
+        return timer._replace(
+            due_ns=wall_ns + left_ns, boot=self._cell.kernel.world.boot, steady_due_ns=steady_ns + left_ns
+        )
 
     def commit(self) -> None:
         """Make the changes of a handler that has ended."""
@@ -247,8 +248,7 @@ class Timers:
         due = Due(message=name_of(timer.kept), timer=number)
         if timer.due_ns == BY_PERMIT_NS:
             self.tokens[number] = _NO_TOKEN
-            fire = partial(cell.kernel.push_due, cell, Mail(due, 0, 0, cell.kernel.current.root, 0, cell))
-            self.gate().queue(cell.name, timer.queued_step, fire)
+            self.gate().queue(cell.name, timer.queued_step, cell.kernel.waits.on_demand(cell, due))
             return
         self.tokens[number] = cell.kernel.waits.after(cell, left_ns, due)
         if timer.line:
@@ -353,7 +353,7 @@ class Timers:
 
     def _is_of_this_boot(self, timer: Timer) -> bool:
         kernel = self._cell.kernel
-        is_same_boot = int(timer.boot == kernel.boot)
+        is_same_boot = int(timer.boot == kernel.world.boot)
         return bool(is_same_boot if kernel.tap is None else kernel.tap.reading(self._cell, is_same_boot))
 
     def count_beyond(self, source: Entries) -> None:

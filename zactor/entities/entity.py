@@ -134,7 +134,7 @@ class EntityTimers(Timers):
         return world.wall_ns(), world.now_ns()
 
     def _is_of_this_boot(self, timer: Timer) -> bool:
-        return timer.boot == self._cell.kernel.boot  # no recording needs this: a replay gets timers as inputs
+        return timer.boot == self._cell.kernel.world.boot  # no recording needs this: a replay gets timers as inputs
 
 
 class Entity(DurableContext):
@@ -410,7 +410,7 @@ class Entity(DurableContext):
         An idempotency key must survive a failover. So each process that may lead the shard next has to know the format.
         """
         peers = self._kernel.peers
-        links = (peers.links.get(peers.nodes.get(name, "")) for name in self.shard.runtime.instances())
+        links = (peers.link_to(name) for name in self.shard.runtime.instances())
         number = min((link.key_format for link in links if link is not None), default=KEY_FORMAT)
         return number if self._tap is None else self._tap.key_format(number)
 

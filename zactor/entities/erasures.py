@@ -117,7 +117,7 @@ class ShardErasures:
     def older_processes(self) -> list[str]:
         """Return the instances of the node that run a version without sweeps."""
         peers = self._kernel.peers
-        links = {name: peers.links.get(peers.nodes.get(name, "")) for name in self._shard.runtime.instances()}
+        links = {name: peers.link_to(name) for name in self._shard.runtime.instances()}
         return [name for name, link in links.items() if link is not None and link.key_format == FIRST_KEY_FORMAT]
 
     def _may_have_older(self) -> bool:
@@ -131,7 +131,7 @@ class ShardErasures:
         if rows.ALL_MARKED in self._entries.values:
             return False
         peers = self._kernel.peers
-        links = [peers.links.get(peers.nodes.get(name, "")) for name in self._shard.runtime.instances()]
+        links = [peers.link_to(name) for name in self._shard.runtime.instances()]
         return any(link is not None and not link.has_greeted for link in links)
 
     def _mark_answers(self, key: str) -> list[str]:

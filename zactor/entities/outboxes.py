@@ -122,7 +122,7 @@ class ChannelRows:
 
     def _new_epoch(self) -> str:
         cell = self._shard.cell
-        return f"${cell.kernel.rng(cell).getrandbits(63):x}"
+        return f"${cell.rng().getrandbits(63):x}"
 
     def append(self, message: Outgoing, count: int, size: int) -> bool:
         """Number and store a message, behind `count` others of `size` bytes. Return whether to keep it in memory."""

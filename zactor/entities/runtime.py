@@ -285,8 +285,7 @@ class EntityRuntime:
             if handler is not None and not key and (self.is_keyed or slot):
                 raise UserError(self._without_key())
         except UserError as problem:
-            self._kernel.handled -= 1
-            self._kernel.dead_letter("unhandled", mail, self.name, Unhandled(str(problem)))
+            self._kernel.ledger.refuse("unhandled", mail, self.name, Unhandled(str(problem)))
             return HELD
         shard = self.shards.get(shard_of(slot, self.sharding.shards))
         if shard is None:
@@ -336,10 +335,8 @@ class EntityRuntime:
     def feed(self, entity: Entity, message: Message[Any], root: int, cause: int = 0) -> Mail:
         """Make and count the mail for a timer's message or a posted message, which come from no mailbox."""
         kernel = self._kernel
-        number = kernel.next_id()
+        number = kernel.ledger.count_fed(self.cell)
         self.fed = number
-        kernel.handled += 1
-        self.cell.handled += 1
         return Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
 
     def timer_message(self, _message: Message[Any], /) -> None:

@@ -145,7 +145,7 @@ class Shard:
         self.timers.queued.read()
         self.outboxes.load()
         if RNG not in values:
-            self.entries.put(RNG, (self._kernel.rng(self.cell).getrandbits(63), 0))
+            self.entries.put(RNG, (self.cell.rng().getrandbits(63), 0))
         if version < about.version and (self.runtime.is_keyed or not version):  # else with the upgrade: see `common.py`
             self.entries.put(CLASS, (self.cell.kind.__name__, about.version))
             self.shell.must_write = bool(version)

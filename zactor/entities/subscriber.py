@@ -70,8 +70,7 @@ class CopiedSubscriber:
             self._runtime.give(shard, _request(publication))
         else:  # as for any subscriber whose mailbox is full
             kernel = self._runtime.cell.kernel
-            kernel.handled -= 1
-            kernel.dead_letter("full", mail, self._runtime.node)
+            kernel.ledger.refuse("full", mail, self._runtime.node)
 
     def take_over(self, shard: Shard) -> None:
         """Give a new leader the messages that no earlier leader has committed."""

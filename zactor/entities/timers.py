@@ -69,7 +69,7 @@ class ShardTimers:
     def load(self) -> None:
         """Recall how far the clock was ahead when an earlier term set timers."""
         boot, offset_ns = self._shard.entries.values.get(rows.CLOCK, (None, 0))
-        if boot == self._kernel.boot:
+        if boot == self._kernel.world.boot:
             self._stored_offset_ns = offset_ns
             self._clock.recall(offset_ns)
         self.queued.resume()
@@ -99,7 +99,7 @@ class ShardTimers:
         clock = self._clock
         if self._stored_offset_ns is None or clock.offset_ns > self._stored_offset_ns + SKEW_NS:
             self._stored_offset_ns = clock.offset_ns
-            self._shard.entries.put(rows.CLOCK, (self._kernel.boot, clock.offset_ns))
+            self._shard.entries.put(rows.CLOCK, (self._kernel.world.boot, clock.offset_ns))
         if clock.lead_ns and clock.setbacks != self._setbacks:
             self.is_due = True
         if row < self._cursor:
@@ -224,7 +224,7 @@ class ShardTimers:
     # --- after a jump of the wall clock
     def _steady_left_ns(self, timer: Timer) -> int | None:
         """Return the time until a timer is due by the steady clock; None for a timer of another boot."""
-        if not timer.steady_due_ns or timer.boot != self._kernel.boot:
+        if not timer.steady_due_ns or timer.boot != self._kernel.world.boot:
             return None
         return max(0, timer.steady_due_ns - (self._now_ns - self._clock.offset_ns))
 

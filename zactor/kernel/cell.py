@@ -149,6 +149,11 @@ class Wait(msgspec.Struct, eq=False):
             self.others.remove(task)
 
     @property
+    def is_pending(self) -> bool:
+        """Whether a result may still come: the wait was not settled, and has not ended with its actor."""
+        return self.id in self.cell.kernel.pending
+
+    @property
     def is_awaited(self) -> bool:
         """Whether a handler waits for this result now."""
         return self.task is not None or bool(self.others)
@@ -395,6 +400,14 @@ class Cell:
         if self.reference is None:
             self.reference = Ref(self.name, self)
         return self.reference
+
+    def rng(self) -> random.Random:
+        """Return the actor's own random generator. With a shared generator, no actor could be replayed alone."""
+        if self.stream is None:
+            self.stream = self.kernel.world.random(f"actor/{self.name}/{self.generation}")
+            if self.kernel.tap is not None:
+                self.kernel.tap.input(self, "chance", self.stream)
+        return self.stream
 
     def measured(self) -> Measures:
         """Return the counters and histograms of the actor's node. Children share the metrics of their parent."""

@@ -1,15 +1,16 @@
-"""What code outside of this package may use of a `Kernel`.
+"""All that code outside of this package may use of a `Kernel`.
 
 The parts of the kernel reach each other through the attributes of `Kernel`, so nearly all attributes look public. If
 other packages used these freely, nothing in the kernel could change without a search of the whole project. A wrapper
-would add a Python call to each message. So the interface is declared as protocols, one for each role:
+would add a Python call to each message. So the interface is declared, for the two sides of a kernel:
 
-    KernelCore      everybody: the time, the actors, the large parts, tell and ask
-    RuntimeKernel   code that runs in the name of an actor: durable actors, entities, workflows, replication
-    ClientKernel    code that sends from outside of a turn: clients, and the probes of tests
-    OwnedKernel     code that makes, drives or records a kernel: the worlds and the recorder
+    RuntimeKernel   above: code that works in the name of an actor, such as durability and the disk
+    OwnedKernel     below: code that also makes and drives a kernel, such as a world or a client
 
-`tests/kernel/test_interface.py` holds each package to its role. Two groups of files belong to the kernel's own design,
+A part such as `waits` is no open door: only its declared members may be used. A kernel calls its owner through
+`hooks.py`, and a program without turns sends through `caller.py`.
+
+`tests/kernel/test_interface.py` holds each package to its side. Two groups of files belong to the kernel's own design,
 and may use everything: the context of `Actor`, which has the fast paths, and the replays, which replace the effects.
 """
 
@@ -20,66 +21,48 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from zactor.world import Driven, World
 
 if TYPE_CHECKING:
-    import random
     from collections import Counter, deque
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection, Mapping
 
-    from zactor.clocks.clock import Clock
-    from zactor.context import Later
-    from zactor.kernel.actors.left_threads import LeftThreads
-    from zactor.kernel.actors.life import Lifecycle
-    from zactor.kernel.actors.stopping import Stopping
-    from zactor.kernel.actors.waits import Waits
-    from zactor.kernel.actors.watching import Watching
-    from zactor.kernel.asking.routing import Routing
-    from zactor.kernel.cell import Cell, Command, Effect, Mail, RemoteAsk, Wait
-    from zactor.kernel.delivery.backlogs import Backlogs
-    from zactor.kernel.delivery.ledger import DeadLetterCounts
-    from zactor.kernel.delivery.mailroom import Mailroom
-    from zactor.kernel.delivery.peers import Peers
+    from zactor.actor import Actor
+    from zactor.errors import ActorFailed
+    from zactor.kernel.actors.following import FollowedLinks
+    from zactor.kernel.actors.stopping import StoppingSteps
+    from zactor.kernel.addresses import Sharding
+    from zactor.kernel.cell import Cell, Effect, Mail, RemoteAsk, Wait
+    from zactor.kernel.connections.link import LocalIdentity, PeerLink
+    from zactor.kernel.delivery.busy import BusyPeers
+    from zactor.kernel.delivery.peers import ProcessEntry
     from zactor.kernel.events import Level
     from zactor.kernel.scheduler import Kernel
-    from zactor.kernel.streaming.streams import Streams
     from zactor.kernel.tap import Tap
-    from zactor.kernel.topics.publishing import Publishing
-    from zactor.kernel.topics.subscribing import Subscribing
+    from zactor.kernel.topics.subscribing import SubscriptionFeed
     from zactor.message import Message, Ref
+    from zactor.supervision import Supervision
+    from zactor.topics import Interests, Keep, Topic
+    from zactor.world import Operation
 
 Result = TypeVar("Result")
 
 
-class KernelCore(Protocol):
-    """The members for all roles. `Kernel` explains each member."""
+class RuntimeKernel(Protocol):
+    """The kernel of code that answers, logs and sends in the name of an actor. `Kernel` explains each member."""
 
     world: World
     process: str
     incarnation: int
-    boot: int
     tap: Tap | None
-    observer: Callable[[str, str, str], None]
     log_debug: bool
+    cells: dict[str, Cell]
 
     # The present moment.
     now_ns: int
     hlc: int
     sequence: int
-    current: Mail  # only the kernel assigns this: see `RuntimeKernel.run_for`
+    current: Mail  # only the kernel assigns this: see `run_for`
     turning: Cell | None
-
-    # The actors.
-    cells: dict[str, Cell]
     queue: deque[Cell]
-    pending: dict[int, Wait]
-    handled: int
 
-    # The parts.
-    life: Lifecycle
-    stopping: Stopping
-    waits: Waits
-    peers: Peers
-    routing: Routing
-
-    def ref(self, name: str, *, drop: bool = False) -> Ref[Any]: ...
     def tell(self, sender: Cell, target: Ref[Any], message: Message[Any]) -> None: ...
     def ask(
         self,
@@ -90,73 +73,182 @@ class KernelCore(Protocol):
         promised: Wait | None = None,
         flags: int = 0,
     ) -> Wait: ...
-
-
-class RuntimeKernel(KernelCore, Protocol):
-    """The kernel of code that answers, logs and sends in the name of an actor, often after a commit."""
-
-    clock: Clock
-    publishing: Publishing
-    subscribing: Subscribing
-
-    def run_for(self, mail: Mail, function: Callable[..., Result], *values: Any) -> Result: ...
-    def run_each(self, effects: list[Effect]) -> None: ...
     def answer(self, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None) -> None: ...
     def settle(self, wait: Wait, value: Any, error: BaseException | None) -> None: ...
-    def direct(self, cell: Cell, command: Command, argument: Any) -> None: ...
-    def push_due(self, cell: Cell, mail: Mail) -> None: ...
-    def next_id(self) -> int: ...
-    def dead_letter(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None: ...
     def log(self, level: Level, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None: ...
-    def rng(self, cell: Cell) -> random.Random: ...
+    def run_for(self, mail: Mail, function: Callable[..., Result], *values: Any) -> Result: ...
+    def run_each(self, effects: list[Effect]) -> None: ...
+
+    # The parts.
+    @property
+    def life(self) -> LifeInterface: ...
+    @property
+    def stopping(self) -> StoppingInterface: ...
+    @property
+    def waits(self) -> WaitsInterface: ...
+    @property
+    def peers(self) -> PeersInterface: ...
+    @property
+    def routing(self) -> RoutingInterface: ...
+    @property
+    def ledger(self) -> LedgerInterface: ...
+    @property
+    def publishing(self) -> PublishingInterface: ...
+    @property
+    def subscribing(self) -> SubscribingInterface: ...
 
 
-class ClientKernel(KernelCore, Protocol):
-    """The kernel of a program that is no actor, and sends and reads through a cell."""
-
-    armed: bool
-    backlogs: Backlogs
-    ledger: DeadLetterCounts
-    streams: Streams
-    subscribing: Subscribing
-    watching: Watching
-
-    def send(self, sender: Cell, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait: ...
-    def ask_soon(
-        self, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int
-    ) -> Wait: ...
-    def ask_again(
-        self, cell: Cell, later: Later[Any] | None, target: Ref[Any], message: Message[Any], timeout_ns: int
-    ) -> Wait: ...
-    def cancel_ask(self, wait: Wait, withdraws: bool = True) -> None: ...
-    def free(self, cell: Cell, size: int) -> None: ...
-
-
-class OwnedKernel(KernelCore, Driven, Protocol):
-    """The kernel of a world or a recorder. `Driven` has the calls by which a world makes a kernel work."""
+class OwnedKernel(RuntimeKernel, Driven, Protocol):
+    """The kernel of a world. `Driven` has the five calls by which a world makes a kernel work."""
 
     armed: bool
-    fatal: str | None
-    fresh: bool
+    handled: int
 
-    # Reports.
-    received: int
-    dead: Counter[str]
-    ledger: DeadLetterCounts
-    left_threads: LeftThreads
-    loaded_code: Callable[[], dict[str, Any]]
-    warnings: dict[str, dict[str, str]]
-
-    # The simulator adds each local message to the trace of a seed through these two.
-    mail: type[Mail]
-    mailroom: Mailroom
-
-    def books(self) -> dict[str, int]: ...
     def discard(self) -> None: ...
+
+
+class LifeInterface(Protocol):
+    """Starts and ends actors: `actors/life.py`."""
+
+    has_failed: bool
+
+    def add(
+        self,
+        name: str,
+        kind: type[Actor],
+        given: dict[str, Any] | None = None,
+        links: dict[str, tuple[str, ...] | str] | None = None,
+        policy: Supervision | None = None,
+        *,
+        mailbox_size: int | None = None,
+        drops: Mapping[str, bool] | None = None,
+        stop_timeout_ns: int | None = None,
+        sharding: Sharding | None = None,
+    ) -> Ref[Any]: ...
+    def add_topics(
+        self,
+        name: str,
+        subscriptions: Mapping[str, Interests],
+        subscribers: Mapping[str, Interests],
+        keep: Mapping[str, Keep],
+    ) -> None: ...
+    def start(self) -> None: ...
+    def start_node(self, cell: Cell) -> None: ...
+    def spawn(self, kind: type[Actor], name: str, **given: Any) -> Ref[Any]: ...
+    def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, Any]) -> Ref[Any]: ...
+    def start_service(self, kind: type[Actor], name: str) -> None: ...
+    def stop(self, name: str, because: str = "stopped") -> None: ...
+    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "") -> ActorFailed: ...
+    def report_undone(self, name: str, error: BaseException) -> None: ...
+    def end(self, cell: Cell | None, because: str) -> None: ...
+
+
+class StoppingInterface(Protocol):
+    """Stops nodes after their work: `actors/stopping.py`."""
+
+    def stop_node(self, name: str, because: str) -> None: ...
+    def stop_nodes(self, names: Collection[str], because: str) -> None: ...
+    def timeout_ns(self, node: str) -> int: ...
+    def steps_of(self, cell: Cell, make: Callable[[Cell], StoppingSteps]) -> StoppingSteps: ...
+
+
+class WaitsInterface(Protocol):
+    """Timers, and operations of the world: `actors/waits.py`."""
+
+    token: int
+
+    def wait(self, cell: Cell) -> Wait: ...
+    def wait_beside(self, operation: Wait) -> Wait: ...
+    def forget(self, wait: Wait) -> None: ...
+    def wake(self, cell: Cell, notify: Callable[[Wait], None]) -> None: ...
+
+    # Timers.
+    def at(self, when_ns: int, action: int | Callable[[], object]) -> None: ...
+    def sleep(self, cell: Cell, span_ns: int) -> Wait: ...
+    def after(self, cell: Cell, span_ns: int, message: Message[Any]) -> int: ...
+    def on_demand(self, cell: Cell, message: Message[Any]) -> Callable[[], None]: ...
+    def hold_until(self, token: int, wall_ns: int) -> None: ...
+    def cancel_timer(self, cell: Cell, token: int) -> bool: ...
+
+    # Operations.
+    def operate(self, cell: Cell, operation: Operation, dirty: str | None) -> Wait: ...
+    def commit(self, cell: Cell, write_id: int, wait: Wait | None) -> None: ...
+    def synced(self, cell: Cell) -> Wait: ...
+    def replacing(self, cell: Cell) -> set[int]: ...
+    def cell_of(self, token: int) -> Cell: ...
+    def on_thread_freed(self) -> None: ...
+
+
+class PeersInterface(Protocol):
+    """The other processes: `delivery/peers.py`."""
+
+    us: LocalIdentity
+    nodes: dict[str, str]
+    links: dict[str, PeerLink]
+    busy: BusyPeers
+    has_heartbeats: bool
+
+    def process_of(self, name: str) -> str: ...
+    def link_to(self, name: str) -> PeerLink | None: ...
+    def runs(self, process: str) -> bool: ...
+    def has_ended(self, process: str, incarnation: int) -> bool: ...
+
+    # For the world.
+    def on_book(
+        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
+    ) -> None: ...
+    def note_rejection(self, source: str, reason: str, detail: str) -> None: ...
+    def mend(self, process: str, because: str) -> None: ...
+    def leave(self) -> None: ...
+    def left(self) -> bool: ...
+    def give_up(self) -> None: ...
+    def flush(self) -> None: ...
+
+
+class RoutingInterface(Protocol):
+    """Brings messages to entities: `asking/routing.py`."""
+
+    on_book: dict[str, Callable[[], None]]
+
+    @property
+    def is_searching(self) -> bool: ...
+    def instances(self, node: str) -> list[str]: ...
+    def owns(self, name: str) -> bool: ...
+    def ask(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> Wait: ...
+    def tells(self) -> Counter[str]: ...
+    def give_up(self, because: str) -> int: ...
+    def end_run(self, because: str) -> None: ...
+
+
+class LedgerInterface(Protocol):
+    """Accounts for each message: `delivery/ledger.py`."""
+
+    def lose(self, sender: Cell, reason: str, target: str, message: Message[Any]) -> None: ...
+    def refuse(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None: ...
+    def count_fed(self, cell: Cell) -> int: ...
+    def flush(self) -> None: ...
+    def close(self) -> None: ...
+
+
+class PublishingInterface(Protocol):
+    """The sending end of topics: `topics/publishing.py`."""
+
+    def publish(self, cell: Cell, topic: Topic[Any], message: Message[Any]) -> None: ...
+    def forget_kept(self, publisher: str) -> None: ...
+
+
+class SubscribingInterface(Protocol):
+    """The receiving end of topics: `topics/subscribing.py`."""
+
+    feeds: dict[tuple[str, str], SubscriptionFeed]
+
+    def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> SubscriptionFeed: ...
+    def unsubscribe(self, cell: Cell, publisher: str) -> None: ...
+    def read(self, cell: Cell, count_max: int) -> list[Mail]: ...
 
 
 if TYPE_CHECKING:
 
-    def _roles(kernel: Kernel) -> tuple[RuntimeKernel, ClientKernel, OwnedKernel]:
-        """Have the type checker prove that `Kernel` fits each role."""
-        return kernel, kernel, kernel
+    def _fits(kernel: Kernel) -> OwnedKernel:
+        """Have the type checker prove that `Kernel` has all of this interface."""
+        return kernel

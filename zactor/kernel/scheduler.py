@@ -21,7 +21,6 @@ Two invariants hold. The tap (`tap.py`) sees each input before the actor does. A
 
 from __future__ import annotations
 
-import random
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -62,8 +61,9 @@ from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.backlogs import Backlogs
 from zactor.kernel.delivery.incoming import IncomingMail
 from zactor.kernel.delivery.ledger import DeadLetterCounts
-from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom
+from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom, show_local_mail
 from zactor.kernel.delivery.peers import Peers
+from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
 from zactor.kernel.streaming.streams import Streams
@@ -109,7 +109,6 @@ class Kernel:
         "_last",
         "armed",
         "backlogs",
-        "boot",
         "busy_ns",
         "bytes_received",
         "cells",
@@ -122,23 +121,21 @@ class Kernel:
         "fatal",
         "fills",
         "following",
-        "fresh",
         "handled",
         "held_bytes",
         "hlc",
+        "hooks",
         "incarnation",
         "incoming",
         "jobs",
         "ledger",
         "left_threads",
         "life",
-        "loaded_code",
         "log_debug",
         "mail",
         "mailroom",
         "measures",
         "now_ns",
-        "observer",
         "peers",
         "pending",
         "process",
@@ -158,7 +155,6 @@ class Kernel:
         "turning",
         "unsent",
         "waits",
-        "warnings",
         "watching",
         "world",
         "writable",
@@ -175,18 +171,16 @@ class Kernel:
         key: str = "",
         first_sequence: int = 0,
         peer_timeout_ns: int = 0,
+        hooks: OwnerHooks | None = None,
     ) -> None:
         self.world = world
+        self.hooks = hooks or OwnerHooks()
         self.process = process
         self.incarnation = incarnation
-        self.mail: type[Mail] = Mail  # for `Actor.tell`, since `actor.py` cannot import the kernel
+        self.mail: Callable[..., Mail] = Mail  # for `Actor.tell`, since `actor.py` cannot import the kernel
 
         # Set by the owner of the kernel.
         self.tap: Tap | None = None
-        self.observer: Callable[[str, str, str], None] = lambda _node, _state, _because: None  # gets changes of state
-        self.loaded_code: Callable[[], dict[str, Any]] = dict  # describes the users' code, for `inspect`
-        self.warnings: dict[str, dict[str, str]] = {}  # the early warnings of each node, for `inspect`
-        self.boot = 0  # equal in two processes if their `now_ns` is the same clock
         self.log_debug = False
 
         # Passes and turns.
@@ -194,7 +188,6 @@ class Kernel:
         self.queue: deque[Cell] = deque()  # the actors that wait for a turn
         self.armed = False  # a pass runs now, or the world was asked for a pass
         self.turning: Cell | None = None  # the actor that has its turn now
-        self.fresh = True  # the next input that the tap sees is the first of a turn
         self.current: Mail = NOTHING  # the message being handled: the cause of all that is sent now
         self._last: Mail = NOTHING  # the last message of this turn: the cause of all that `on_turn_end` sends
         self.fatal: str | None = None  # why the process has to end
@@ -241,6 +234,9 @@ class Kernel:
         self.incoming = IncomingMail(self)
         self.slow = SlowHandlers(self)
         self.fills = Dispatcher.fills  # a replay replaces this test, since recorded batches must not wait to fill
+        if self.hooks.on_local_mail is not None:
+            show_local_mail(self, self.hooks.on_local_mail)
+
         # The functions that a world calls; with `run` they are `zactor.world.Driven`.
         self.receive = self.peers.receive
         self.writable = self.peers.writable
@@ -428,7 +424,8 @@ class Kernel:
     def _turn(self, cell: Cell) -> int:
         """Feed an actor, and queue the actor again if inputs are left. Return the time at the end."""
         self.hlc += 1
-        self.fresh = True
+        if self.tap is not None:
+            self.tap.is_new_turn = True
         handled_before = cell.handled
         if cell.commands:
             self._take_commands(cell)
@@ -662,14 +659,6 @@ class Kernel:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
         assert self.tap is not None
         self.tap.output(cell, kind, digest_of(values))
-
-    def rng(self, cell: Cell) -> random.Random:
-        """Return an actor's own random generator. With a shared generator, no actor could be replayed alone."""
-        if cell.stream is None:
-            cell.stream = self.world.random(f"actor/{cell.name}/{cell.generation}")
-            if self.tap is not None:
-                self.tap.input(cell, "chance", cell.stream)
-        return cell.stream
 
     def books(self) -> dict[str, int]:
         """Return where all messages are: sent + received = handled + dead + queued + outbox + shipped."""

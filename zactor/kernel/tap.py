@@ -25,9 +25,11 @@ from zactor.world import Operation
 class Tap(Protocol):
     """The observer of a kernel: a recorder, or a replay.
 
-    The tap sees a local message in the receiver's mailbox, and a message between processes in a frame. `Kernel.fresh`
-    is True for the first input of a turn, and the tap resets that flag.
+    The tap sees a local message in the receiver's mailbox, and a message between processes in a frame.
     """
+
+    is_new_turn: bool
+    """The next input is the first of a turn. The kernel sets this flag, and a tap that needs the flag resets it."""
 
     def mail(self, cell: Cell, count: int) -> None:
         """Note that the actor will be fed at most `count` messages from the head of its mailbox."""

@@ -27,8 +27,8 @@ class BookServer:
         self._book: Book | None = None
         self._askers: dict[str, int] = {}  # by connection: the version that the client has
         self._excerpts: dict[Rights, bytes] = {}  # of the present book
-        world.kernel.peers.rights_of = world.sockets.rights_of
-        world.kernel.peers.tell_book = self.answer
+        world.hooks.rights_of = world.sockets.rights_of
+        world.hooks.tell_book = self.answer
 
     def answer(self, source: str) -> bool:
         """Answer a query that came by a connection. Return whether it is that of a client with its own key."""

@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any, cast
 
 from zactor.kernel.interface import OwnedKernel
-from zactor.kernel.queries.inspection import degrading_warnings, early_warnings
+from zactor.kernel.queries.inspection import all_warnings, degrading_warnings
 from zactor.live.diskwarnings import DiskWarnings
 
 LOOK_S = 1.0
@@ -30,12 +30,13 @@ FREE_SHARE_MIN, FREE_BYTES_MIN = 0.1, 5 << 30
 
 
 class HealthCheck:
-    """Fills in `Kernel.warnings`. `state` is the folder of the nodes' files."""
+    """Finds the warnings that `ps` shows. `state` is the folder of the nodes' files."""
 
     def __init__(self, kernel: OwnedKernel, state: Path, disk: DiskWarnings | None = None) -> None:
         self._kernel, self._state = kernel, state
         self._disk_warnings = disk or DiskWarnings()
         self._looks: dict[tuple[str, str], int] = {}
+        self._lasting: dict[str, dict[str, str]] = {}  # by node
 
     def degradation(self, node: str) -> str:
         """Return why a node is `degraded` now, or ""."""
@@ -59,22 +60,22 @@ class HealthCheck:
             (node, name): text
             for node in nodes
             if node in kernel.cells
-            for name, text in ((disk if node in keeping else {}) | self._warnings_of(node)).items()
+            for name, text in ((disk if node in keeping else {}) | all_warnings(kernel.cells[node])).items()
         }
         for (node, name), looks in self._looks.items():
             if looks >= LOOKS_MIN and (node, name) not in found:
                 kernel.world.log("info", node, "warning_ended", {"warning": name})
         self._looks = {each: self._looks.get(each, 0) + 1 for each in found}
-        kernel.warnings = {}
+        self._lasting = {}
         for (node, name), looks in self._looks.items():
             if looks == LOOKS_MIN:
                 kernel.world.log("warning", node, "warning_begun", {"warning": name, "because": found[node, name]})
             if looks >= LOOKS_MIN:
-                kernel.warnings.setdefault(node, {})[name] = found[node, name]
+                self._lasting.setdefault(node, {})[name] = found[node, name]
 
-    def _warnings_of(self, node: str) -> dict[str, str]:
-        cell = self._kernel.cells[node]
-        return early_warnings(cell) | self._kernel.left_threads.warnings(cell)
+    def warnings_of(self, node: str) -> dict[str, str]:
+        """Return the warnings of a node that the last checks have all found."""
+        return self._lasting.get(node, {})
 
     def _disk(self) -> dict[str, str]:
         try:

@@ -21,6 +21,7 @@ from typing import NoReturn, TypeAlias
 import msgspec
 
 from zactor.errors import UserError
+from zactor.kernel.queries.inspection import activity
 from zactor.live import stdout
 from zactor.live.collector import Collector
 from zactor.live.exit import NodeEnding
@@ -170,7 +171,7 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
         pipes.report(ProcessReport("failed", because=str(error)))
         return EXIT_USAGE, _print
     kernel = host.world.kernel
-    collector = Collector(lambda: kernel.sequence + kernel.received + kernel.waits.token + len(kernel.cells))
+    collector = Collector(lambda: activity(kernel))
     calm_allocator()
     ending.remember()
     collector.begin()

@@ -19,7 +19,6 @@ from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
 from zactor.kernel.connections.rights import Rights
-from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import layouts_of
 from zactor.live import masking, tells
@@ -204,8 +203,9 @@ class NodeProcess:
         self.world.listeners = assignment.listeners
         self._health = HealthCheck(self.world.kernel, state, self.world.disk.warnings)
         self._watchdog = LoopWatchdog(self.world, assignment.curve)
-        self.world.kernel.observer = self._observe
-        self.world.kernel.loaded_code = partial(self._about_code, time.time_ns())
+        self.world.hooks.on_state = self._observe
+        self.world.hooks.warnings_of = self._health.warnings_of
+        self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
         if assignment.faults:
@@ -215,7 +215,7 @@ class NodeProcess:
         self._record()
         self._losses = ProcessReport("losses")
         self.world.kernel.log_debug = os.environ.get(LOG_LEVEL) == "debug"
-        self.world.kernel.ledger.is_on, self.world.kernel.ledger.logged = True, self._report_losses
+        self.world.hooks.on_losses = self._report_losses
         self._looking = self._loop.call_later(LOOK_S, self._look)
 
     def _look(self) -> None:
@@ -236,11 +236,9 @@ class NodeProcess:
             self.world.has_crash = False
             self._report(ProcessReport("crash"))
 
-    def _report_losses(self) -> None:
+    def _report_losses(self, dead_letters: dict[str, int], lost: dict[str, int]) -> None:
         """Tell the launcher what the log has, so that `ps` still counts it when this process has ended."""
-        kernel = self.world.kernel
-        dead = {reason: count for reason, count in kernel.dead.items() if reason != TAKEN_BACK}
-        losses = ProcessReport("losses", dead_letters=dead, lost=dict(kernel.peers.lost_messages))
+        losses = ProcessReport("losses", dead_letters=dead_letters, lost=lost)
         if losses != self._losses:
             self._losses = losses
             self._report(losses)
@@ -252,7 +250,6 @@ class NodeProcess:
         self._instances[instance.name] = instance
         self._running.add(instance.name)
         self._all_stopped.clear()
-        self.world.kernel.stopping.timeouts_ns[instance.name] = instance.stop_timeout_ns
         self.world.folder = Path(instance.folder)
         cell = self.world.kernel.cells[instance.name]
         masking.hide_settings(cell.given)
@@ -294,7 +291,9 @@ class NodeProcess:
 
     def _keep_failure(self) -> bool:
         """Keep a copy of the recording if its ring is about to overwrite the first failure. Return whether it was."""
-        life, path, before = self.world.kernel.life, Path(self._assignment.recording), self._assignment.incarnation - 1
+        life = self.world.kernel.life
+        path = Path(self._assignment.recording)
+        before = self._assignment.incarnation - 1
         has_failed, life.has_failed = life.has_failed, False
         if has_failed and before in self._assignment.failed:
             put_aside(sibling(path, before))
@@ -303,7 +302,7 @@ class NodeProcess:
     def _about(self) -> dict[str, Any]:
         """Return facts for the head of a recording, which a replay needs: run, nodes, layouts of their messages."""
         nodes = {"instances": list(self._instances.values()), "layouts": self._layouts}
-        return {"run": self._assignment.run, **nodes, "boot": self.world.kernel.boot}
+        return {"run": self._assignment.run, **nodes, "boot": self.world.boot}
 
     def _has_state(self, instance: Instance) -> bool:
         """Check the state of a node. One whose state is missing stays stopped, and the others of its process go on."""
@@ -481,7 +480,8 @@ class NodeProcess:
         if self.failure is None and self._running:
             kernel.stopping.stop_nodes([name for name in self._instances if name in self._running], self.because)
             await self._all_stopped.wait()
-        lost = await tells.finish(self.world, max(until_s - self._loop.time(), STOP_S), self.because)
+        left_s = max(until_s - self._loop.time(), STOP_S) if self.failure is None else 0
+        lost = await tells.finish(self.world, left_s, self.because)
         if self.failure is None:
             for name in list(kernel.cells):  # those that are no nodes, such as the store of durable actors
                 kernel.life.stop(name, self.because)
@@ -490,8 +490,7 @@ class NodeProcess:
             self._report(report)
         if lost:
             self.report_unfinished(lost)
-        kernel.ledger.flush()
-        kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
+        kernel.ledger.close()
         self._report_crash()
         await self.close()
 

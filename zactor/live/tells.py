@@ -29,7 +29,7 @@ async def undelivered(world: LiveWorld, timeout_s: float) -> Counter[str]:
 
 async def finish(world: LiveWorld, timeout_s: float, because: str) -> str:
     """Wait for the tells of a process that ends. Those that are left become dead letters: return a sentence, or ""."""
-    left = await undelivered(world, timeout_s if world.kernel.fatal is None else 0)
+    left = await undelivered(world, timeout_s)
     world.kernel.routing.give_up(because)
     if not left:
         return ""

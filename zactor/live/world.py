@@ -16,6 +16,7 @@ from typing import Any
 from zactor.clocks import hlc
 from zactor.kernel.delivery.deferring import ReadersBehind
 from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
 from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
@@ -94,6 +95,7 @@ class LiveWorld:
         self.wall_ns = time.time_ns
         self.raw_ns = raw_ns
         self.ahead_ns = 0  # the error of this machine's wall clock, by a fault
+        self.hooks = OwnerHooks(shared_threads=SHARED_THREADS, abandoned=self._calls.abandoned)
         self.kernel = Kernel(
             self,
             process=process,
@@ -103,12 +105,10 @@ class LiveWorld:
             first_sequence=first_sequence,
             key=key,
             peer_timeout_ns=peer_timeout_ns,
+            hooks=self.hooks,
         )
-        self.kernel.left_threads.shared_count = SHARED_THREADS
-        self.kernel.left_threads.abandoned = self._calls.abandoned
-        self._calls.on_thread_freed = self.kernel.left_threads.on_thread_freed
-        if state is not None:
-            self.kernel.boot = _boot()
+        self._calls.on_thread_freed = self.kernel.waits.on_thread_freed
+        self.boot = 0 if state is None else _boot()
         self.disk = None if state is None else LiveDisk(state, self._disk_done, prepare, image_lost)
         self.sockets = Sockets(
             process,
@@ -123,7 +123,7 @@ class LiveWorld:
             server,
         )
         self._book_server = BookServer(self)
-        self.kernel.peers.crowded = self.sockets.crowded
+        self.hooks.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
         self._ports = Ports(self._port_done, self._waits_for_readers)
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
@@ -273,7 +273,7 @@ class LiveWorld:
 
     def _waits_for_readers(self, token: int) -> bool:
         """Return whether the actor of an operation keeps requests back for readers that are behind."""
-        return ReadersBehind in self.kernel.pending[token].cell.handlers
+        return ReadersBehind in self.kernel.waits.cell_of(token).handlers
 
     def _port_done(self, token: int, value: Any, error: BaseException | None) -> None:
         self._take_in(self.kernel.complete, token, value, error)

@@ -130,6 +130,7 @@ class Recorder:
             "timer": self._timer,
             "chance": self._rng_state,
         }
+        self.is_new_turn = True
         sink.on_segment = self._begin_segment
         kernel.tap = self
 
@@ -162,11 +163,11 @@ class Recorder:
         if not cell.recorded:
             return
         kernel, when = self._kernel, None
-        if kernel.fresh:
+        if self.is_new_turn:
             when = (
                 self._when(cell) if self._wanted else (kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns)
             )
-            kernel.fresh = False
+            self.is_new_turn = False
         track: Track = cell.track or self._track(cell)
         if count > 1:
             self._several(cell, track, when, count)
@@ -293,9 +294,9 @@ class Recorder:
         if not cell.recorded:
             return count
         kernel, when = self._kernel, None
-        if kernel.fresh:
+        if self.is_new_turn:
             when = (kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns)
-            kernel.fresh = False  # and no checkpoint is due: who is to be fed an input has none
+            self.is_new_turn = False  # and no checkpoint is due: who is to be fed an input has none
         if count == 1:
             wait, value, error = cell.inputs[0]  # type: ignore[index]
             if error is None and wait is not None and wait.target is not None:
@@ -342,7 +343,7 @@ class Recorder:
             used = self._kernel.sequence, self._kernel.waits.token
             self.write((INPUT, values[0], None, kind, (*used, *self._routed(values[1]))), 7)
             return
-        when = self._when(cell) if self._kernel.fresh else None
+        when = self._when(cell) if self.is_new_turn else None
         if kind == "spawned" and values[0] is None:  # its start follows at once, and takes this along
             self._pending.append((INPUT, cell.name, when, kind, values))
             return
@@ -361,7 +362,7 @@ class Recorder:
             self._readings.append(value)
         elif cell.recorded:
             self._reader, self._readings = cell, [value]
-            when = self._when(cell) if self._kernel.fresh else None
+            when = self._when(cell) if self.is_new_turn else None
             self._pending.append((INPUT, cell.name, when, "clock", self._readings))
         return value
 
@@ -462,7 +463,7 @@ class Recorder:
         if self._wanted and not cell.tasks and cell in self._wanted:
             self._checkpoint(cell)
         kernel = self._kernel
-        kernel.fresh = False
+        self.is_new_turn = False
         return kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
 
     def _write(self, entry: Entry) -> None:

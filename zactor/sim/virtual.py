@@ -13,9 +13,11 @@ from functools import partial
 from typing import Any
 
 from zactor.actor import Actor
+from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Wait
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import ConnectionRoute
+from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.disk import MemoryDisk
@@ -64,8 +66,8 @@ class Virtual(Heap):
             incarnation=incarnation,
             run="virtual",
             peer_timeout_ns=self.peer_timeout_ns,
+            hooks=OwnerHooks(on_state=world.on_state),
         )
-        world.kernel.observer = lambda node, state, because: self.lives.append((node, state, because))
         self.processes[process] = world
         return world.kernel
 
@@ -157,8 +159,7 @@ class Outside(Actor):
 
     def to(self, name: str) -> Ref[Any]:
         """Return a ref to any actor."""
-        ref: Ref[Any] = self._cell.kernel.ref(name)
-        return ref
+        return Caller(self._cell).ref(name)
 
     def say(self, name: str, message: Message[Any]) -> None:
         """Tell an actor, by its name."""
@@ -173,7 +174,9 @@ class VirtualWorld:
         self.process = process
         self.incarnation = incarnation
         self.up = True
+        self.boot = 0
         self.kernel: Kernel
+        self._has_failed = False
         self._alarm = 0
         self._cancelled: set[int] = set()
         self.steps = StepLoop(self.now_ns, self._push, self._complete)
@@ -195,6 +198,12 @@ class VirtualWorld:
     def random(self, purpose: str) -> random.Random:
         return self.virtual.stream(f"{self.process}#{self.incarnation}/{purpose}")
 
+    def on_state(self, node: str, state: str, because: str) -> None:
+        """Note the new state of a node. A process that has failed gets no further pass."""
+        self.virtual.lives.append((node, state, because))
+        if state == "failed":
+            self._has_failed = True
+
     def wake(self) -> None:
         self._push(self.virtual.now_ns + TURN_NS, self._run)
 
@@ -202,7 +211,7 @@ class VirtualWorld:
         self.virtual.push_for(self.process, at_ns, event)
 
     def _run(self) -> None:
-        if self.up and self.kernel.fatal is None and self.kernel.run():
+        if self.up and not self._has_failed and self.kernel.run():
             self.wake()
 
     def alarm(self, at_ns: int) -> None:
@@ -211,7 +220,7 @@ class VirtualWorld:
 
     def ring(self, number: int) -> None:
         """Handle an alarm, unless a later one has replaced it."""
-        if not self.up or self.kernel.fatal is not None:
+        if not self.up or self._has_failed:
             return
         if number == self._alarm and not self.kernel.armed:
             self._run()

@@ -21,10 +21,11 @@ from typing import Any
 import msgspec
 
 from zactor.kernel.actors.following import FollowedLinks
-from zactor.kernel.cell import NOTHING, Cell, Mail
+from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.delivery.busy import SIGN_EVERY_NS
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import CONTROL, ConnectionRoute
+from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
@@ -201,7 +202,7 @@ class ProcessWorld:
         self.has_threads = False
         self.send = partial(sim.network.send, self)
         self._queues: dict[str, deque[tuple[int, Operation]]] = {}  # by folder: operations that run one after another
-        self.kernel = Kernel(
+        self.kernel: Kernel = Kernel(
             self,
             process=process,
             number=number,
@@ -209,24 +210,13 @@ class ProcessWorld:
             run="sim",
             key="sim",
             peer_timeout_ns=sim.peer_timeout_ns,
+            hooks=OwnerHooks(on_state=self._observed, on_local_mail=self._hash_mail, failure_detail=repeatable),
         )
-        self.kernel.boot = sim.boots[process]
-        self.kernel.observer = self._observed
-        self.kernel.life.told = repeatable
-        self._push = self.kernel.mailroom.push
-        self.kernel.mailroom.push = self._pushed  # type: ignore[method-assign]
-        self.kernel.mail = self._told  # type: ignore[assignment]
+        self.boot = sim.boots[process]
 
-    def _pushed(self, cell: Cell, mail: Mail) -> None:
+    def _hash_mail(self, number: int, message: Any) -> None:
         """Hash a message within the process, which is in no frame."""
-        if not mail.size:
-            self._trace.mail(self.sim.now_ns, self.number, mail.id, mail.message)
-        self._push(cell, mail)
-
-    def _told(self, message: Any, number: int, *rest: Any) -> Mail:
-        """Hash a message of the fast path of `tell`, which does not use `_pushed`."""
         self._trace.mail(self.sim.now_ns, self.number, number, message)
-        return Mail(message, number, *rest)
 
     def inputs(self) -> int:
         """Return the number of inputs of its actors so far."""

@@ -16,6 +16,7 @@ from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import Failure
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
@@ -191,7 +192,7 @@ class Probe:
     def tell(self, target: Any, message: Message[Any]) -> None:
         """Send a message to an actor. Raises `Overloaded` if its mailbox is full."""
         cell = self._acting()
-        cell.kernel.tell(cell, cell.kernel.ref(name_of(target)), message)
+        cell.kernel.tell(cell, Caller(cell).ref(name_of(target)), message)
 
     @also_named(target="node")
     def start_ask(
@@ -209,6 +210,7 @@ class Probe:
         """
         cell, name, timeout_ns = self._acting(), name_of(node), to_ns(timeout_s)
         kernel = cell.kernel
+        caller = Caller(cell)
         calls = None
         if idempotency_key is not None:
             calls = calls_with_key(name, idempotency_key, message, is_durable=self._stage.is_durable(name))
@@ -216,8 +218,8 @@ class Probe:
             parse_address(name)  # a wrong key raises `UserError`, as for a client
             if calls is not None:
                 numbers = NumberedAsk(calls, 0).numbers()
-                return Answer(self._stage, ask_numbered(cell, kernel.ref(name), message, numbers, timeout_ns))
-            return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
+                return Answer(self._stage, ask_numbered(cell, caller.ref(name), message, numbers, timeout_ns))
+            return Answer(self._stage, kernel.ask(cell, caller.ref(name), message, timeout_ns))
         if calls is not None:
             return Answer(self._stage, RepeatedAsk(cell, calls, message, timeout_ns).result)
         if self.name[:1] == "@" and self._stage.is_durable(name) and not message.wire.startswith(BUILT_IN):
@@ -225,8 +227,8 @@ class Probe:
                 self._sessions[name] = NumberedAsks(name, kernel.world.wall_ns(), crc32c(self.name.encode()))
             return Answer(self._stage, RepeatedAsk(cell, self._sessions[name], message, timeout_ns).result)
         if retry:
-            return Answer(self._stage, kernel.ask_again(cell, None, kernel.ref(name), message, timeout_ns))
-        return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
+            return Answer(self._stage, caller.ask_again(caller.ref(name), message, timeout_ns))
+        return Answer(self._stage, kernel.ask(cell, caller.ref(name), message, timeout_ns))
 
     @also_named(target="node")
     def ask(
@@ -245,14 +247,12 @@ class Probe:
     @also_named(target="node")
     def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
         """Ask an actor for a stream, and return its items. Raises what a stream in an actor does."""
-        cell = self._acting()
-        kernel = cell.kernel
-        return StageStream(self._stage, kernel.streams.open(cell, kernel.ref(name_of(node)), message, to_ns(timeout_s)))
+        caller = Caller(self._acting())
+        return StageStream(self._stage, caller.stream(caller.ref(name_of(node)), message, to_ns(timeout_s)))
 
     def watch(self, target: Any) -> None:
         """Watch an actor: `expect(Down)` and `expect(Up)` then return the notices about it."""
-        cell = self._acting()
-        cell.kernel.life.watch(cell, cell.kernel.ref(name_of(target)))
+        Caller(self._acting()).watch(name_of(target))
 
     def _acting(self) -> Cell:
         self._stage.begin()

@@ -53,6 +53,8 @@ class _Event(msgspec.Struct):
 class StageStory:
     """Lines of `seconds  node  what`; the earliest are forgotten."""
 
+    is_new_turn = True
+
     def __init__(self) -> None:
         self.logs: deque[Log] = deque(maxlen=LOGS_MAX)
         self._events: deque[_Event] = deque(maxlen=WHOLE_MAX)

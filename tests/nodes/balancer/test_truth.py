@@ -225,7 +225,7 @@ def test_a_worker_finishes_its_jobs_when_the_balancer_dies():
 @pytest.mark.parametrize(("seconds", "least", "most"), [(0.1, 100, 200), (18.1, 10, 40), (30, 0, 0)])
 def test_the_log_bounds_the_jobs_that_are_lost_with_a_killed_balancer(seconds, least, most):
     pool = Pool()
-    pool.pool.ledger.is_on = True
+    pool.pool.hooks.on_losses = lambda _dead, _lost: None
     pool.tell(*(Job(number=number) for number in range(100)))
     pool.virtual.run(seconds)
     events = [{"event": "jobs_held", "process": "pool"} | fields for fields in pool.logged("jobs_held")]

@@ -36,5 +36,5 @@ class RecordedBatches:
 
     def close(self) -> None:
         """Expect no further batch."""
-        if self._wait.id in self._kernel.pending:
+        if self._wait.is_pending:
             self._kernel.waits.forget(self._wait)

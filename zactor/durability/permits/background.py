@@ -18,8 +18,6 @@ from zactor.world import InterruptibleCalls
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
-_NO_TOKEN = -1
-
 
 class Background:
     """The cell of one process that asks limits and calls the functions that have a permit or a thread."""
@@ -33,10 +31,7 @@ class Background:
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function once after the present turn, however often it is named until then."""
         if not self._due:
-            wait = self.kernel.pending[_NO_TOKEN] = Wait(self._cell, _NO_TOKEN)
-            self._cell.outstanding += 1
-            wait.notify = self._run_due
-            self.kernel.settle(wait, None, None)
+            self.kernel.waits.wake(self._cell, self._run_due)
         self._due[function] = None
 
     def _run_due(self, _wait: Wait) -> None:
@@ -54,7 +49,7 @@ class Background:
     def interrupt(self, wait: Wait, *, is_async: bool) -> None:
         """Cancel the coroutine of a call. A function in a thread runs to its end."""
         world = self.kernel.world
-        if wait.id not in self.kernel.pending:
+        if not wait.is_pending:
             return
         if isinstance(world, InterruptibleCalls):
             world.interrupt(wait.id)

@@ -122,7 +122,7 @@ class LimitProcess:
 
     def clock(self) -> int:
         """Return a number that stays the same as long as `now_ns` is the same clock."""
-        return self._recorded(zlib.crc32(f"{self._kernel.process} {self._kernel.boot}".encode()))
+        return self._recorded(zlib.crc32(f"{self._kernel.process} {self._kernel.world.boot}".encode()))
 
     def has_ended(self, origin: HolderOrigin) -> bool:
         """Return whether the address book says that the process of a holder has ended."""

@@ -164,7 +164,7 @@ class Dispatcher:
         budget = cell.turn_messages
         for name, queue in self._queues.items():
             while queue.waiting and budget and self._running[name] < queue.places and not cell.held:
-                if kernel.fresh and kernel.tap is not None:  # without an input, a recording would not have this turn
+                if kernel.tap is not None and kernel.tap.is_new_turn:  # a recording has only turns with an input
                     kernel.tap.input(cell, "queued")
                 budget -= 1
                 _, mail = queue.waiting.popitem(last=False)

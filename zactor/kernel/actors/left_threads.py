@@ -11,7 +11,6 @@ may have the process restarted. None of this is an input or an output of the wor
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -57,13 +56,11 @@ _notice = decoder(ThreadsLeft)
 
 
 class LeftThreads:
-    """The left threads of one kernel. `shared_count` is the size of the pool that actors share; 0: no limit."""
+    """The left threads of one kernel."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.shared_count = 0
-        self.abandoned: Callable[[], list[object]] = list
-        """Returns the functions that keep shared threads for actors that have restarted or stopped since."""
+        self._hooks = kernel.hooks
         self._left_earlier: dict[str, set[str]] = {}  # by actor: the messages that left threads before its restart
         self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
@@ -96,7 +93,7 @@ class LeftThreads:
         """Forget the threads of an actor that restarts or stops: their ends will not be reported."""
         for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
             thread = self.threads[token]
-            if thread.is_pooled and self.abandoned():
+            if thread.is_pooled and self._hooks.abandoned():
                 self._left_earlier.setdefault(cell.name, set()).update(each.message for each in thread.requests)
             self.ended(token)
 
@@ -104,7 +101,7 @@ class LeftThreads:
         """Note that an abandoned thread has returned."""
         cells = self._kernel.cells
         self._tell_all(*(cells[name] for name in self._left_earlier if name in cells))
-        if not self.abandoned():
+        if not self._hooks.abandoned():
             self._left_earlier.clear()
 
     def stuck(self, cell: Cell) -> tuple[str, ...]:
@@ -127,13 +124,13 @@ class LeftThreads:
         if cell in pools:
             return pooled.count(cell) >= pools[cell].count
         in_shared_pool = [each for each in pooled if each not in pools]
-        return 0 < self.shared_count <= len(in_shared_pool) + len(self.abandoned())
+        return 0 < self._hooks.shared_threads <= len(in_shared_pool) + len(self._hooks.abandoned())
 
     def warnings(self, cell: Cell) -> dict[str, str]:
         """Return the early warning about the left threads of an actor, if any."""
         own = [thread.function for thread in self.threads.values() if thread.cell is cell]
         if cell not in self._kernel.waits.threads and (own or cell.name in self._left_earlier):
-            own += map(name_of, self.abandoned())
+            own += map(name_of, self._hooks.abandoned())
         if not own:
             return {}
         functions = ", ".join(sorted(set(own)))

@@ -64,8 +64,6 @@ class Lifecycle:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.has_failed = False  # whether any handler has failed; the owner of the recording resets the flag
-        self.told: Callable[[str], str] = str
-        """Turns the traceback of a failed handler into the detail that the asker gets."""
         self.leaving: dict[Cell, str] = {}
         """The actors that wait for an async `on_stop`, their own or a child's, with the reasons for the stops."""
 
@@ -145,6 +143,15 @@ class Lifecycle:
         """Create and start an actor that is in no topology, such as the actor of a client."""
         return self._spawn(self._create(name, kind, given))
 
+    def start_service(self, kind: type[Actor], name: str) -> None:
+        """Create and start an actor of zactor itself, within another actor's turn. No tap sees its creation."""
+        cell = Cell(self._kernel, name, kind, {})
+        self._kernel.cells[name] = cell
+        cell.actor = assemble(kind, cell, {})
+        cell.recorded = False
+        cell.state = "starting"
+        self._kernel.direct(cell, "start", None)
+
     def _spawn(self, cell: Cell) -> Ref[Any]:
         try:
             self._begin(cell)
@@ -195,7 +202,7 @@ class Lifecycle:
     def _begin(self, cell: Cell) -> None:
         """Create the actor's object in a cell, and start it."""
         if self._kernel.tap is not None:
-            self._kernel.fresh = True
+            self._kernel.tap.is_new_turn = True
             self._kernel.tap.input(cell, "boot")
         given = cell.given
         if given:  # the object may change a mutable setting, and a restart must not inherit that change
@@ -228,7 +235,7 @@ class Lifecycle:
         cell.state = "ready"
         cell.held = cell.is_closed or cell.busy() is not None
         if cell.parent is None:
-            self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if is_restart else "started")
+            self._kernel.hooks.on_state(cell.name, "ready", f"restart {cell.generation}" if is_restart else "started")
         if cell.name in self._kernel.watching.watchers:
             self._kernel.watching.notify(cell.name, Up(ref=Ref(cell.name)))
         if cell.mailbox or cell.deferred is not None or (cell.dispatcher is not None and cell.dispatcher.count):
@@ -358,7 +365,7 @@ class Lifecycle:
         cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
-            self._kernel.observer(cell.name, "stopped", because)
+            self._kernel.hooks.on_state(cell.name, "stopped", because)
             if cell in self._kernel.stopping.stops:
                 self._kernel.stopping.gone(cell)
         elif self.leaving and parent in self.leaving and not parent.children:
@@ -369,7 +376,7 @@ class Lifecycle:
         assert cell.actor is not None
         kernel = self._kernel
         if kernel.tap is not None:
-            kernel.fresh = True
+            kernel.tap.is_new_turn = True
             kernel.tap.input(cell, "stop", because)
         if cell.durable is not None:
             cell.durable.stop(because)
@@ -481,7 +488,12 @@ class Lifecycle:
             "handler_failed",
             {"where": where, "message": shown_text(cell, mail.message)[:200], "error": text, "traceback": rendered},
         )
-        return ActorFailed(text, self.told(rendered))
+        return ActorFailed(text, self._kernel.hooks.failure_detail(rendered))
+
+    def report_undone(self, name: str, error: BaseException) -> None:
+        """Tell the owner of a transaction that was undone, which counts as a restart of the durable actor."""
+        self._kernel.hooks.on_state(name, "restarting", Secret.masked(f"{type(error).__name__}: {error}"))
+        self._kernel.hooks.on_state(name, "ready", "the handler was undone")
 
     def _supervise(self, cell: Cell, mail: Mail, error: BaseException, *, starting: bool) -> None:
         """Carry out the decision of the actor's policy. A node has no parent, so to escalate ends the process."""
@@ -525,7 +537,7 @@ class Lifecycle:
             self.stop_now(cell, f"failed: {_reason(error)}")
             failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")
             if self._kernel.tap is not None:
-                self._kernel.fresh = True
+                self._kernel.tap.is_new_turn = True
                 self._kernel.tap.input(parent, "child", failure)
             self.failed(parent, NOTHING, failure, "child")
 
@@ -545,7 +557,7 @@ class Lifecycle:
         cell.generation += 1
         self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=False))
         if cell.parent is None:
-            self._kernel.observer(cell.name, "restarting", because)
+            self._kernel.hooks.on_state(cell.name, "restarting", because)
         self._kernel.waits.at(self._kernel.world.now_ns() + delay_ns, lambda: self._revive(cell))
 
     def _revive(self, cell: Cell) -> None:
@@ -566,7 +578,7 @@ class Lifecycle:
         self._kernel.world.log("error", name, "process_ends", {"because": because})
         if self._kernel.fatal is None:
             self._kernel.fatal = because
-            self._kernel.observer(name, "failed", because)
+            self._kernel.hooks.on_state(name, "failed", because)
 
     # --- an actor's own watches; `watching.py` carries the notices
     def watch(self, cell: Cell, target: Ref[Any]) -> None:

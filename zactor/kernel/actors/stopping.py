@@ -11,7 +11,7 @@ full time. Nothing here is an input of an actor, so a replay needs none of this.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Protocol
 
@@ -234,11 +234,23 @@ class Stopping:
         self._waves += [(wave, because) for wave in waves(receivers)]
         self._begin_next_wave()
 
+    def timeout_ns(self, node: str) -> int:
+        """Return the `stop_timeout` of a node."""
+        return self.timeouts_ns.get(node, STOP_TIMEOUT_NS)
+
+    def steps_of(self, cell: Cell, make: Callable[[Cell], StoppingSteps]) -> StoppingSteps:
+        """Return the steps of a node, for which each stop waits. The first call makes that record."""
+        if cell not in self.steps:
+            self.steps[cell] = make(cell)
+            if cell in self.stops:
+                self.steps[cell].begin_stop(self._kernel.world.now_ns())
+        return self.steps[cell]
+
     def left_ns(self, cell: Cell) -> int:
         """Return the time for an `on_stop` that begins now. A child uses up the time of the node."""
         while cell.parent is not None:
             cell = cell.parent
-        timeout_ns = self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS)
+        timeout_ns = self.timeout_ns(cell.name)
         if cell not in self.stops:
             return timeout_ns
         return max(self.stops[cell].end_ns - self._kernel.world.now_ns(), LEAST_NS)
@@ -264,7 +276,7 @@ class Stopping:
         cells = [kernel.cells[name] for name in names if name in kernel.cells and kernel.cells[name] not in self.stops]
         linked = {name for cell in cells for name in self._receivers(cell) if name != cell.name}
         for cell in cells:
-            stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS))
+            stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeout_ns(cell.name))
             stop.is_linked = cell.name in linked
             stop.awaits_tells = is_wave and cell.sharding is not None
             if cell in self.steps:

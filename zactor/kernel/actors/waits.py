@@ -18,6 +18,7 @@ import heapq
 import inspect
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -37,6 +38,8 @@ ALARM_STALE = -1
 
 EXPIRY_PAUSE_NS = 1_000_000
 """The shortest time between two checks of deadlines, since each check goes through all waits."""
+
+_NO_TOKEN = -1
 
 
 class _Timer(msgspec.Struct):
@@ -90,6 +93,13 @@ class Waits:
         del self._kernel.pending[wait.id]
         wait.cell.outstanding -= 1
 
+    def wake(self, cell: Cell, notify: Callable[[Wait], None]) -> None:
+        """Call `notify` in the next turn of a cell that is not recorded. This uses no token, as replays need."""
+        wait = Wait(cell, _NO_TOKEN, notify=notify)
+        self._kernel.pending[_NO_TOKEN] = wait
+        cell.outstanding += 1
+        self._kernel.settle(wait, None, None)
+
     # --- timers
     def at(self, when_ns: int, action: int | Callable[[], object]) -> None:
         """Fire the timer of a token, or call a function between turns, at that time or a little later."""
@@ -117,6 +127,10 @@ class Waits:
         self._add_timer(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell))
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
+
+    def on_demand(self, cell: Cell, message: Message[Any]) -> Callable[[], None]:
+        """Return a function that gives an actor a message, as a timer would."""
+        return partial(self._kernel.push_due, cell, Mail(message, 0, 0, self._kernel.current.root, 0, cell))
 
     def every(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
         """Set a repeating timer. The messages have no cause, since a common trace would never end."""
@@ -318,6 +332,14 @@ class Waits:
         if cell not in self.threads and isinstance(count, int) and count > 0:
             self.threads[cell] = Threads(cell.name, count)
         return self.threads.get(cell)
+
+    def cell_of(self, token: int) -> Cell:
+        """Return the actor that waits for an operation."""
+        return self._kernel.pending[token].cell
+
+    def on_thread_freed(self) -> None:
+        """Handle the end of a thread whose operation was cancelled, and so has no token any more."""
+        self._kernel.left_threads.on_thread_freed()
 
     def say(self, cell: Cell, operation: Say) -> None:
         """Send bytes through an actor's own socket. Nobody waits for the result, so the token is 0."""

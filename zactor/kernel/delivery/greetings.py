@@ -77,11 +77,11 @@ class Greetings:
             kind == BOOK
             and route is not None
             and route.process not in self._peers.links
-            and self._peers.tell_book(source)
+            and self._kernel.hooks.tell_book(source)
         ):
             return True
         link = None if route is None else self._peers.links.get(route.process)
-        if kind == BUSY and route is not None and link is not None and self._peers.rights_of(source) is None:
+        if kind == BUSY and route is not None and link is not None and self._kernel.hooks.rights_of(source) is None:
             return self._on_busy(source, link, route, letter)
         events = None
         if route is not None and link is not None and (CONTROL, link.incarnation) == (route.lane, route.incarnation):
@@ -112,7 +112,7 @@ class Greetings:
             return False
         us = self._peers.us
         link = self._peers.links.get(process)
-        rights = self._peers.rights_of(source)
+        rights = self._kernel.hooks.rights_of(source)
         if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
             self._peers.note_rejection(source, "false name", f"key {rights.name} calls itself {process!r}")
             return False
@@ -175,7 +175,7 @@ class Greetings:
         self, source: str, frame: Frame, process: str, incarnation: int, rights: Rights | None
     ) -> PeerLink | None:
         """Return a link for a client that greets. If there are too many clients, refuse the HELLO and return None."""
-        because = self._peers.crowded()
+        because = self._kernel.hooks.crowded()
         clients = len(self._peers.links) - len(self._peers.entries) + 1  # the book also has this process
         if not because and clients >= CLIENTS_MAX:
             because = f"it has {CLIENTS_MAX:,} clients"

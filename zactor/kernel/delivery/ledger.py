@@ -11,18 +11,18 @@ A message that the sender will send again is no loss. Such a message is counted 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.addresses import ROUTED, WhoLeads
-from zactor.kernel.cell import Mail, RemoteAsk, Wait, chain_of, sender_name
+from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, sender_name
 from zactor.kernel.connections.lane import Lane
 from zactor.kernel.delivery.between_copies import BETWEEN_COPIES
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
-from zactor.message import format_id
+from zactor.message import Message, format_id
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -82,11 +82,33 @@ class DeadLetterCounts:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.is_on = False  # whether somebody calls `flush` in time: a live process does, and so do topics
-        self.logged: Callable[[], None] = lambda: None  # called when the log has all losses so far
-        self.on_unsent_tell: Callable[[str, int], None] | None = None  # of a client, with target and count
+        self.has_topics = False
         self._sums: dict[tuple[str, str, str, str], tuple[int, int]] = {}  # how many, and the last id
 
+    @property
+    def is_on(self) -> bool:
+        """Whether somebody calls `flush` in time: a live process does, and so do topics."""
+        return self.has_topics or self._kernel.hooks.on_losses is not None
+
+    # --- for durable runtimes, which send and take messages past the mailboxes, and must keep `Kernel.books` right
+    def lose(self, sender: Cell, reason: str, target: str, message: Message[Any]) -> None:
+        """Make a dead letter of a message that a handler has told or published, and that never leaves."""
+        kernel = self._kernel
+        cause = kernel.current
+        kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, sender), target)
+
+    def refuse(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None:
+        """Make a dead letter of a message that the present turn would else count as handled."""
+        self._kernel.handled -= 1
+        self._kernel.dead_letter(reason, mail, target, error)
+
+    def count_fed(self, cell: Cell) -> int:
+        """Count a message that comes from no mailbox as sent and handled. Return the id for that message."""
+        self._kernel.handled += 1
+        cell.handled += 1
+        return self._kernel.next_id()
+
+    # --- counting and logging
     def add_mail(self, reason: str, mail: Mail, target: str) -> None:
         """Count one dead letter. Log the letter by itself, or in a sum if there are many of that reason."""
         kernel = self._kernel
@@ -112,7 +134,7 @@ class DeadLetterCounts:
             "count": kernel.dead[reason],
         }
         kernel.world.log(self.level(reason, target), target, "dead_letter", fields)
-        self.logged()
+        self._tell_owner()
 
     def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
         """Count dead letters. `number` is the id of the last one."""
@@ -126,11 +148,12 @@ class DeadLetterCounts:
 
     def add_outbox(self, reason: str, lanes: Sequence[Lane], count: int) -> None:
         """Count the `count` messages that waited in the lanes of a session that is over."""
-        if self.on_unsent_tell is not None:
+        on_unsent_tell = self._kernel.hooks.on_unsent_tell
+        if on_unsent_tell is not None:
             for lane in lanes:
                 for _, target, _, letter in lane.abandon():
                     if letter.ask is None:
-                        self.on_unsent_tell(target, 1 + letter.count)
+                        on_unsent_tell(target, 1 + letter.count)
         if not self.is_on:
             asks = (each for lane in lanes if lane.last_ask > lane.asked for each in lane.abandon())
             again = sum(1 + letter.count for kind, *_, letter in asks if reason_of(reason, kind, letter) == TAKEN_BACK)
@@ -180,4 +203,16 @@ class DeadLetterCounts:
             names = {"message": kind.partition(MARK)[0].rpartition(".")[2], "sender": sender, "target": target}
             numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
             kernel.world.log(self.level(reason, target), target, "dead_letters", {"reason": reason, **names, **numbers})
-        self.logged()
+        self._tell_owner()
+
+    def close(self) -> None:
+        """Log the last sums, and where all messages of this process have gone."""
+        kernel = self._kernel
+        self.flush()
+        kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
+
+    def _tell_owner(self) -> None:
+        kernel = self._kernel
+        if kernel.hooks.on_losses is not None:
+            dead = {reason: count for reason, count in kernel.dead.items() if reason != TAKEN_BACK}
+            kernel.hooks.on_losses(dead, dict(kernel.peers.lost_messages))

@@ -15,6 +15,7 @@ fast paths are closed, by `Cell.limit = 0` or `PeerLink.hold`.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -330,3 +331,20 @@ class Mailroom:
             take_out(kernel, cell, wait.id, "")
         elif wait.target.peer is not None:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
+
+
+def show_local_mail(kernel: Kernel, on_mail: Callable[[int, object], None]) -> None:
+    """Call `on_mail` for messages within the process. Two functions are replaced, so other kernels pay for no `if`."""
+    push = kernel.mailroom.push
+
+    def show_and_push(cell: Cell, mail: Mail) -> None:
+        if not mail.size:
+            on_mail(mail.id, mail.message)
+        push(cell, mail)
+
+    def show_and_wrap(message: object, number: int, cause: int, root: int, hlc: int, sender: Cell) -> Mail:
+        on_mail(number, message)
+        return Mail(message, number, cause, root, hlc, sender)
+
+    kernel.mailroom.push = show_and_push  # type: ignore[method-assign]
+    kernel.mail = show_and_wrap  # the fast path of `Actor.tell` does not call `push`

@@ -15,7 +15,7 @@ world and the actors. Begin with `flush` and `receive`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -35,7 +35,6 @@ from zactor.kernel.connections.link import (
     PeerLink,
     SessionLost,
 )
-from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.between_copies import joins_only_copies
 from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
@@ -94,9 +93,6 @@ class Peers:
         self.sources: dict[str, tuple[PeerLink, Lane]] = {}  # the connections from which frames are accepted
         self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
         self.leaving = False  # this process is saying goodbye
-        self.crowded: Callable[[], str] = str  # returns why the world has no room for another client, or ""
-        self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a client with its own key
-        self.tell_book: Callable[[str], bool] = lambda _source: False  # answers a client that asks for the book
         self.lost_messages: Counter[str] = Counter()  # the most that may be lost, by process
         self.warned_of: set[str] = set()
         """The processes whose loss was logged as a warning, and that have not come back since."""

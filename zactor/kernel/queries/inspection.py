@@ -50,7 +50,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
         "version": VERSION,
         "process": kernel.process,
         "incarnation": kernel.incarnation,
-        **kernel.loaded_code(),
+        **kernel.hooks.loaded_code(),
         "books": kernel.books(),
         "dead_letters": dict(kernel.dead),
         "strangers": dict(kernel.peers.rejections),
@@ -86,6 +86,11 @@ def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
     }
 
 
+def activity(kernel: Kernel) -> int:
+    """Return a number that stands still while a kernel makes no messages, timers or actors."""
+    return kernel.sequence + kernel.received + kernel.waits.token + len(kernel.cells)
+
+
 def _about(cell: Cell) -> dict[str, Any]:
     """Return the kernel's report on one actor."""
     busy = cell.busy()
@@ -97,7 +102,7 @@ def _about(cell: Cell) -> dict[str, Any]:
     warnings = degrading_warnings(cell)
     state = "degraded" if warnings else cell.state
     warnings |= {
-        name: text for name, text in cell.kernel.warnings.get(cell.name, {}).items() if name not in WITHOUT_STATE
+        name: text for name, text in cell.kernel.hooks.warnings_of(cell.name).items() if name not in WITHOUT_STATE
     }
     about: dict[str, Any] = {
         "name": cell.name,
@@ -183,6 +188,11 @@ def early_warnings(cell: Cell) -> dict[str, str]:
     finally:
         actor._cell = cell
     return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
+
+
+def all_warnings(cell: Cell) -> dict[str, str]:
+    """Return the `early_warnings` of an actor, and the kernel's own warnings about that actor."""
+    return early_warnings(cell) | cell.kernel.left_threads.warnings(cell)
 
 
 def degrading_warnings(cell: Cell) -> dict[str, str]:

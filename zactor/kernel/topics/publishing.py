@@ -369,7 +369,7 @@ class Publishing:
         Also send the kept messages that are new to the subscriber, and return their number. `after` is the id of the
         last message that the subscriber has got.
         """
-        self._kernel.ledger.is_on = True
+        self._kernel.ledger.has_topics = True
         state = self._states.setdefault(publisher, _PublisherState())
         self._clear_routes(state)
         if not interests:

@@ -69,7 +69,7 @@ class Subscribing:
 
     def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> SubscriptionFeed:
         """Subscribe a local actor until the actor stops, wherever the publisher runs now or later."""
-        self._kernel.ledger.is_on = True
+        self._kernel.ledger.has_topics = True
         feed = self.feeds.setdefault((publisher, cell.name), SubscriptionFeed(cell, interests))
         feed.interests = interests
         feed.process = ""
@@ -92,6 +92,13 @@ class Subscribing:
             del self._publishers[cell.name]
         self._report(publisher, feed)
         self._send_interests(feed.process, publisher, cell.name, (), 0)
+
+    def read(self, cell: Cell, count_max: int) -> list[Mail]:
+        """Take messages from the mailbox of a subscriber that has no turns: the subscription of a client."""
+        mails = [cell.mailbox.popleft() for _ in range(min(count_max, len(cell.mailbox)))]
+        self._kernel.free(cell, sum(mail.size for mail in mails))
+        self._kernel.handled += len(mails)
+        return mails
 
     def renew(self) -> None:
         """Announce the subscriptions that their publishers do not know, after a new book or in a new session."""

@@ -1,0 +1,74 @@
+"""`Caller` lets a program that is no actor use a kernel: a client, or the probe of a test.
+
+Each message needs a sender, so such a program has a cell. But the program has no turns, and the kernel cannot close its
+tasks as it closes handlers. So the program gets each `Wait` as it is, and has to say when it no longer needs a result.
+
+A plain ask goes to `Kernel.ask` directly: a gateway does little else, and a method here would add a Python call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from zactor.actor import Down
+from zactor.errors import ActorStopped
+from zactor.kernel.cell import Cell, Wait
+from zactor.message import Message, Ref, Stream
+
+if TYPE_CHECKING:
+    from zactor.kernel.streaming.stream_reader import StreamInflow
+
+
+class Caller:
+    """Sends, watches and reads in the name of a cell, from outside of all turns."""
+
+    def __init__(self, cell: Cell) -> None:
+        self._cell = cell
+        self._kernel = cell.kernel
+
+    def ref(self, name: str) -> Ref[Any]:
+        """Return a ref to an actor anywhere."""
+        return self._kernel.ref(name)
+
+    def send(self, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
+        """Send a message. The `Wait` ends when the target has capacity."""
+        return self._kernel.send(self._cell, target, message, timeout_ns)
+
+    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int) -> Wait:
+        """Ask in the next pass. `make` then returns the target and the message."""
+        return self._kernel.ask_soon(self._cell, make, timeout_ns)
+
+    def ask_again(self, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
+        """Ask, and repeat the ask while the target restarts or moves."""
+        return self._kernel.ask_again(self._cell, None, target, message, timeout_ns)
+
+    def abandon(self, wait: Wait) -> None:
+        """Drop a result that nobody needs any more, and cancel the handler that works on the ask."""
+        if wait.is_pending:
+            self._kernel.waits.forget(wait)
+            if wait.target is not None:
+                self._kernel.cancel_ask(wait)
+
+    def stream(self, target: Ref[Any], message: Stream[Any], timeout_ns: int) -> StreamInflow:
+        """Ask for a stream, and return the end from which the program reads."""
+        return self._kernel.streams.open(self._cell, target, message, timeout_ns)
+
+    def close_streams(self, because: str) -> None:
+        """Fail all streams that the program still reads."""
+        for inflow in list(self._kernel.streams.inflows.values()):
+            inflow.close(ActorStopped(because))
+
+    def pause_answers(self, is_paused: bool) -> None:
+        """Take no large answers and items, or take them again. Meanwhile they wait at their nodes."""
+        self._kernel.backlogs.pause(is_paused)
+
+    def watch(self, name: str, down_because: str = "") -> None:
+        """Watch an actor. With `down_because`, the program believes the actor down, and wants the next `Up`."""
+        self._kernel.life.watch(self._cell, Ref(name))
+        if down_because:  # only a watcher that has got a Down gets an Up
+            self._kernel.watching.notice(self._cell.name, Down(ref=Ref(name), reason=down_because, final=False))
+
+    def unwatch(self, name: str) -> None:
+        """End a watch."""
+        self._kernel.life.unwatch(self._cell, Ref(name))

@@ -1,0 +1,52 @@
+"""The calls of a kernel to its owner: the live process, the client or the simulation that has made the kernel.
+
+An owner wants news, such as the failure of a node, and knows facts that only some worlds have, such as the rights of a
+connection. An owner that read and patched the kernel's parts for this would depend on the layout of each part. So the
+owner gives the kernel its hooks, and the parts call them. A hook gives no actor an input, so a replay needs no hooks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from zactor.kernel.connections.rights import Rights
+
+
+@dataclass(slots=True)
+class OwnerHooks:
+    """The functions that a kernel calls. The owner may replace each later, except `on_local_mail`."""
+
+    # --- news
+    on_state: Callable[[str, str, str], None] = lambda _node, _state, _because: None
+    """A node is "ready", "restarting" or "stopped". With "failed", the whole process has to end."""
+    on_losses: Callable[[dict[str, int], dict[str, int]], None] | None = None
+    """The log has all dead letters (by reason) and lost messages (by process). Such an owner flushes the ledger."""
+    on_unsent_tell: Callable[[str, int], None] | None = None
+    """So many tells for a target never left, since the target's process was away."""
+    on_local_mail: Callable[[int, object], None] | None = None
+    """A message with this id goes to an actor of the same process, and so is in no frame."""
+
+    # --- for reports
+    loaded_code: Callable[[], Mapping[str, object]] = dict
+    """Describes the users' code, for `ps`."""
+    warnings_of: Callable[[str], Mapping[str, str]] = lambda _node: {}
+    """Returns the early warnings of a node that have lasted, for `ps`."""
+    failure_detail: Callable[[str], str] = str
+    """Turns the traceback of a failed handler into the detail that the asker gets."""
+
+    # --- connections
+    crowded: Callable[[], str] = str
+    """Returns why there is no room for another client, or ""."""
+    rights_of: Callable[[str], Rights | None] = lambda _source: None
+    """Returns the rights of a connection, if that connection has shown a client key."""
+    tell_book: Callable[[str], bool] = lambda _source: False
+    """Answers a client that asks for the address book. Returns False if the client may not ask."""
+
+    # --- threads
+    shared_threads: int = 0
+    """The size of the pool that actors share; 0 means no limit."""
+    abandoned: Callable[[], list[object]] = list
+    """Returns the functions that keep shared threads for actors that have restarted or stopped since."""
