@@ -344,7 +344,8 @@ class Actor:
         if len(mailbox) >= cell.limit or message._may_change:
             kernel.tell(sender, target, message)
             return
-        kernel.sequence = number = kernel.sequence + 1
+        number = kernel.sequence + 1
+        kernel.sequence = number
         current = kernel.current
         mail = kernel.mail
         mailbox.append(mail(message, number, current.id, current.root or number, kernel.hlc, sender))

@@ -124,11 +124,11 @@ def find_index(file: str, size: int) -> Generator[tuple[int, int], bytes, BlockI
 
 def read_index(file: str, size: int, read: ReadAt) -> BlockIndex:
     """Return the index of a file that can be read without waiting. Raises `Corrupt`."""
-    steps = find_index(file, size)
+    search = find_index(file, size)
     try:
-        wanted = next(steps)
+        wanted = next(search)
         while True:
-            wanted = steps.send(read(*wanted))
+            wanted = search.send(read(*wanted))
     except StopIteration as end:
         index: BlockIndex = end.value
         return index

@@ -158,11 +158,11 @@ class ShardStorage(RaftStorage):
 
     async def _find_index(self, file: str) -> tuple[BlockIndex, int]:
         size = await self._disk.size(file) or 0
-        steps = find_index(file, size)
+        search = find_index(file, size)
         try:
-            wanted = next(steps)
+            wanted = next(search)
             while True:
-                wanted = steps.send(await self._disk.read(file, *wanted))
+                wanted = search.send(await self._disk.read(file, *wanted))
         except StopIteration as end:
             return end.value, size
 

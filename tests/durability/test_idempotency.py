@@ -115,7 +115,7 @@ def test_a_key_is_for_one_message_and_belongs_to_its_scope() -> None:
     ground = made()
     assert ask(ground, Pay(note={"a": 1, "b": {"x", "y"}})) == ask(ground, Pay(note={"b": {"y", "x"}, "a": 1})) == 1
     for other in (Pay(note={"a": 2}), Pay(), DRAW):
-        with pytest.raises(IdempotencyKeyReused, match="use a new key"):
+        with pytest.raises(IdempotencyKeyReused, match="use a new one"):
             ask(ground, other)
 
     keys = [IdempotencyKey("k"), IdempotencyKey("k", "app"), IdempotencyKey("ka", "pp"), IdempotencyKey("k", "app")]

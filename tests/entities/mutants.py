@@ -104,7 +104,7 @@ MUTANTS = (
         "            self._note_repeated(request.mail, verdict)\n",
         "            if verdict == 'done' and request.mail.id == self._last_done + 1"
         " and self._store.runtime.is_keyed:\n"
-        "                self.run(request, numbering.source, numbering.number, is_asked=True)\n",
+        "                self.transact(request, numbering.source, numbering.number, is_asked=True)\n",
         1,
     ),
     _before(

@@ -71,11 +71,13 @@ def test_a_program_that_checks_nothing_itself_is_refused_all_the_same(two: Launc
         joined.kernel.peers.nodes["other"] = "both"
 
         assert client.ask("far", Greet(name="you")) == "Hello, you!"
-        with pytest.raises(Forbidden, match="key liar does not let you ask other; it is for: ask, watch far"):
+        with pytest.raises(Forbidden, match="client key liar does not let you ask other; it is for: ask, watch far"):
             client.ask("other", Greet(name="you"))
         watch = client.watch("other", timeout_s=10.0)
         assert next(iter(watch)) == Down(
-            ref=Ref("other"), reason="key liar does not let you watch other; it is for: ask, watch far", final=True
+            ref=Ref("other"),
+            reason="client key liar does not let you watch other; it is for: ask, watch far",
+            final=True,
         )
         client.send("far", Greet(name="you"))
         eventually(lambda: "2 forbidden" in zactor("ps", folder=two.folder).stdout)

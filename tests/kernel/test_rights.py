@@ -61,7 +61,7 @@ def joined(rights: Rights) -> tuple[Virtual, Kernel, RawClient]:
     back = virtual.add("back")
     back.life.add("open", Counter)
     back.life.add("shut", Sealed)
-    back.peers.us.key = "the run's"
+    back.peers.us.secret = "the run's"
     back.hooks.rights_of = lambda source: rights if source.startswith("@") else None
     virtual.start()
     virtual.run(seconds=0.01)
@@ -97,7 +97,9 @@ def test_each_right_is_for_itself_and_for_its_nodes_alone(may: Any, told: int, a
     assert totals(back) == {"open": told + asked, "shut": 0}
     assert back.dead["forbidden"] == 4 - (told + asked + 1) // 2
     errors = [body for kind, _, body in program.letters() if kind == "$error"]
-    assert all(wire == "zactor.Forbidden" and "key report does not let you ask" in text for wire, text, _ in errors)
+    assert all(
+        wire == "zactor.Forbidden" and "client key report does not let you ask" in text for wire, text, _ in errors
+    )
     assert len(errors) == (1 if asked else 2)
     assert ("warning", "shut", "dead_letter") in [entry[:3] for entry in virtual.logs]
     assert {entry[3]["sender"] for entry in virtual.logs if entry[2] == "dead_letter"} == {"key report"}
@@ -112,7 +114,7 @@ def test_who_may_not_watch_a_node_is_told_that_it_is_down_for_good_and_why() -> 
     virtual.run(seconds=0.01)
 
     heard = [(kind, body) for kind, _, body in program.letters() if kind in ("$up", "$down")]
-    refusal = "key report does not let you watch shut; it is for: watch open"
+    refusal = "client key report does not let you watch shut; it is for: watch open"
     assert sorted(heard) == [("$down", [refusal, True]), ("$up", None)]
     assert back.peers.rejections == {"forbidden": 1}
     assert list(back.watching.watchers) == ["open"]

@@ -569,15 +569,19 @@ def decode(each: Frame) -> tuple[str, bool]:
 @pytest.mark.parametrize(
     ("wrong", "because", "reason"),
     [
-        ({"key": "secret"}, "this is back of run virtual; the HELLO was for another key than it", "wrong HELLO"),
+        (
+            {"key": "secret"},
+            "this is back of topology run virtual; the HELLO was for another secret than it",
+            "wrong HELLO",
+        ),
         (
             {"run": "older"},
-            "this is back of run virtual; the HELLO was for 'back' of run 'older', not it",
+            "this is back of topology run virtual; the HELLO was for 'back' of topology run 'older', not it",
             "wrong HELLO",
         ),
         (
             {"expected": "front"},
-            "this is back of run virtual; the HELLO was for 'front' of run 'virtual', not it",
+            "this is back of topology run virtual; the HELLO was for 'front' of topology run 'virtual', not it",
             "wrong HELLO",
         ),
     ],
@@ -648,17 +652,17 @@ def test_a_stop_is_a_reason_to_refuse() -> None:
 
 def test_who_was_refused_says_why_to_those_who_ask() -> None:
     virtual, front, back, outside = two()
-    back.peers.us.key = "another"
+    back.peers.us.secret = "another"
     lose(front)
     virtual.run()
     assert peer(front).ours == "refused"
 
-    with pytest.raises(ConnectionLost, match="far: refused: this is back of run virtual") as caught:
+    with pytest.raises(ConnectionLost, match="far: refused: this is back of topology run virtual") as caught:
         virtual.result(outside.ask(outside.to("far"), Item(number=1)))
     assert not caught.value.sent
 
     virtual.publish()  # the book comes again: it is tried again, and it is as before
-    with pytest.raises(ConnectionLost, match="far: back refused us: this is back of run virtual"):
+    with pytest.raises(ConnectionLost, match="far: back refused us: this is back of topology run virtual"):
         virtual.result(outside.ask(outside.to("far"), Item(number=1)))
 
 
@@ -759,7 +763,7 @@ def test_a_client_that_was_lost_and_greets_again_in_its_old_session_begins_a_new
 @pytest.mark.parametrize("body", ["guessed", ("guessed", 0), None])
 def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
     virtual, front, back, _ = two()
-    back.peers.us.key = front.peers.us.key = "secret"
+    back.peers.us.secret = front.peers.us.secret = "secret"
     lose(back)
     batch = FrameBuilder()
     batch.add("$welcome", "", "", 0, 0, 0, 0, body)

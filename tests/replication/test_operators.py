@@ -309,7 +309,7 @@ def test_older_copies_of_a_majority_elect_nobody_and_say_why(peers: Peers) -> No
     peers.stage.run(4.0)
 
     assert not peers.leaders()
-    assert "are older copies or empty" in warnings(peers, older[0])["state_outdated"]
+    assert "are out of date or empty" in warnings(peers, older[0])["state_outdated"]
 
 
 def test_the_folder_of_another_group_is_set_aside(peers: Peers) -> None:

@@ -551,7 +551,7 @@ class AsyncClient(AsyncRunCalls):
             raise UserError(f"{node!r} is {len(replicas)} nodes: {', '.join(replicas)}; say which one")
         rights = joined.book.rights
         if rights is not None and not rights.concern(node):
-            raise Forbidden(f"key {rights.name} is not for {node}; it is for: {rights}")
+            raise Forbidden(f"client key {rights.name} is not for {node}; it is for: {rights}")
         nodes = sorted({name for name in joined.book.nodes if name.partition("/")[0] not in joined.book.sharded})
         nodes = sorted((*nodes, *joined.book.sharded))
         raise UserError(f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(nodes)}")

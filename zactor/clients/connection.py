@@ -319,7 +319,7 @@ class RunConnection:
         """End the run for all that ask or watch its processes, which are gone."""
         self.is_over = True
         self.lost_tells += self.kernel.routing.tells()
-        self.kernel.routing.end_run(because)
+        self.kernel.routing.end_topology_run(because)
         gone = {
             process: msgspec.structs.replace(entry, endpoint=None, gone=because)
             for process, entry in self.book.processes.items()

@@ -62,7 +62,7 @@ class InputDecoder:
             mark = MARK + fed.mark if fed.mark else mark
             if mark and mark != own.mark:
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
-                raise Differs("an input", recorded, f"{own} in this source: replay it with that of the run")
+                raise Differs("an input", recorded, f"{own} in this source: replay it with the recorded code")
             message = read(handler.decode, handler.message, fed.body)
             return unsplit(message, fed.blobs) if fed.blobs or handler.is_bulk else message
         except Exception as problem:

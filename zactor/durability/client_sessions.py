@@ -55,7 +55,8 @@ class ClientSessions:
             if may_be_dropped and not is_first:
                 return "unknown"
             # First attempts come in order, so no higher number has come yet.
-            session = self._sessions[name] = _Session(number if may_be_dropped else lowest)
+            session = _Session(number if may_be_dropped else lowest)
+            self._sessions[name] = session
         elif lowest > session.lowest:
             # `lowest` may jump far ahead, so walk the shorter one of the gap and the kept answers.
             is_near = lowest - session.lowest <= len(session.sizes)
@@ -86,7 +87,8 @@ class ClientSessions:
             self._drop_oldest()
 
     def _count(self, name: str, number: int, answer: KeptAnswer) -> None:
-        self._sessions[name].sizes[number] = size = sum(map(len, answer)) + ANSWER_SIZE
+        size = sum(map(len, answer)) + ANSWER_SIZE
+        self._sessions[name].sizes[number] = size
         self._size += size
 
     def _drop_oldest(self) -> None:

@@ -101,7 +101,7 @@ class Continuity:
     def _compare(self, outbox: Outbox, number: int, last: int, is_first: bool) -> int:
         target = outbox.log.target
         counter = outbox.log.counter
-        older = f"its state is an older copy: {target} has its messages up to {last}"
+        older = f"its state is out of date: {target} has its messages up to {last}"
         if last == OTHER_EPOCH:
             self._note("state_lost", f"it started empty, and {target} has messages of an earlier state", counter, 0)
         elif last < number:

@@ -101,7 +101,8 @@ class Delivery:
             if self.receivers.is_plain(address, self._kernel.now_ns):
                 shell.hold(self.tell_once, sender, address, message)
                 return
-            outbox = self.outboxes[slot, target] = Outbox(shell.store.outbox_log(slot, target))
+            outbox = Outbox(shell.store.outbox_log(slot, target))
+            self.outboxes[slot, target] = outbox
         number = outbox.add(Outgoing(kept, address, sender, self._kernel.current, message))
         shell.hold(self._committed, outbox, number)
 

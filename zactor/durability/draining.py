@@ -102,7 +102,8 @@ class NodeSteps:
     def _drain_of(self, runner: Drainable, now_ns: int) -> _Drain:
         drain = self._runners[runner]
         if drain is None:
-            drain = self._runners[runner] = _Drain(now_ns + self._timeout_ns)
+            drain = _Drain(now_ns + self._timeout_ns)
+            self._runners[runner] = drain
             runner.drain()
         return drain
 

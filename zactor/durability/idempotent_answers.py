@@ -75,7 +75,7 @@ class IdempotentAnswers:
             return ""
         most = f"{KEYS_MAX:,} idempotency keys" if self._size < SIZE_MAX else f"{SIZE_MAX >> 20} MiB of kept answers"
         first_expiry_ns, _ = self._expiry[0]
-        return f"has {most} already; the oldest key expires in {(first_expiry_ns - now_ns) // 10**9 + 1} s"
+        return f"has {most} already; the oldest expires in {(first_expiry_ns - now_ns) // 10**9 + 1} s"
 
     def add(self, name: str, now_ns: int, message: str, request: str, answer: KeptAnswer) -> None:
         """Keep the answer for a new idempotency key, with the hashes of message and request."""

@@ -45,7 +45,8 @@ class JournalState:
         self._given = given  # the settings and links
         self._cell = actor.cell
         self._journal = journal
-        self.node = self.title = actor.cell.name
+        self.node = actor.cell.name
+        self.title = self.node
         self.noted: tuple[str, ...] = ()
         self._strikes = StrikeCounter(journal, self.node, self._suspect_returns)
         self.may_try = self._strikes.may_try

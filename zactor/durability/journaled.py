@@ -63,7 +63,8 @@ class JournaledActor(DurableContext):
         self._store = store_of(cell.kernel, self._about.snapshot_bytes)
         self.state = JournalState(self, self._store, self._given)
         self.shell = self.state.shell
-        self.entries = self.common = self.shell.entries
+        self.entries = self.shell.entries
+        self.common = self.entries
         self.delivery = self.shell.delivery
         self._has_handled = False
 

@@ -43,8 +43,8 @@ class SuspectSteps:
         self._running: dict[str, Callable[[], bool]] = {}
         self._limit = 1
 
-    def after_loss(self, key: str, losses: int, quiet_ns: int, runs: Callable[[], bool]) -> int:
-        """Return the next count of an attempt that does not run. `runs` tells later whether the new attempt runs."""
+    def after_loss(self, key: str, losses: int, quiet_ns: int, is_running: Callable[[], bool]) -> int:
+        """Return the next count of an attempt that does not run. `is_running` later tells of the new attempt."""
         if losses == EXCUSED:
             return 0
         if losses not in (HELD, IN_COMPANY):
@@ -57,7 +57,7 @@ class SuspectSteps:
             self._limit = 1
         if len(self._running) >= self._limit:
             return HELD
-        self._running[key] = runs
+        self._running[key] = is_running
         return ALONE if self._limit == 1 else IN_COMPANY
 
     def has_ended(self, key: str) -> None:

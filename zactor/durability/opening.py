@@ -146,7 +146,7 @@ class OpenedState:
                     self._row_keys.append((number, row_key))
             if row_key in by_row_key:
                 hint = "keep the fields of its class"
-                raise ValueError(f"two stored rows would have the same key, {row_key!r:.60}: {hint}")
+                raise ValueError(f"two stored rows would have the same row key, {row_key!r:.60}: {hint}")
             content = old_content
             if has_objects(content):
                 value, content = self._read(content)

@@ -48,7 +48,9 @@ class Publications:
     def is_new(self, mail: Mail) -> bool:
         """Return whether a published message was neither taken, nor followed by one of a later process that was."""
         topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
-        if topology_run == self._cell.kernel.peers.us.run and any(_is_later(Mark(*each), mail) for each in marks):
+        if topology_run == self._cell.kernel.peers.us.topology_run and any(
+            _is_later(Mark(*each), mail) for each in marks
+        ):
             return False
         return not self.was_taken(mail)
 
@@ -57,7 +59,7 @@ class Publications:
         return {
             publisher: max(Mark(*each).id for each in marks)
             for publisher, (topology_run, marks) in self._entries.of(PUBLISHED)
-            if topology_run == self._cell.kernel.peers.us.run
+            if topology_run == self._cell.kernel.peers.us.topology_run
         }
 
     def take(self, mail: Mail) -> None:
@@ -69,7 +71,7 @@ class Publications:
         wire = mail.message.wire
         others = [tuple(each) for each in self._marks(mail) if (each.wire, list(each.patterns)) != (wire, patterns)]
         name = PUBLISHED + publisher
-        entry = (kernel.peers.us.run, [*others, (wire, patterns, mail.id, mail.hlc)])
+        entry = (kernel.peers.us.topology_run, [*others, (wire, patterns, mail.id, mail.hlc)])
         self._entries.values[name] = entry
         self.changes[name] = entry
 
@@ -81,7 +83,7 @@ class Publications:
 
     def _marks(self, mail: Mail) -> list[Mark]:
         topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
-        if topology_run != self._cell.kernel.peers.us.run:
+        if topology_run != self._cell.kernel.peers.us.topology_run:
             return []
         return [mark for each in marks if (mark := Mark(*each)).id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS]
 

@@ -6,7 +6,7 @@ two would repeat the effect or lose the message. Every answer is held until the 
 attempt may still wait for the disk.
 
 Invariant: the store activates the object before anything changes. So a store that has to read first can raise, and hand
-in the same request again. Read `handle`, then `run`.
+in the same request again. Read `handle`, then `transact`.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Receiving:
             value, _, error = self._with_idempotency_key(request, numbering.source)
         self._shell.hold(self._shell.answer, ask, value, error)
 
-    def run(self, request: DurableRequest, source: str, number: int, *, is_asked: bool) -> Outcome:
+    def transact(self, request: DurableRequest, source: str, number: int, *, is_asked: bool) -> Outcome:
         """Run the handler of a new message. `source` and `number` name the message on the crash marker."""
         store = self._store
         handler = request.handler
@@ -128,10 +128,10 @@ class Receiving:
         digest of the content.
         """
         if request.numbering is not None:
-            return self.run(request, request.numbering.source, request.numbering.number, is_asked=is_asked)
+            return self.transact(request, request.numbering.source, request.numbering.number, is_asked=is_asked)
         if request.handler is None:
             return self._serve(request)
-        return self.run(request, request.message.wire, digest_of(request.message), is_asked=is_asked)
+        return self.transact(request, request.message.wire, digest_of(request.message), is_asked=is_asked)
 
     # --- from clients and routers
     def _in_session(self, request: DurableRequest, numbering: Numbering) -> Reply:
@@ -145,7 +145,7 @@ class Receiving:
         if numbering.idempotency:
             value, kept, error = self._with_idempotency_key(request, numbering.idempotency)
         else:
-            value, kept, error = self.run(request, numbering.source, numbering.number, is_asked=is_asked)
+            value, kept, error = self.transact(request, numbering.source, numbering.number, is_asked=is_asked)
         self.inbox.take(numbering, kept if is_asked else None)
         if is_asked:
             return value, error
@@ -194,12 +194,12 @@ class Receiving:
         if first is not None:
             if store.recorded(hashed == first.message):  # a replay has no secrets to compare
                 return self._answer_again(first)
-            reused = f"{store.node} got this idempotency key with another message: use a new key"
+            reused = f"{store.node} got this idempotency key with another message: use a new one"
             return _failed(IdempotencyKeyReused(reused))
         if because := answers.objection(now_ns):
             store.note("idempotency_keys_full")
             return _failed(Overloaded(f"{store.title} {because}"))
-        value, kept, error = self.run(request, entry_name, 0, is_asked=True)
+        value, kept, error = self.transact(request, entry_name, 0, is_asked=True)
         if not isinstance(error, NoRoom | Corrupt):  # after these nothing has happened, and the caller is to try again
             answers.add(entry_name, now_ns, hashed, fingerprint, kept)
             self._shell.must_write = True  # also if the handler has changed nothing: its answer has to stay the same
@@ -228,7 +228,7 @@ class Receiving:
         own = DurableRequest(
             request.mail, detached(request.message), request.handler, numbering, request.key, request.slot
         )
-        _, _, error = self.run(own, epoch, number, is_asked=False)
+        _, _, error = self.transact(own, epoch, number, is_asked=False)
         has_failed = error is not None and (isinstance(error, Corrupt) or not isinstance(error, Refused | NoRoom))
         if has_failed and len(shell.parked.numbers) == parked_before:  # one that kills is parked already
             error = self._park(request, error)

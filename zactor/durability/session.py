@@ -72,7 +72,8 @@ class NumberedAsk:
     def __init__(self, calls: NumberedAsks, deadline_ns: int) -> None:
         self._calls = calls
         self.deadline_ns = deadline_ns
-        self._number = calls.last = calls.last + 1
+        self._number = calls.last + 1
+        calls.last = self._number
         self._pause_ns = 0
         self._may_be_done = False
 

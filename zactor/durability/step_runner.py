@@ -148,7 +148,7 @@ class StepRunner:
         before = losses
         turn = self._kernel.current
 
-        def runs() -> bool:
+        def is_running() -> bool:
             if kernel.current is turn:  # the job comes at the end of this transaction
                 return True
             if key in self._jobs:
@@ -156,7 +156,7 @@ class StepRunner:
             return self._gate is not None and self._gate.has_waiter(owner, key)
 
         if key not in self._jobs and not self._is_draining:
-            losses = self._suspects.after_loss(key, losses, kernel.now_ns - self._began_ns, runs)
+            losses = self._suspects.after_loss(key, losses, kernel.now_ns - self._began_ns, is_running)
         if tap is not None:  # a replay has no attempts
             losses = tap.reading(self._cell, losses)
         if losses == HELD != before:
@@ -313,7 +313,8 @@ class StepRunner:
             values, named = with_attempt(traits, values, named, job.signals)
         if traits.key_position is not None and KEY_PARAMETER not in named and len(values) <= traits.key_position:
             named = named | {KEY_PARAMETER: job.key}
-        job.wait = wait = kernel.waits.wait(self._cell)
+        wait = kernel.waits.wait(self._cell)
+        job.wait = wait
         wait.operation = (
             Call(job.function, values, named)
             if traits.is_async
@@ -424,7 +425,10 @@ class StepRunner:
             job.signals._is_over = True
             if job.signals._emitter is not None:
                 job.signals._emitter.close()
-        job.wait = job.gated_call = job.function = job.signals = None
+        job.wait = None
+        job.gated_call = None
+        job.function = None
+        job.signals = None
         job.values = ()
         job.named = {}
         self._uncommitted.add(job.key)
@@ -505,7 +509,8 @@ class StepRunner:
             return
         cause = without_ask(kernel.current)
         timeout_ns = job.timeout_ns or PLAIN_ASK_NS
-        job.wait = wait = kernel.run_for(cause, kernel.ask, self._cell, Ref(job.target), job.function, timeout_ns)
+        wait = kernel.run_for(cause, kernel.ask, self._cell, Ref(job.target), job.function, timeout_ns)
+        job.wait = wait
         wait.mail = cause
         wait.notify = lambda asked: self._end(job, asked.value, asked.error)
 

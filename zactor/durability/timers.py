@@ -327,7 +327,8 @@ class Timers:
         has_changed = False
         timers = {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
         for _, number in sorted((timer.due_ns, number) for number, timer in timers.items()):
-            stored = timer = timers[number]
+            stored = timers[number]
+            timer = stored
             if timer.sort == CANCELLED:
                 continue
             left_ns = 0 if timer.line else self._left_ns(timer)

@@ -100,7 +100,7 @@ class EntityReplay(EntityTap):
     def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
         """Replay the stays in one recording, until something differs. After a gap, go on with the next stay."""
         if kind._durability is None:
-            raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the code of the run")
+            raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the recorded code")
         self._inputs = 0
         self._compared = 0
         self._unknown = 0
@@ -249,7 +249,7 @@ class EntityReplay(EntityTap):
             raise Differs("an input", what, "no handler for it")
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
         if each.mark and not is_own and each.mark != layout_of(handler.message).mark:
-            raise Differs("an input", what, "it has other fields in this source: replay it with that of the run")
+            raise Differs("an input", what, "it has other fields in this source: replay it with the recorded code")
         try:
             message: Message[Any] = read(handler.decode, handler.message, each.body)
         except Exception as problem:

@@ -272,7 +272,7 @@ class Shard:
             return
         ask = request.mail.ask
         assert ask is not None, "it came from a router"
-        value, _, error = self.shell.receiving.run(request, request.key, ask.id, is_asked=True)
+        value, _, error = self.shell.receiving.transact(request, request.key, ask.id, is_asked=True)
         if isinstance(error, NotYet):
             self.askers.add(request)
         else:

@@ -180,9 +180,9 @@ class ShardTimers:
             self._correct(entity, number, root)
             return 0
         mail = shard.runtime.feed(entity, entity.entries.opaque(timer.kept), root)
-        return self._kernel.run_for(mail, self._run, entity, timer, number, due_ns)
+        return self._kernel.run_for(mail, self._handle_timer, entity, timer, number, due_ns)
 
-    def _run(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
+    def _handle_timer(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
         shard = self._shard
         name = f"{TIMER}{number}"
         is_tried = shard.runtime.strikes.may_try(f"{entity.key} {number}", due_ns)

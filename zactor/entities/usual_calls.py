@@ -1,7 +1,7 @@
 """The shortcut from the mailbox to the transaction, for the calls that a busy shard mostly gets.
 
 The usual call is the next call of a session, to an entity in memory. The whole way, from `EntityRuntime.receive` by
-`Shard.take` to `Receiving.run`, finds that out in twenty functions, which cost as much as the transaction itself. So
+`Shard.take` to `Receiving.transact`, finds that out in twenty functions, which cost as much as the transaction. So
 the shortcut stays flat.
 
 A second way can drift from the first. So the shortcut decides nothing: at any doubt it changes nothing and returns

@@ -103,6 +103,14 @@ for _kind in (NotServed, NotYet, NoLeader, OutOfOrder, SessionDropped):
     Failure.by_wire[_kind.wire] = _kind
 
 
+def sort_in(chain: Sequence[tuple[str, int]]) -> str:
+    """Return the sort of a numbered ask, which stands in the second link of the chain; "" if there is none."""
+    if len(chain) < 2:
+        return ""
+    sort, _ = chain[1]
+    return sort
+
+
 def place_in(chain: Sequence[Sequence[Any]]) -> str | None:
     """Return the `place` in the chain of a router's attempt (see `ROUTED`), or None for any other chain.
 

@@ -234,7 +234,8 @@ def chain_of(ask: Wait | RemoteAsk | None) -> Chain:
         parent = ask.parent
         link = (ask.cell.name, ask.id)
         outer = () if parent is None else parent.chain or chain_of(parent)
-        chain = ask.chain = (*outer, link)
+        chain = (*outer, link)
+        ask.chain = chain
     return chain
 
 
@@ -426,7 +427,14 @@ class Cell:
         self.mailbox = ()
         self.dispatcher = None
         self.deferred = None
-        self.tasks = self.inputs = self.laters = self.commands = self.waiters = self.due = self.soon = self.disk = None
+        self.tasks = None
+        self.inputs = None
+        self.laters = None
+        self.commands = None
+        self.waiters = None
+        self.due = None
+        self.soon = None
+        self.disk = None
 
     def load(self) -> Load:
         """The load of the actor, for a balancer: waiting mail, handled messages, busy time."""

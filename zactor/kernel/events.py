@@ -109,7 +109,8 @@ def stamps(hlc: int, mail: Mail) -> dict[str, Any]:
     message_id = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time
     if not cause:
         return {"hlc": hlc, "message_id": message_id, "cause": None, "root_id": message_id}
-    cause_id = root_id = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
+    cause_id = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
+    root_id = cause_id
     if root != cause:
         root_id = f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
     return {"hlc": hlc, "message_id": message_id, "cause": cause_id, "root_id": root_id}

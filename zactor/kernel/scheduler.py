@@ -316,7 +316,8 @@ class Kernel:
     # --- sending
     def next_id(self) -> int:
         """Return the id for a new message, which then counts as sent."""
-        self.sequence = number = self.sequence + 1
+        number = self.sequence + 1
+        self.sequence = number
         return number
 
     def tell(self, sender: Cell, target: Ref[Any], message: Message[Any]) -> None:
@@ -370,7 +371,9 @@ class Kernel:
         that other processes work while this process waits for the disk.
         """
         world = self.world
-        self.now_ns = began_ns = now_ns = world.now_ns()
+        began_ns = world.now_ns()
+        self.now_ns = began_ns
+        now_ns = began_ns
         self.armed = True
         wall_ns = world.wall_ns()
         stamp = wall_ns & hlc.WALL_MASK
@@ -387,7 +390,8 @@ class Kernel:
         try:
             while queue and turns_left:
                 turns_left -= 1
-                cell = self.turning = queue.popleft()
+                cell = queue.popleft()
+                self.turning = cell
                 now_ns = self._turn(cell)
                 if not queue:
                     break
@@ -418,7 +422,8 @@ class Kernel:
         if self.tap is not None:
             self.tap.flush()
         self.busy_ns += now_ns - began_ns
-        self.armed = more = bool(queue or routes or peers.due or waits.commits)
+        more = bool(queue or routes or peers.due or waits.commits)
+        self.armed = more
         return more
 
     def _turn(self, cell: Cell) -> int:
@@ -472,7 +477,8 @@ class Kernel:
         """Handle the only message in a mailbox, as most turns of a quiet process do."""
         if self.tap is not None:
             self.tap.mail(cell, 1)
-        self.current = mail = cell.mailbox.popleft()
+        mail = cell.mailbox.popleft()
+        self.current = mail
         if mail.size:
             self.free(cell, mail.size)
         message = mail.message
@@ -515,7 +521,8 @@ class Kernel:
         next_clock_check = 1
         is_sized = cell.bytes > 0  # else all messages come from within the process
         for taken in range(1, budget + 1):
-            self.current = mail = mailbox.popleft()
+            mail = mailbox.popleft()
+            self.current = mail
             if is_sized:
                 freed += mail.size
             message = mail.message
@@ -595,7 +602,8 @@ class Kernel:
         """Handle timers and notices. Return the rest of the turn's budget."""
         while cell.due and budget and not cell.held:
             budget -= 1
-            self.current = mail = cell.due.popleft()
+            mail = cell.due.popleft()
+            self.current = mail
             # Numbered here and not when it became due, so that the ids of a turn depend only on the actor's inputs.
             mail.id = self.sequence + 1
             mail.root = mail.root or mail.id

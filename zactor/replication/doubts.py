@@ -28,7 +28,7 @@ second member.
 
 
 _FLAWS = {
-    EndDoubt.NONE: "its folder is an older copy",
+    EndDoubt.NONE: "its folder is out of date",
     EndDoubt.TORN: "its journal has a torn end",
     EndDoubt.LOST: "its journal has lost its end",
 }
@@ -92,7 +92,7 @@ def doubt_of(
         unsure = {own_name, *[name for name in heard if name not in alike or alike[name].is_older]}
         if not can_commit_without(unsure):
             return ElectionDoubt(
-                because=f"the folders of {', '.join(sorted(unsure))} are older copies or empty" + _RECOVER
+                because=f"the folders of {', '.join(sorted(unsure))} are out of date or empty" + _RECOVER
             )
     known = leaders or alike
     best = max([peer.progress for peer in known.values()], default=())

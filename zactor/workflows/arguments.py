@@ -294,7 +294,8 @@ class _Copier:
         if is_handle(value) and (_is_resource(value) or self._is_outside(value)):
             return value
         if is_plain:
-            made = self._copies[id(value)] = object.__new__(kind)  # before its attributes, which may lead back to it
+            made = object.__new__(kind)
+            self._copies[id(value)] = made  # before its attributes, which may lead back to it
             self._fill(made, value)
             return made
         if not is_handle(value):
@@ -310,7 +311,8 @@ class _Copier:
         if "_execution" not in vars(workflow):  # another actor
             return workflow
         kind = type(workflow)
-        made = self._copies[id(workflow)] = object.__new__(kind)
+        made = object.__new__(kind)
+        self._copies[id(workflow)] = made
         vars(made).update(vars(workflow))
         for name in sorted(names_used_by(self._function, kind) & vars(workflow).keys() - _OF_ZACTOR):
             vars(made)[name] = self._copy(vars(workflow)[name])

@@ -121,7 +121,7 @@ class RunCalls:
         self._address = address
         self._nonce = nonce
         self._now_ns = 0
-        self._copy_mark = 0
+        self._origin_mark = 0
         self._around = RunSurroundings(workflow)
         self.key_format = KEYS_BY_CALL
         self.purpose: Purpose = "run"
@@ -146,14 +146,14 @@ class RunCalls:
             turn.key_format = self.key_format
         self.key_format = turn.key_format
         # A run that was restored under another key is another run, and so are its steps.
-        self._copy_mark = 0 if turn.origin is None else turn.origin ^ origin
+        self._origin_mark = 0 if turn.origin is None else turn.origin ^ origin
 
     def identify(self, command: RunCommand, call: Call, number: int, recorded: RunCommand | None) -> str:
         """Fill in a command. Return the idempotency key of a step or an ask. A replay has the `recorded` command."""
         sort = command.sort
         if recorded is None and call.subject.__class__ is FunctionType and self._fill_in_plain(command, call):
             assert command.key_mark is not None
-            return f"{self._nonce}{command.key_mark ^ self._copy_mark:08x}{number:04x}"
+            return f"{self._nonce}{command.key_mark ^ self._origin_mark:08x}{number:04x}"
         if recorded is not None and recorded.sort != sort:
             recorded = None
         if sort == RECEIVE:
@@ -179,7 +179,7 @@ class RunCalls:
         if sort > ASK:
             return ""
         mark = crc32c(recorded.name.encode()) if recorded.key_mark is None else recorded.key_mark
-        return f"{self._nonce}{mark ^ self._copy_mark:08x}{number:04x}"
+        return f"{self._nonce}{mark ^ self._origin_mark:08x}{number:04x}"
 
     def _fill_in_plain(self, command: RunCommand, call: Call) -> bool:
         """Fill in a new step as `identify` would, but faster. Return False for a wrapper, a keyword or a time."""

@@ -126,14 +126,15 @@ class RunCheck:
     def objection(self) -> str:
         """Return why the code must not run, or ""."""
         lines = []
+        differences = []
         named = self._counts.most_common(DIFFERENCES_MAX)
         for sort, count in named:
             address, differs = self._examples[sort]
+            differences.append(differs)
             runs = "1 run" if count == 1 else f"{count:,} runs"
             lines.append(f"{runs} of {self._node} {differs}; see `zactor state get {address}`")
         if others := self._counts.total() - sum(count for _, count in named):
             lines.append(f"{others:,} more differ in other ways")
-        differences = [self._examples[sort][1] for sort, _ in named]
         lines += dict.fromkeys(each.advice for each in differences if each.advice)
         if any(each.advice or not each.needs_patch for each in differences):
             command = f"`zactor state upgrade {self._node}`"

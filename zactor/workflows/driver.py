@@ -272,7 +272,10 @@ class RunDriver:
         if arrival is not None:
             arrivals.append(Arrived(run.now_ns, arrival))
         self._goes_on = True
-        while self._goes_on and header.status == RUNNING and (execution := run.load()) is not None:
+        while self._goes_on and header.status == RUNNING:
+            execution = run.load()  # replays the history, unless the run is in memory
+            if execution is None:
+                break
             self._goes_on = False
             self._advance(execution, is_watchdog or self._is_reloaded)
         if arrivals and header.status in (RUNNING, PARKED):

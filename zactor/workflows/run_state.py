@@ -72,7 +72,8 @@ class RunState:
         if execution is None or execution.is_for_queries:
             self.unload()
             self.context.note_waiting(is_waiting=True)  # also for a run that was restored from an export
-            execution = self.context.memory = new_execution(self.entity, self.context.name, self.header.nonce)
+            execution = new_execution(self.entity, self.context.name, self.header.nonce)
+            self.context.memory = execution
             if not self.attributes[HISTORY]:
                 execution.calls.key_format = self.context.key_format()
             try:

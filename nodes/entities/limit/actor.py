@@ -167,7 +167,8 @@ class StepLimiter(Actor, durable=True):
             total = LimitNumbers(self.at_once or 0, interval_ns(self.rate))
             each_key = LimitNumbers(self.each_key.at_once or 0, interval_ns(self.each_key.rate))
             ledger = PermitLedger(total, each_key, map(read_row, self.rows.values()))
-            cached = _ledgers[self] = _CachedLedger(revision, ledger)
+            cached = _CachedLedger(revision, ledger)
+            _ledgers[self] = cached
         return cached.ledger
 
     def _take_ledger(self) -> PermitLedger:

@@ -127,7 +127,8 @@ class PermitLedger:
             return None
         if holder is not None:
             self.drop(holder)
-        holder = self.holders[message.holder] = LedgerHolder(HolderRow(message.holder, message.origin, message.session))
+        holder = LedgerHolder(HolderRow(message.holder, message.origin, message.session))
+        self.holders[message.holder] = holder
         return holder
 
     def _update(self, holder: LedgerHolder, **fields: int) -> None:

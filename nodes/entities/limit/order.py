@@ -148,7 +148,8 @@ class WaiterOrder:
         self._changed[name] = None
         key = self.keys.get(name)
         if key is None:
-            key = self.keys[name] = _Key(KeyRow(name))
+            key = _Key(KeyRow(name))
+            self.keys[name] = key
         return key
 
     def _to_back(self, key: _Key, priority: int) -> None:

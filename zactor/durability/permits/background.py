@@ -31,10 +31,10 @@ class Background:
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function once after the present turn, however often it is named until then."""
         if not self._due:
-            self.kernel.waits.wake(self._cell, self._run_due)
+            self.kernel.waits.wake(self._cell, self._call_due)
         self._due[function] = None
 
-    def _run_due(self, _wait: Wait) -> None:
+    def _call_due(self, _wait: Wait) -> None:
         due = self._due
         self._due = {}
         for function in due:

@@ -38,7 +38,8 @@ class StepGate:
     def expect(self, owner: str, key: str, limit: StepLimit, since_ns: int, *, is_async: bool) -> None:
         """Ask for the permit of an attempt while its turn is being committed. `since_ns` is 0 for a new attempt."""
         if not since_ns:  # the clock stands still within a turn, and the order of the turn's steps has to be stored
-            since_ns = self.node.last_since_ns = max(self.node.last_since_ns + 1, self._kernel.hlc & WALL_MASK)
+            since_ns = max(self.node.last_since_ns + 1, self._kernel.hlc & WALL_MASK)
+            self.node.last_since_ns = since_ns
         waiter = self._waiter(owner, key, limit, since_ns, is_async=is_async)
         waiter.given_ns = self._kernel.now_ns
         self._enlist(waiter)
@@ -76,7 +77,8 @@ class StepGate:
         """Forget an attempt that has not begun. If its step is queued, the step keeps its place."""
         self._leave_threads(key)
         if (waiter := self._find(owner, key)) is not None:
-            waiter.start = waiter.given_ns = None
+            waiter.start = None
+            waiter.given_ns = None
             self._drop_if_unwanted(waiter)
 
     # --- queued steps
@@ -91,7 +93,8 @@ class StepGate:
     def keep_place(self, owner: str, key: str) -> None:
         """Forget the attempt of a step that is queued in this turn."""
         if (waiter := self._find(owner, key)) is not None:
-            waiter.start = waiter.given_ns = None
+            waiter.start = None
+            waiter.given_ns = None
 
     def queue(self, owner: str, step: StepDueByPermit, wake: Callable[[], None]) -> None:
         """Call `wake` when a queued step has a permit."""
@@ -157,7 +160,8 @@ class StepGate:
         own = self._waiters.setdefault(owner, {})
         waiter = own.get(key)
         if waiter is None:
-            waiter = own[key] = PermitWaiter(owner, key, limit, since_ns, is_async, on_void=self._drop_if_unwanted)
+            waiter = PermitWaiter(owner, key, limit, since_ns, is_async, on_void=self._drop_if_unwanted)
+            own[key] = waiter
         elif waiter.given_ns is None and (waiter.limit != limit or waiter.is_async != is_async):
             self._holder(waiter).remove(waiter)  # new code has changed the step, so the permit is the wrong one
             waiter.limit = limit

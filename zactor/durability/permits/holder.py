@@ -53,7 +53,7 @@ class PermitHolder:
         self._background = background
         self._world = kernel.world
         self._name = actor if threads is None else f"{actor} (threads)"
-        self._origin = HolderOrigin(actor, kernel.peers.us.run, kernel.process, kernel.incarnation)
+        self._origin = HolderOrigin(actor, kernel.peers.us.topology_run, kernel.process, kernel.incarnation)
         self._limit: Ref[ExchangePermits] = Ref(limit)
         self._threads = None if threads is None else ThreadShare(threads, self.go_on_soon)
         self._spare_until_ns = 0
@@ -209,7 +209,8 @@ class PermitHolder:
             self._wake_at(self._ask_ns)
             return
         if last is None or self._unanswered_since_ns is None:
-            last = self._last = self._next_message()
+            last = self._next_message()
+            self._last = last
             self._unanswered_since_ns = now_ns
         if self._background.is_down(self._limit.name):
             self._repeat_later("does not run")

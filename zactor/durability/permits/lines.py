@@ -69,7 +69,8 @@ class WaitingLines:
         self.waiters[waiter.ticket] = waiter
         line = self._lines.get(waiter.limit)
         if line is None:
-            line = self._lines[waiter.limit] = _Line()
+            line = _Line()
+            self._lines[waiter.limit] = line
         if line.front_count < PLACES_MAX or waiter.since_ns < line.front_since_ns:
             self._to_front(line, waiter)
         else:

@@ -127,7 +127,7 @@ class LimitProcess:
     def has_ended(self, origin: HolderOrigin) -> bool:
         """Return whether the address book says that the process of a holder has ended."""
         peers = self._kernel.peers
-        has_ended = origin.topology_run != peers.us.run or peers.has_ended(origin.process, origin.incarnation)
+        has_ended = origin.topology_run != peers.us.topology_run or peers.has_ended(origin.process, origin.incarnation)
         return bool(self._recorded(int(has_ended)))
 
     def call(self, actor: str) -> None:

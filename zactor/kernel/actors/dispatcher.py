@@ -267,7 +267,9 @@ class Dispatcher:
         if handler.takes_laters:
             kernel._last = self._call_with_laters(handler, mails, messages)
         else:
-            kernel._last = kernel.current = whole = _as_one(mails)
+            whole = _as_one(mails)
+            kernel._last = whole
+            kernel.current = whole
             try:
                 result = handler.function(cell.actor, messages)
                 if handler.mode == SYNC:
@@ -287,7 +289,8 @@ class Dispatcher:
             cell.laters = {}
         promised = cell.laters
         promised.update({mail.id: mail.ask for mail in mails if mail.ask is not None})
-        kernel.current = first = without_ask(mails[0])
+        first = without_ask(mails[0])
+        kernel.current = first
         laters: list[Later[Any]] = [Later(cell, mail) for mail in mails]
         try:
             handler.function(cell.actor, messages, laters)

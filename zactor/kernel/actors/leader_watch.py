@@ -126,7 +126,8 @@ def begin_watch(kernel: Kernel, node: str, number: int) -> LeaderWatch:
     # A client with a client key may send only under its own name.
     is_client = kernel.process[:1] == "@"
     name = f"{kernel.process}/@leader-{number}" if is_client else f"@leader-{number}/{kernel.process}"
-    cell = kernel.cells[name] = Cell(kernel, name, LeaderWatch, {})
+    cell = Cell(kernel, name, LeaderWatch, {})
+    kernel.cells[name] = cell
     watch = assemble(LeaderWatch, cell, {})
     assert isinstance(watch, LeaderWatch)
     watch.node = node

@@ -362,7 +362,11 @@ class Lifecycle:
         # Actor, cell and ref let go of each other, so that they are freed without the garbage collector.
         if cell.actor is not None:
             cell.actor._cell = None  # type: ignore[assignment]
-        cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
+        cell.actor = None
+        cell.durable = None
+        cell.reference = None
+        cell.parent = None
+        cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
             self._kernel.hooks.on_state(cell.name, "stopped", because)
@@ -446,7 +450,12 @@ class Lifecycle:
             for name in sorted(cell.watching):
                 self._kernel.watching.unwatch(cell, name)
         # Timers and notices that are due become messages only when they are handled, so these are no dead letters.
-        cell.tasks = cell.inputs = cell.laters = cell.watching = cell.due = cell.soon = None
+        cell.tasks = None
+        cell.inputs = None
+        cell.laters = None
+        cell.watching = None
+        cell.due = None
+        cell.soon = None
         cell.outstanding = 0
 
     def _close(self, cell: Cell, task: Task) -> None:

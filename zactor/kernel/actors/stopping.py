@@ -184,7 +184,8 @@ class _NodeStop:
     def is_quiet(self, now_ns: int) -> bool:
         """Close the node's mailbox. Return whether the last handlers and commits have ended, or the time is over."""
         cell = self.cell
-        cell.is_closed = cell.held = True
+        cell.is_closed = True
+        cell.held = True
         self._until_ns = min(self._until_ns, now_ns + LEAST_NS)
         is_syncing = cell.durable is not None and cell.durable.is_syncing
         has_handlers = any(_is_for_another(cell, task) for task in cell.tasks or ())
@@ -276,7 +277,8 @@ class Stopping:
         cells = [kernel.cells[name] for name in names if name in kernel.cells and kernel.cells[name] not in self.stops]
         linked = {name for cell in cells for name in self._receivers(cell) if name != cell.name}
         for cell in cells:
-            stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeout_ns(cell.name))
+            stop = _NodeStop(cell, because, now_ns, self.timeout_ns(cell.name))
+            self.stops[cell] = stop
             stop.is_linked = cell.name in linked
             stop.awaits_tells = is_wave and cell.sharding is not None
             if cell in self.steps:

@@ -66,7 +66,8 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
 
 
 def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], None]) -> None:
-    kernel.current = mail = wait.mail or NOTHING
+    mail = wait.mail or NOTHING
+    kernel.current = mail
     try:
         notify(wait)
     except FAILURES as error:
@@ -103,7 +104,8 @@ def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseExceptio
         assert write_id is not None
         assert cell.actor is not None
         assert cell.disk is not None
-        kernel.current = kernel._last = without_ask(cell.disk.synced_cause)
+        kernel.current = without_ask(cell.disk.synced_cause)
+        kernel._last = kernel.current
         cell.actor.on_synced(write_id)
     except FAILURES as problem:
         kernel.life.failed(cell, NOTHING, problem, "on_synced")
@@ -148,7 +150,8 @@ def go_on(
     `thrown` is raised at the handler's `await`. With `wait`, the handler has just yielded that `Wait` to `begin`, and
     is only registered as waiting.
     """
-    kernel.current = mail = task.mail
+    mail = task.mail
+    kernel.current = mail
     coroutine = task.coroutine
     try:
         if wait is None:

@@ -75,8 +75,10 @@ class Waits:
 
     def wait(self, cell: Cell) -> Wait:
         """Return a new `Wait` for a handler, with a new token."""
-        self.token = token = self.token + 1
-        wait = self._kernel.pending[token] = Wait(cell, token)
+        token = self.token + 1
+        self.token = token
+        wait = Wait(cell, token)
+        self._kernel.pending[token] = wait
         cell.outstanding += 1
         return wait
 
@@ -120,7 +122,8 @@ class Waits:
         """Set a timer that gives an actor a message once. Return the timer's token."""
         if type(message) not in cell.handlers:
             raise TypeError(f"{cell.kind.__name__} has no handler for {type(message).__name__}")
-        self.token = token = self.token + 1
+        token = self.token + 1
+        self.token = token
         current = self._kernel.current
         if self._kernel.tap is not None:
             self._kernel.output(cell, "after", (token, span_ns, message))
@@ -179,7 +182,8 @@ class Waits:
         assert last is not None
         is_queued = cell.dispatcher is not None and cell.dispatcher.queued(last.id) is not None
         if last is NOTHING or (last.id and not is_queued):  # a timer's mail gets its id when a turn takes the mail
-            timer.mail = mail = Mail(detached(message), 0, 0, 0, 0, cell)
+            mail = Mail(detached(message), 0, 0, 0, 0, cell)
+            timer.mail = mail
             self._kernel.push_due(cell, mail)
 
     def cancel_timer(self, cell: Cell, token: int) -> bool:
@@ -389,7 +393,8 @@ class Waits:
         disk.in_flight = True
         disk.synced_cause = disk.cause
         disk.cause = NOTHING
-        self.token = token = self.token + 1
+        token = self.token + 1
+        self.token = token
         self.syncs[token] = _RunningSync(cell, cell.generation, write_ids[-1] if write_ids else None, waits)
         self._kernel.world.begin(token, Sync(cell.folder, files))
 

@@ -80,7 +80,8 @@ class Watching:
         watch = self._leaders.get(name)
         if watch is None:
             self._leader_watches += 1
-            watch = self._leaders[name] = begin_watch(self._kernel, name, self._leader_watches)
+            watch = begin_watch(self._kernel, name, self._leader_watches)
+            self._leaders[name] = watch
         watch.watchers[cell.name] = None
         if watch.down is not None:
             self.notice(cell.name, watch.down)

@@ -82,7 +82,8 @@ def ask(
             deadline_ns = parent.deadline_ns
             if now_ns - kernel.now_ns < SAME_TIME_NS:
                 now_ns = kernel.now_ns
-    kernel.sequence = number = kernel.sequence + 1
+    number = kernel.sequence + 1
+    kernel.sequence = number
     if promised is None:
         wait = Wait(cell, number, deadline_ns, target, parent, depth, message)
     else:
@@ -179,7 +180,9 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
         cell.laters.pop(ask.id, None)
     if error is not None:
         # A traceback would keep the actor, its messages and its Laters in memory as long as the asker keeps the error.
-        error.__traceback__ = error.__context__ = error.__cause__ = None
+        error.__traceback__ = None
+        error.__context__ = None
+        error.__cause__ = None
     if ask.__class__ is Wait:
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
@@ -328,7 +331,8 @@ def settle(kernel: Kernel, wait: Wait, value: Any, error: BaseException | None) 
     cell.outstanding -= 1
     inputs = cell.inputs
     if inputs is None:
-        inputs = cell.inputs = deque()
+        inputs = deque()
+        cell.inputs = inputs
     inputs.append((wait, value, error))
     if not cell.queued:
         cell.queued = True

@@ -378,7 +378,8 @@ class _HandlerInput:
     def close(self) -> None:
         """Cancel the ask that the input waits for. Python closes the input itself."""
         wait = self._wait
-        self._reading = self._wait = None
+        self._reading = None
+        self._wait = None
         if wait is not None and wait.target is not None and not wait.is_awaited:
             self._window.transport.cancel(wait)
 

@@ -185,7 +185,8 @@ class NodeRoutes:
             route.go_on()
         self._early = [routed for routed in self._early if not routed.is_over]
         if self._early or any(route.leader is None for route in busy):
-            lost_ns = self._lost_ns = self._lost_ns or now_ns
+            lost_ns = self._lost_ns or now_ns
+            self._lost_ns = lost_ns
             self._ask_all()
             missing_ns = max(1, now_ns - lost_ns)  # as a pause, it doubles with each look
             self.look_within(min(missing_ns, LOOK_NS_SOON) if missing_ns < SOON_NS else LOOK_NS_MAX)
@@ -222,7 +223,8 @@ class NodeRoutes:
             if isinstance(asked.error, Unhandled | Forbidden) and not self._answers:
                 self._refuse_all(asked.error)
             return
-        leaders = self._answers[name] = asked.value
+        leaders = asked.value
+        self._answers[name] = leaders
         if leaders.shards != len(self._routes):
             self._deal(leaders.shards)
         for route in self._routes:

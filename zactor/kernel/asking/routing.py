@@ -56,7 +56,7 @@ class Routing:
         self.cell.recorded = False
         self.waiting = 0
         self.on_book: dict[str, Callable[[], None]] = {}  # of the nodes here that have shards
-        self.ended_because = ""  # why the run of a client is over, once it is
+        self.ended_because = ""  # why the topology run of a client is over, once it is
         self.due: dict[ShardRoute, None] = {}  # the routes that send at the end of this pass
         self._nodes: dict[str, NodeRoutes] = {}
 
@@ -86,15 +86,18 @@ class Routing:
         place = colon + key
         if node is None or not is_usual or node.objection(place):
             return kernel.ask(cell, target, message, timeout_ns)
-        kernel.sequence = number = kernel.sequence + 1
+        number = kernel.sequence + 1
+        kernel.sequence = number
         deadline_ns = kernel.world.now_ns() + timeout_ns
         target.cell = self.cell
-        wait = kernel.pending[number] = Wait(cell, number, deadline_ns, target, None, 1, message)
+        wait = Wait(cell, number, deadline_ns, target, None, 1, message)
+        kernel.pending[number] = wait
         cell.outstanding += 1
         if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
             kernel.waits.watch_deadline(deadline_ns)
         mail = Mail(message, number, 0, number, kernel.hlc, cell, wait)
-        wait.value = routed = RoutedMessage(mail, wait, node, place, slot_of(key), ASKED, ())
+        routed = RoutedMessage(mail, wait, node, place, slot_of(key), ASKED, ())
+        wait.value = routed
         kernel.handled += 1
         self.waiting += 1
         node.add(routed)
@@ -167,8 +170,8 @@ class Routing:
             routed.node.fail(routed, ActorStopped(because))
         return sum(routed.wait is None for routed in waiting)
 
-    def end_run(self, because: str) -> None:
-        """Fail all that waits, and all that comes later: the run that this client took part in is over."""
+    def end_topology_run(self, because: str) -> None:
+        """Fail all that waits, and all that comes later: this client's topology run is over."""
         self.ended_because = because
         for node in self._nodes.values():
             waiters = node.waiters

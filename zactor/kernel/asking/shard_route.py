@@ -107,7 +107,9 @@ class ShardRoute:
         if len(self.messages) == self._waiting:
             self.heard_ns = self._kernel.now_ns
             self._node.look_within(SILENT_NS)
-        routed.number = self._last = number = self._last + 1
+        number = self._last + 1
+        routed.number = number
+        self._last = number
         self.messages[number] = routed
         if routed.sort in IN_SESSION:
             self._ordered[number] = None
@@ -263,9 +265,12 @@ class ShardRoute:
             kind, body = encoded
             size += len(body)
             # An attempt is pending like any ask. So a lost link, a deadline or an error ends it by itself.
-            kernel.sequence = routed.newest = number = kernel.sequence + 1
+            number = kernel.sequence + 1
+            kernel.sequence = number
+            routed.newest = number
             deadline_ns = now_ns + TELL_NS if routed.wait is None else routed.wait.deadline_ns
-            attempt = kernel.pending[number] = Wait(cell, number, deadline_ns, leader, None, 2, mail.message)
+            attempt = Wait(cell, number, deadline_ns, leader, None, 2, mail.message)
+            kernel.pending[number] = attempt
             attempt.routed = routed
             attempt.chain = _BUNDLED
             attempt.notify = answered
@@ -287,7 +292,8 @@ class ShardRoute:
             )
             if sort in IN_SESSION:
                 call.previous = previous
-                call.number = previous = routed.number
+                previous = routed.number
+                call.number = previous
                 self._flying[previous] = None
             else:
                 call.previous = routed.run_mark

@@ -198,7 +198,9 @@ class FrameBuilder:
         # Joined now and not when it is sent: a flood that waits is faster in large pieces than in many small ones.
         whole = b"".join((self._head, _COUNTS[len(letters)], *letters))
         letters.clear()
-        self.size = self.count = self.next = 0
+        self.size = 0
+        self.count = 0
+        self.next = 0
         if self.blobs:
             self.blobs = []
         if known > NAMES_KEPT:
@@ -420,7 +422,8 @@ class Lane:
             self.close()
         frames = self.frames
         self.frames = deque()
-        self._closed_messages = self._closed_bytes = 0
+        self._closed_messages = 0
+        self._closed_bytes = 0
         expired = []
         for closed in frames:
             whole = decode_frame(frame(0, 0, (0, 0, 0), closed.content))

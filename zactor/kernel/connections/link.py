@@ -93,10 +93,10 @@ Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 
 
 class LocalIdentity(msgspec.Struct):
-    """The facts of this process for a HELLO. `run` is the id of the topology run, and `key` is the shared secret."""
+    """The facts of this process for a HELLO. All processes of a topology run show each other the same `secret`."""
 
-    run: str
-    key: str
+    topology_run: str
+    secret: str
     process: str
     incarnation: int
     protocols: tuple[int, int] = PROTOCOLS
@@ -256,7 +256,9 @@ class PeerLink:
     def hello(self) -> bytes:
         """Return a HELLO, which may be sent any number of times."""
         us = self.us
-        hello = Hello(us.run, us.key, us.process, us.incarnation, self.process, us.protocols, True, KEY_FORMAT, True)
+        hello = Hello(
+            us.topology_run, us.secret, us.process, us.incarnation, self.process, us.protocols, True, KEY_FORMAT, True
+        )
         return greeting(self.session, "$hello", hello)
 
     def hear_hello(
@@ -280,7 +282,7 @@ class PeerLink:
         self.reads_objects = reads_objects
         self.heard_ns = now_ns
         self.sources.add(source)
-        secret = self.us.key if self.rights is None else ""
+        secret = self.us.secret if self.rights is None else ""
         welcome = greeting(self.session, "$welcome", Welcome(secret, self.life, protocol, reads_objects))
         events += [SessionBegun(self.is_client), ControlFrame(welcome, source if self.is_client else "")]
         hello = self.greet(now_ns)  # acknowledgements will be sent back, at least
@@ -327,7 +329,8 @@ class PeerLink:
         lanes = self.counted_lanes()
         sources = self.sources
         waiters = []
-        waiting = in_flight = 0
+        waiting = 0
+        in_flight = 0
         if not stays:
             waiting = self.outbox_messages
             in_flight = sum(lane.in_flight for lane in lanes)
@@ -558,7 +561,8 @@ class PeerLink:
         batch.count = count + 1
         batch.next = id + 1
         batch.like = (hlc, cause, root, wire, target, sender, ask)
-        batch.size = size = batch.size + size
+        size = batch.size + size
+        batch.size = size
         if ask is not None:
             lane.last_ask = id
         if size >= FRAME_BYTES:
@@ -598,9 +602,11 @@ class PeerLink:
         if size > MESSAGE_SIZE_MAX - ENVELOPE_BYTES:
             return 0
         batch.bodies.append(body)
-        batch.count = count = batch.count + 1
+        count = batch.count + 1
+        batch.count = count
         batch.next = id + 1
-        batch.size = size = batch.size + size
+        size = batch.size + size
+        batch.size = size
         if is_ask:
             lane.last_ask = id
         if size >= FRAME_BYTES:
@@ -617,7 +623,8 @@ class PeerLink:
         if self.ours != OPEN and self.ours != PARTING:
             return 0
         shipped = 0
-        lanes = control, mail, bulk = self.lanes
+        lanes = self.lanes
+        control, mail, bulk = lanes
         granted = (control.granted, mail.granted, bulk.granted)
         for lane in lanes:
             while lane.batch.letters or lane.frames:

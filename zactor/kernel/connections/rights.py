@@ -15,7 +15,7 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, REPEATED, ROUTED, SENT, WAITING, WhoLeads
+from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, REPEATED, ROUTED, SENT, WAITING, WhoLeads, sort_in
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
@@ -96,7 +96,7 @@ class Rights(msgspec.Struct, frozen=True):
 
     def refusal(self, what: Right, actor: str) -> str:
         """Explain why the client may not do that to an actor."""
-        return f"key {self.name} does not let you {what} {actor}; it is for: {self}"
+        return f"client key {self.name} does not let you {what} {actor}; it is for: {self}"
 
     def __str__(self) -> str:
         return f"{', '.join(self.granted)} {' '.join(self.nodes)}"
@@ -115,10 +115,11 @@ class Rights(msgspec.Struct, frozen=True):
             return "" if self.concern(target) else self.refusal("ask", target)
         is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS or wire in (FOR_QUERIES, READ_FEED)
         if (kind.startswith(BUILT_IN) and not is_open) or wire in FOR_OPERATORS:
-            return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
+            hint = "do it where `up` was called"
+            return f"client key {self.name} does not let you see or change what {target} keeps; {hint}"
         if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"
-        sort = _sort_of(chain)
+        sort = sort_in(chain)
         has_session = bool(chain) and sort not in (INSPECTED, WAITING)
         sessions = chain[::3]  # the client's session, and that of an idempotency key: see `addresses.ROUTED`
         if has_session and not all(_may_use(self.name, session, number) for session, number in sessions):
@@ -133,18 +134,10 @@ _ORIGIN_BITS = INCARNATION_BITS + SEQUENCE_BITS
 _SORTS_BY_LENGTH = {2: (FIRST, AGAIN), 3: ROUTED, 4: (ASKED, REPEATED)}
 
 
-def _sort_of(chain: Chain) -> str:
-    """Return the sort of a numbered ask, which stands in the second link of the chain; "" if there is none."""
-    if len(chain) < 2:
-        return ""
-    sort, _ = chain[1]
-    return sort
-
-
 def _is_of_a_session(chain: Chain) -> bool:
     """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
     session, _ = chain[0]
-    is_named = session.startswith("$") and _sort_of(chain) in _SORTS_BY_LENGTH.get(len(chain), ())
+    is_named = session.startswith("$") and sort_in(chain) in _SORTS_BY_LENGTH.get(len(chain), ())
     return is_named and not any(number >> SEQUENCE_BITS for _, number in chain)
 
 

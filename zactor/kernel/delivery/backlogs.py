@@ -139,7 +139,8 @@ class Backlogs:
         reader = self.readers.get(link)
         is_new = reader is None and bool(self.readers)  # many readers with one answer each can fill a process
         if reader is None:
-            reader = self.readers[link] = _Reader(link)
+            reader = _Reader(link)
+            self.readers[link] = reader
         if large_bytes:
             reader.add_large(large_bytes)
             if reader.uncounted_bytes < UNCOUNTED_BYTES and not (reader.is_behind or self._is_full or is_new):

@@ -61,7 +61,7 @@ class BusyPeers:
                 for name in kernel.routing.instances(cell.name.partition("/")[0]):
                     process = kernel.peers.nodes.get(name, "")
                     patience_ns[process] = max(patience_ns.get(process, 0), cell.sharding.hung_after_ns)
-        secret = kernel.peers.us.key
+        secret = kernel.peers.us.secret
         because = because[:BECAUSE_LENGTH_MAX]
         return {
             process: greeting(0, BUSY, BusySign(secret, because, keeps_shards=not is_disk and busy_ns < limit_ns))

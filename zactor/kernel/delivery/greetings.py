@@ -114,19 +114,20 @@ class Greetings:
         link = self._peers.links.get(process)
         rights = self._kernel.hooks.rights_of(source)
         if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
-            self._peers.note_rejection(source, "false name", f"key {rights.name} calls itself {process!r}")
+            self._peers.note_rejection(source, "false name", f"client key {rights.name} calls itself {process!r}")
             return False
         if self._peers.leaving and (link is None or not link.needs_goodbye()):
             self._refuse(source, frame, f"{us.process} stops")
             return False
-        secret = us.key if rights is None else ""  # a client with a client key does not know the secret
-        if (hello.run, hello.key, expected) != (us.run, secret, us.process):
+        secret = us.secret if rights is None else ""  # a client with a client key does not know the secret
+        if (hello.run, hello.key, expected) != (us.topology_run, secret, us.process):
             self._peers.note_rejection(
-                source, "wrong HELLO", f"{process!r} looks for {expected!r} of run {hello.run!r}"
+                source, "wrong HELLO", f"{process!r} looks for {expected!r} of topology run {hello.run!r}"
             )
-            is_wrong_secret = hello.run == us.run and expected == us.process
-            what = "another key than" if is_wrong_secret else f"{expected!r} of run {hello.run!r}, not"
-            self._refuse(source, frame, f"this is {us.process} of run {us.run}; the HELLO was for {what} it")
+            is_wrong_secret = hello.run == us.topology_run and expected == us.process
+            what = "another secret than" if is_wrong_secret else f"{expected!r} of topology run {hello.run!r}, not"
+            here = f"{us.process} of topology run {us.topology_run}"
+            self._refuse(source, frame, f"this is {here}; the HELLO was for {what} it")
             return False
         protocol = self._protocol_with(source, frame, hello)
         if not protocol:
@@ -184,9 +185,8 @@ class Greetings:
             self._refuse(source, frame, f"it takes no more clients now: {because}")
             return None
         self._lives += 1
-        link = self._peers.links[process] = PeerLink(
-            self._peers.us, process, incarnation, frame.session, self._lives, rights
-        )
+        link = PeerLink(self._peers.us, process, incarnation, frame.session, self._lives, rights)
+        self._peers.links[process] = link
         return link
 
     def _refuse(self, source: str, hello: Frame, because: str, *, superseded: bool = False) -> None:
@@ -199,7 +199,7 @@ class Greetings:
             welcome: Welcome = _welcome(letter.body)
         except UNDECODABLE:
             return None
-        return welcome if welcome.key == self._peers.us.key else None
+        return welcome if welcome.key == self._peers.us.secret else None
 
     def _on_busy(self, source: str, link: PeerLink, route: ConnectionRoute, letter: Letter) -> bool:
         """Handle a sign of life from a process whose loop is busy. Such signs have a separate connection."""
@@ -207,8 +207,8 @@ class Greetings:
             sign: BusySign | None = _busy_sign(letter.body)
         except UNDECODABLE:
             sign = None
-        if sign is None or sign.key != self._peers.us.key:
-            self._peers.note_rejection(source, "not introduced", "a sign of life without the key of this run")
+        if sign is None or sign.key != self._peers.us.secret:
+            self._peers.note_rejection(source, "not introduced", "a sign of life without the secret")
             return False
         if route.incarnation == link.incarnation:
             self._peers.busy.take(link.process, sign)

@@ -7,6 +7,7 @@ A mailbox may be full when a letter comes. To stop reading the socket would hold
 drop a tell would lose it after `tell` has returned. So the mailbox takes the tells that are on their way, and the
 sending process gets a `$pause` for this one actor. An ask can be told of a refusal, and fails with `Overloaded`.
 The mailbox still takes an ask that follows its sender's own tell, and one whose sender limits what is in flight.
+Only the number of messages refuses an ask: a mailbox that is full by its bytes just sends the `$pause`.
 
 Letters whose kind begins with `$` are for the kernel: answers (`_on_reply`), parts of streams, and the control letters
 of `controls.py`. Begin with `_take_letter`.
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Raw, ValidationError
 
 from zactor.errors import ActorStopped, AskCycle, Failure, Forbidden, Overloaded, Unhandled
-from zactor.kernel.addresses import ROUTED
+from zactor.kernel.addresses import ROUTED, sort_in
 from zactor.kernel.cell import MAILBOX_BYTES, SENT_FLAGS, Cell, Mail, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.rights import Rights
@@ -423,7 +424,4 @@ def _is_limited_by_sender(ask: RemoteAsk) -> bool:
 
     A full mailbox still takes such asks, since their senders limit how many are in flight.
     """
-    if len(ask.chain) < 3:
-        return False
-    sort, _ = ask.chain[1]  # see `asking/numbered.py`
-    return sort in (TOLD, *ROUTED)
+    return len(ask.chain) >= 3 and sort_in(ask.chain) in (TOLD, *ROUTED)

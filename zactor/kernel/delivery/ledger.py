@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from zactor.kernel.addresses import ROUTED, WhoLeads
+from zactor.kernel.addresses import ROUTED, WhoLeads, sort_in
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, sender_name
 from zactor.kernel.connections.lane import Lane
 from zactor.kernel.delivery.between_copies import BETWEEN_COPIES
@@ -51,7 +51,7 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
     numbers = _chain_before(ask)  # see `asking/numbered.py`
     if len(numbers) < 2:
         return reason
-    sort, _ = numbers[1]
+    sort = sort_in(numbers)
     if len(numbers) == 2:
         is_repeated = reason in _REPEATED_AFTER.get(sort, ())
     else:  # a router reports its losses itself

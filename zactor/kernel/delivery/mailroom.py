@@ -2,7 +2,8 @@
 
 A sender may be faster than the receiver. An unbounded queue would hide that until the memory is full, and blocking the
 sender would stop all actors of the process. So each mailbox and outbox has a limit, and `deliver` reports a full target
-to the caller. `tell` and `ask` then fail with `Overloaded`, and `send` waits in a queue (`queue_up`).
+to the caller. `tell` and `ask` then fail with `Overloaded`, and `send` waits in a queue (`queue_up`). Only over a link
+with `overflow="drop"` does `tell` raise nothing, and leave a dead letter.
 
 A sender cannot see a mailbox in another process. That process sends `$pause` when the mailbox is full (`incoming.py`),
 and `$resume` when the mailbox is half empty again (`resume`). Answers and the kernels' own letters are never refused:
@@ -85,7 +86,8 @@ class Mailroom:
         kernel = self._kernel
         cell = target.cell
         if cell is None or cell.state == "stopped":
-            cell = target.cell = kernel.cells.get(target.name)
+            cell = kernel.cells.get(target.name)
+            target.cell = cell
         if wait is not None and wait.depth > CHAIN_LENGTH_MAX:
             kernel.dead_letter("cycle", mail, target.name, AskCycle(f"asks nested {wait.depth} deep: {target.name}"))
             return None

@@ -137,7 +137,8 @@ class Peers:
         """Bring the link with a process in line with the new book. `was` is the entry of the book before."""
         link = self.links.get(process)
         if link is None:
-            link = self.links[process] = PeerLink(self.us, process, entry.incarnation)
+            link = PeerLink(self.us, process, entry.incarnation)
+            self.links[process] = link
         elif link.incarnation != entry.incarnation:
             if link.has_greeted or was is None or was.reachable:
                 self.lose(link, f"{process} was replaced", again=False)
@@ -364,7 +365,8 @@ class Peers:
     def _introduce(self, source: str, link: PeerLink, lane: int) -> tuple[PeerLink, Lane]:
         """Accept the frames of a connection from now on, as one lane of a link."""
         link.sources.add(source)
-        entry = self.sources[source] = (link, link.lanes[lane])
+        entry = (link, link.lanes[lane])
+        self.sources[source] = entry
         if link.is_open:
             self.touch(link)
         return entry

@@ -39,7 +39,7 @@ PROTOCOLS = (3, 5)
 Two kernels agree on the highest common version in their greetings.
 """
 
-PROTOCOL_VERSION = PROTOCOLS[1]
+PROTOCOL_VERSION = max(PROTOCOLS)
 
 STREAMS_PROTOCOL = 4
 """The first version that has streams."""

@@ -111,7 +111,7 @@ def _on_command(
     value = None
     error: Failure | None = None
     if link.rights is not None and not link.rights.concern(query.node):
-        error = Forbidden(f"key {link.rights.name} is not for {query.node}; it is for: {link.rights}")
+        error = Forbidden(f"client key {link.rights.name} is not for {query.node}; it is for: {link.rights}")
     elif cell is None:
         error = ActorStopped(f"there is no actor {query.node}")
     else:

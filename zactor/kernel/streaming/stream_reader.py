@@ -112,7 +112,8 @@ class StreamInflow:
     def on_answer(self, wait: Wait) -> None:
         """Take the end of the stream: the count of items, or a failure."""
         self._kernel.streams.inflows.pop(wait.id, None)
-        wait.reader = wait.notify = None
+        wait.reader = None
+        wait.notify = None
         if self.has_ended:
             return
         self.has_ended = True
@@ -150,7 +151,9 @@ class StreamInflow:
         self._held_bytes -= self._taken_bytes
         self._consumed_items += self._taken_items
         self._consumed_bytes += self._taken_bytes
-        self._taken_items = self._taken_bytes = self._seen_unread = 0
+        self._taken_items = 0
+        self._taken_bytes = 0
+        self._seen_unread = 0
         self.deadline_ns = self._kernel.world.now_ns() + self._timeout_ns
         items = self._consumed_items - self._told.items
         size = self._consumed_bytes - self._told.size
@@ -246,8 +249,10 @@ class ActorStream(StreamItems[A]):
 
     def __init__(self, inflow: StreamInflow) -> None:
         super().__init__(inflow)
-        self._batches = inflow.on_news = _Batches(inflow)  # the inflow must not keep this object alive
-        self._has_ended = self._is_in_block = False
+        self._batches = _Batches(inflow)
+        inflow.on_news = self._batches  # the inflow must not keep this object alive
+        self._has_ended = False
+        self._is_in_block = False
 
     def __aiter__(self) -> Self:
         return self

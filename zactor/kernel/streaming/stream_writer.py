@@ -234,7 +234,8 @@ class StreamWriter:
         if self._burst >= self._burst_max:
             fitting = self._burst * BURST_NS // max(1, kernel.world.now_ns() - self._burst_began_ns)
             self._next_burst_max = max(1, min(fitting, 8 * self._burst, self._cell.turn_messages))
-        wait = self._waiting = kernel.waits.wait(self._cell)
+        wait = kernel.waits.wait(self._cell)
+        self._waiting = wait
         kernel.ask_soon(self._cell, self._on_turn_end, 0)  # a grant before that would be handled in the same turn
         try:
             return (yield from wait.__await__())

@@ -134,7 +134,9 @@ class Streams:
         if before is not None and (before.has_parts or before.number in self._kernel.pending):
             raise RuntimeError("this stream was forwarded before: its reader would get items twice")
         wait = Wait(cell, 0)
-        wait.reader = later.relay = relay = StreamRelay(cell, mail)
+        relay = StreamRelay(cell, mail)
+        wait.reader = relay
+        later.relay = relay
         self._ask(wait, mail, target, message, SHIELDED)
         relay.number = wait.id
         if mail.ask is not None:

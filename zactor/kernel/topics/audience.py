@@ -41,7 +41,8 @@ class Audience:
         """Add a subscriber, or replace the subscriber's process and interests."""
         subscriber = self.subscribers.get(name)
         if subscriber is None:
-            subscriber = self.subscribers[name] = Subscriber(next(self._orders))
+            subscriber = Subscriber(next(self._orders))
+            self.subscribers[name] = subscriber
         else:
             self._unlist(name, subscriber)
         subscriber.interests = interests

@@ -167,7 +167,8 @@ class Publishing:
             raise TooLarge(
                 f"{message.wire} has {size} bytes; at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
             )
-        kernel.sequence = number = kernel.sequence + 1
+        number = kernel.sequence + 1
+        kernel.sequence = number
         kernel.unsent += 1  # the books count one message for each receiver instead
         key = message.key if fan.has_key else OTHER_KEYS  # type: ignore[attr-defined]
         if (key is OTHER_KEYS or key.__class__ is str) and key in fan.published:
@@ -308,7 +309,8 @@ class Publishing:
             for audience in audiences(there):
                 route = state.routes.get((kind, audience))
                 if route is None:
-                    route = state.routes[kind, audience] = _Route(publisher, signed(kind), audience, link, lane)
+                    route = _Route(publisher, signed(kind), audience, link, lane)
+                    state.routes[kind, audience] = route
                     for name in targets_of(audience):
                         state.subscribers[name].routes.append(route)
                 fan.routes.append(route)
@@ -333,7 +335,8 @@ class Publishing:
                     self._kernel.ledger.add(
                         route.reason, route.kind, route.sender, name, route.last_dropped, route.dropped
                     )
-            route.sent = route.dropped = 0
+            route.sent = 0
+            route.dropped = 0
 
     def _clear_routes(self, state: _PublisherState) -> None:
         """Clear the cache of receivers, before subscribers or sessions change."""
