@@ -14,6 +14,7 @@ from tests.entities.memory import memory_placement
 from tests.upgrades.class_changes import Source
 from tests.values.samples import module
 from zactor import Failure, GetResult
+from zactor.durability.feeds.messages import ReadFeed
 from zactor.durability.messages import GiveBack, ListAside
 from zactor.durability.stored_errors import error_from
 from zactor.entities import host
@@ -29,7 +30,7 @@ from zactor.workflows.history import HISTORY, last_turn
 
 APP = """
 import things
-from zactor import Keyed, Refused, Session, Workflow
+from zactor import Attempt, Keyed, Refused, Session, Workflow
 
 is_up = False
 seen = {}
@@ -65,6 +66,9 @@ def nothing():
 def fetch():
     return things.made()
 
+def report(attempt: Attempt):
+    attempt.emit(things.made())
+
 def fail():
     problem = things.Problem("no")
     problem.held = things.made()
@@ -83,6 +87,8 @@ class Keeper(Actor, durable=True, keyed=True):
             self.value = things.made()
         elif place == "row":
             self.rows[1] = things.made()
+        elif place == "feed":
+            self.emit(things.made())
         elif place == "timer":
             self.after(5, carry(place))
         elif place == "outbox":
@@ -136,6 +142,8 @@ class Begun(Workflow):
 class Run(Workflow):
     async def run(self, message: Store) -> Any:
         place = message.place
+        if place == "feed of a run":
+            return await self.step(report)
         if place == "result of a run":
             return things.made()
         if place == "error of a run":
@@ -194,6 +202,8 @@ class Place(NamedTuple):
 PLACES = {
     "attribute": Place("Keeper", "entity", VALUE),
     "row": Place("Keeper", "entity", VALUE),
+    "feed": Place("Keeper", "entity", VALUE),
+    "feed of a run": Place("Run", "entity", VALUE),
     "timer": Place("Keeper", "entity", MESSAGE),
     "argument": Place("Keeper", "entity", VALUE),
     "message of a step": Place("Keeper", "entity", MESSAGE),
@@ -348,6 +358,9 @@ def read_everywhere(stage: Stage, app: Any) -> dict[str, str]:
             app.seen[name] = stage.ask(address, app.Look())
         elif name.startswith("kept"):
             stage.ask("caller", app.Store(place=name))
+        elif name.startswith("feed"):
+            (item,) = stage.ask(address, ReadFeed()).items
+            app.seen[name] = things.shown(item.value())
         elif name == "result of a run":
             app.seen[name] = things.shown(stage.ask(address, GetResult()))
         elif name == "error of a run":

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from zactor.errors import Failure, TooLarge
@@ -18,10 +19,10 @@ class NotStorable(Failure):
     """The result of a step cannot be stored. The step has run, and is not tried again."""
 
 
-def stored_value(value: Any, what: str) -> bytes:
+def stored_value(value: Any, what: str, encode: Callable[[object], bytes] = dumps) -> bytes:
     """Encode a value. Raises `NotStorable` and `TooLarge`, whose texts begin with `what`."""
     try:
-        content = dumps(value)
+        content = encode(value)
     except Unkeepable as problem:
         raise NotStorable(f"{what} cannot be stored: {str(problem).partition(', or let a plain')[0]}") from None
     if len(content) > VALUE_SIZE_MAX:

@@ -1,4 +1,4 @@
-"""Tries the code of nodes that do not run on the state in their folders. `run_folders.py` does that for workflows."""
+"""Tries the code of nodes that do not run on the state in their folders. `run_folders.py` replays their runs."""
 
 from __future__ import annotations
 
@@ -12,15 +12,14 @@ from zactor.launchers.state.memory import Consent
 from zactor.plugins.apart import apart, within
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
-from zactor.upgrades.run_folders import environment_of, is_named, workflows_in
+from zactor.upgrades.run_folders import environment_of, is_named
 from zactor.upgrades.unfinished_steps import copies_with_steps
 
 
 def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Callable[[str], None]) -> None:
     """Raise `Refused` if the code of a topology that is down does not fit its state. `say` gets the warnings."""
     named = (*consent.adopt, *consent.discard)
-    workflows = workflows_in(topology)
-    every = [each for process in topology.processes for each in process.instances if each.node not in workflows]
+    every = [each for process in topology.processes for each in process.instances]
     sharded = {each.node: each for each in every if each.sharding and not is_named(topology, each.node, named)}
     plain = {each.name: each for each in every if each.durable and not is_named(topology, each.node, named)}
     copies = copies_with_steps(home, topology, list(plain))

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries
+from zactor.durability.entries import ATTRIBUTES, CLASS, FEED_SHAPES, RNG, Entries
 from zactor.durability.export import write_copy
 from zactor.entities import rows
-from zactor.values.changes import Shape, shape_of
+from zactor.values.changes import Shape, decode_shapes, shape_of
 from zactor.values.classes import class_named, defaults_of
 from zactor.values.codec import decode_any
 
@@ -30,10 +30,16 @@ def version_in(shared: bytes) -> int:
 def is_in_doubt(shared: bytes, class_name: str, version: int) -> bool:
     """Return whether the imported code might refuse an entity with these shared entries."""
     entries = Entries(decode_any(shared))
-    if tuple(entries.values[CLASS]) != (class_name, version):
+    if tuple(entries.values[CLASS]) != (class_name, version) or is_feed_in_doubt(shared):
         return True
     shapes = entries.shapes()
     return shapes is None or not all(_takes_all(name, shape) for name, shape in shapes.items())
+
+
+def is_feed_in_doubt(shared: bytes) -> bool:
+    """Return whether the imported code might refuse the feed of an entity with these shared entries."""
+    content = decode_any(shared).get(FEED_SHAPES)
+    return content is not None and not all(_takes_all(name, shape) for name, shape in decode_shapes(content).items())
 
 
 def _takes_all(name: str, old: Shape) -> bool:

@@ -26,7 +26,7 @@ from zactor.home.folders import command_name
 from zactor.plugins import registry
 from zactor.topology.model import Instance
 from zactor.upgrades import stored_state
-from zactor.upgrades.entity_shapes import entities_in, is_in_doubt, version_in
+from zactor.upgrades.entity_shapes import entities_in, is_feed_in_doubt, is_in_doubt, version_in
 from zactor.upgrades.kept_messages import KeptRows
 from zactor.upgrades.stored_state import SAMPLE_COUNT, NoStart, refusals_of
 from zactor.values.codec import decode_any
@@ -54,6 +54,8 @@ class EntityTrial:
         self._version = kind._durability.version
         self._outdated = outdated
         self.doubted = {name: each for name, each in shared.items() if is_in_doubt(each, kind.__name__, self._version)}
+        if hasattr(kind, "_declare_handlers"):  # `waiting_runs.py` tries all else that a run has
+            self.doubted = {name: each for name, each in self.doubted.items() if is_feed_in_doubt(each)}
         self._versions = {name: version_in(each) for name, each in self.doubted.items()}
         self._newest = max(map(version_in, shared.values()), default=0)
         self._has_upgrade = hasattr(kind, "upgrade")

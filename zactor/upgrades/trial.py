@@ -138,8 +138,10 @@ class _StateTrial:
                 self.untried.append(verdict.note)
             if verdict.warning:
                 self.notes.append(verdict.warning)
-            if verdict.objection or verdict.unread or not serves:
+            if verdict.objection or verdict.unread:
                 return verdict.objection
+            if not serves:
+                return self._try_folders(instance)
         if node not in client.book.sharded:
             return self._try_folders(instance)
         if client.book.sharded[node] != instance.keyed:
@@ -160,7 +162,7 @@ class _StateTrial:
         is_old = self._is_old(instance.node)
         if not is_old and (objection := await kept_messages.objection(ask, instance.node, has_shards=True)):
             return objection
-        if not is_old and instance.keyed and instance.node not in self._workflows:
+        if not is_old and instance.keyed:
             objection = await stored_entities.objection_of_running(self._client, instance, self._shard_s)
             if objection:
                 return objection

@@ -107,6 +107,13 @@ def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
     return ValueWriter(other).dumps(value)
 
 
+def dumps_for_readers(value: object) -> bytes:
+    """Do `dumps` for a reader that may lack the classes, and then takes the member of an enum for its value."""
+    writer = ValueWriter()
+    writer._marks_members = True
+    return writer.dumps(value)
+
+
 class ValueWriter:
     """Encodes values. `classes` are those that it has named so far; each of them is found again by `find`."""
 

@@ -17,6 +17,7 @@ from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
 from zactor.cli.drain import drain
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.follow import follow
 from zactor.cli.message_args import ExactOption
 from zactor.cli.query import query
 from zactor.cli.run_report import run_report
@@ -223,6 +224,7 @@ def recover(
 
 
 app.command()(drain)
+app.command()(follow)
 app.command()(query)
 app.command()(upgrade)
 

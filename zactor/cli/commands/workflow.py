@@ -32,6 +32,7 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.follow import follow
 from zactor.cli.message_args import ExactOption
 from zactor.cli.parked import give_back, parked_at
 from zactor.cli.shards import one_line
@@ -102,6 +103,9 @@ def result(
                 await asyncio.to_thread(show_answers, answers, as_json)
 
     run(work, *flags)
+
+
+app.command()(follow)
 
 
 @app.command()

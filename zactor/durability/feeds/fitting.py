@@ -9,7 +9,7 @@ from __future__ import annotations
 from zactor.durability.entries import FEED_SHAPES, Entries, with_shapes
 from zactor.durability.feeds.feed import ITEM, RESET, Feed
 from zactor.values.changes import Migration, are_current, classes_named_in, decode_shapes
-from zactor.values.stored import Unkeepable, dumps, has_objects
+from zactor.values.stored import Unkeepable, dumps_for_readers, has_objects
 
 
 def has_current_items(entries: Entries) -> bool:
@@ -28,7 +28,7 @@ def fit_items(entries: Entries, *, may_drop: bool) -> int:
         if source == RESET or not has_objects(body):
             continue
         try:
-            fitted = dumps(migration.read(body))  # a new field gets its default now, the same for all readers
+            fitted = dumps_for_readers(migration.read(body))  # a new field gets one default for all readers
         except (ValueError, Unkeepable) as problem:
             if not may_drop:
                 raise ValueError(str(problem)) from None

@@ -15,7 +15,7 @@ from zactor.message import Message
 from zactor.values.codec import decode_any
 from zactor.values.plain import unchanged
 from zactor.values.reading import reader_of
-from zactor.values.stored import loads
+from zactor.values.stored import dumps_for_readers, loads
 
 
 class WrongOffset(Refused):
@@ -125,4 +125,4 @@ def stored_item(item: object) -> bytes:
     kind = item.__class__
     if kind is Reset or kind is Missed:
         raise NotStorable(f"only a feed itself emits a {kind.__name__}: emit an item of your own class")
-    return stored_value(item, f"the emitted {kind.__name__}")
+    return stored_value(item, f"the emitted {kind.__name__}", dumps_for_readers)
