@@ -18,7 +18,7 @@ from zactor.clients.sidecar import GatewayClient, GetResult, Layout
 from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
 from zactor.errors import Failure, Refused, UserError
 
-from .exposure import Exposure, is_about
+from .exposure import FEED, Exposure, is_about
 from .mirror import mirror_of
 from .replicas import ReplicaQueries
 
@@ -130,6 +130,8 @@ class Catalog:
 
     def left_out(self, actor: str, message: str) -> str:
         """Return why a message of a node is never served, or ""."""
+        if message == FEED and not self.has_feed(actor):
+            return "only durable actors, entities and workflows have feeds"
         contracts = (self._contracts.get(node) for node in self._reached(_node_of(actor)))
         return next((each.left_out[message] for each in contracts if each and message in each.left_out), "")
 
@@ -139,6 +141,15 @@ class Catalog:
         result = None if contract is None else contract.handled.get(GetResult.__name__)
         is_workflow = result is not None and result.wire == GetResult.wire
         return is_workflow and own.output is not None and not own.wire.startswith("zactor.")
+
+    def has_feed(self, actor: str) -> bool:
+        """Return whether an actor is durable. Its feed needs no contract, and so has a route while it is away."""
+        book = self._client.book
+        return actor in book.sharded or actor in book.durable
+
+    def serves_feed(self, actor: str) -> bool:
+        """Return whether the feed of an actor, or of each of its entities, is served."""
+        return actor in self.linked and self.has_feed(actor) and FEED in self.exposure.messages_at(actor)
 
     def is_pooled(self, route: MessageRoute) -> bool:
         """Return whether a message goes through a balancer."""
@@ -162,6 +173,7 @@ class Catalog:
             actors = [each for each in self.linked if is_about(pattern, each)]
             names = (name for node, name in (*self.routes, *self.topics) if node in actors)
             is_used = any(fnmatchcase(name, pattern.rpartition(".")[2]) for name in names)
+            is_used |= pattern.endswith(f".{FEED}") and any(map(self.has_feed, actors))
             if actors and not is_used and all(map(self.is_described, actors)):
                 yield pattern, actors[0]
 

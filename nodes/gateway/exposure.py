@@ -9,6 +9,9 @@ from zactor.values.text import did_you_mean
 
 FORM = 'patterns of node and message, such as [greeter.Greet, "pool.*"]'
 
+FEED = "feed"
+"""The name of a node's feeds in a pattern and in a path. `*` means messages, and exposes no feed."""
+
 
 class Exposure:
     """Patterns of node and message. The name of a node means all its replicas, too."""

@@ -29,7 +29,7 @@ from zactor.values.text import did_you_mean
 from .bodies import bounded_json, check_json, too_large, unpacked
 from .catalog import Catalog, MessageRoute
 from .errors import GatewayError, error_of, invalid, unavailable
-from .exposure import Exposure
+from .exposure import FEED, Exposure
 from .refusals import RefusalLog
 
 EXACT_BYTES = 64 << 10
@@ -96,18 +96,21 @@ class GatewayService:
 
     def _addressed(self, route: MessageRoute, address: str) -> MessageRoute:
         """Return the route to an entity, or to a node without keys. Raises `GatewayError` if the key does not fit."""
-        node, is_keyed = route.node, self.is_keyed(route)
-        if address == node and not is_keyed:
+        is_keyed = self.is_keyed(route)
+        if address == route.node and not is_keyed:
             return route
-        if not is_keyed:
-            raise GatewayError(400, "BadRequest", f"{node} is not keyed: write {node} without a key")
-        if address == node:
-            raise GatewayError(400, "BadRequest", f"{node} is keyed, so a message needs a key: write {node}:KEY")
-        try:
-            check_key(node, address[len(node) + 1 :])
-        except UserError as problem:
-            raise GatewayError(400, "BadRequest", str(problem)) from None
+        _check_address(route.node, address, "a message", is_keyed=is_keyed)
         return route.to(address)
+
+    def check_feed(self, address: str, rights: Rights | None) -> None:
+        """Raise `GatewayError` unless a caller with these rights is served the feed of an entity or an actor."""
+        node = address.partition(":")[0]
+        if rights is not None and not rights.allow("watch", node):
+            raise GatewayError(403, "Forbidden", rights.refusal("watch", node[:100]))
+        if not self.catalog.serves_feed(node):
+            hint = f"it serves the feeds of a durable node if `expose` has NODE.{FEED}, and a replica's as NODE/0"
+            raise GatewayError(404, "NotFound", f"this gateway serves no feed of {node[:100]}: {hint}")
+        _check_address(node, address, "a feed", is_keyed=self.client.book.sharded.get(node, False))
 
     def _not_found(self, node: str, name: str, right: Right, rights: Rights | None) -> GatewayError:
         """Return an error that names only what this caller is served."""
@@ -283,6 +286,20 @@ class GatewayService:
                 about["traceback"] = "".join(traceback.format_exception(exception))
             self._refusals.write(error, about, message_id)
         return error
+
+
+def _check_address(node: str, address: str, subject: str, *, is_keyed: bool) -> None:
+    """Raise `GatewayError` unless the address has a valid key just if its node is keyed."""
+    if not is_keyed:
+        if address != node:
+            raise GatewayError(400, "BadRequest", f"{node} is not keyed: write {node} without a key")
+        return
+    if address == node:
+        raise GatewayError(400, "BadRequest", f"{node} is keyed, so {subject} needs a key: write {node}:KEY")
+    try:
+        check_key(node, address[len(node) + 1 :])
+    except UserError as problem:
+        raise GatewayError(400, "BadRequest", str(problem)) from None
 
 
 def _message_of(route: MessageRoute, body: bytes, blobs: tuple[bytes, ...], layout: Layout | None) -> Opaque:

@@ -11,7 +11,9 @@ from zactor.message import KEY_SIZE_MAX
 from zactor.topics import PATTERN_LENGTH_MAX
 
 from ..catalog import MessageRoute
+from ..exposure import FEED
 from ..service import GatewayService
+from .feeds import EVENT_ID
 from .problems import PROBLEM_JSON
 
 _TEXT = {"type": "string"}
@@ -68,6 +70,28 @@ _PATTERN = {
     "description": "Only messages whose key is like this pattern: `*` is any text, `?` one character.",
     "schema": _TEXT | {"maxLength": PATTERN_LENGTH_MAX, "default": "*"},
 }
+_AFTER = {
+    "name": "after",
+    "in": "query",
+    "description": "The `id` of the last event that the caller has. Without it, the feed begins at its oldest item.",
+    "schema": _TEXT | {"pattern": f"^$|{EVENT_ID}"},
+}
+_LAST_EVENT_ID = _AFTER | {"name": "Last-Event-ID", "in": "header", "description": "As `after`, which it overrides."}
+_FEED_ITEM = {
+    "type": "object",
+    "properties": {"type": _TEXT | {"description": "The name of the item's class."}, "item": {}},
+    "required": ["type", "item"],
+}
+_FEED_ANSWERS = {
+    "200": {
+        "description": (
+            "An event for each item, with its offset as `id`. An event `reset` takes back the items within its"
+            " `ranges` of offsets, and `missed` has the `count` of dropped ones. The last event is `end` or `error`."
+        ),
+        "content": {"text/event-stream": {"schema": _TEXT, "x-data-schema": _FEED_ITEM}},
+    },
+    "204": {"description": "The caller has had the last event."},
+}
 
 
 def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
@@ -81,6 +105,11 @@ def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
     for (node, name), route in sorted(catalog.topics.items()):
         if rights is None or rights.allow("watch", node):
             paths.setdefault(f"/v1/{node}/{name}", {})["get"] = writer.get(route)
+    for node in sorted(filter(catalog.serves_feed, catalog.linked)):
+        if rights is None or rights.allow("watch", node):
+            is_keyed = service.client.book.sharded.get(node, False)
+            address = f"{node}:{{key}}" if is_keyed else node
+            paths.setdefault(f"/v1/{address}/{FEED}", {})["get"] = writer.feed(node, is_keyed=is_keyed)
     found: dict[str, Any] = {
         "openapi": "3.1.0",
         "info": {"title": service.client.gateway_name, "version": "1"},
@@ -132,6 +161,16 @@ class _Writer:
         return self._about(route, "subscribe_") | {
             "parameters": [_PATTERN] if route.contract.has_key else [],
             "responses": {"200": events} | self._problems(set(_OF_TOPICS)),
+        }
+
+    def feed(self, node: str, *, is_keyed: bool) -> dict[str, object]:
+        parameters = [_AFTER, _LAST_EVENT_ID]
+        return {
+            "operationId": self._ids.reserve(("follow_", node, FEED), f"follow_{node}".lower())[0],
+            "tags": [node],
+            "summary": "Follow the feed.",
+            "parameters": [_ENTITY, *parameters] if is_keyed else parameters,
+            "responses": _FEED_ANSWERS | self._problems({*_OF_TOPICS, 409, 500, 502, 504}),
         }
 
     def _about(self, route: MessageRoute, verb: str) -> dict[str, Any]:

@@ -18,6 +18,10 @@ from .problems import on_one_line, problem_json, problem_lines
 BODY_S = 60.0
 """Seconds by which a body may fall behind the lowest rate of readers."""
 
+FIRST_ITEM_S = 3.0
+"""Seconds for which the head of a stream waits for the first item, so that an early failure has its status. A full pool
+refuses sooner, and httpx gives up after 5 s."""
+
 SMALL_BYTES = 16 << 10
 HELD_BYTES_MAX = 64 << 20
 """Bytes of bodies whose answers have not come. Beyond it only small bodies are taken."""
@@ -65,7 +69,7 @@ class MemoryBudget:
 class WebRequest:
     """A request and its answer. `lines` are the header lines that any answer to it has."""
 
-    __slots__ = ("budget", "ended", "exchange", "headers", "id", "key", "lines", "scope", "size", "task")
+    __slots__ = ("budget", "ended", "exchange", "headers", "id", "key", "lines", "reconnects", "scope", "size", "task")
 
     def __init__(self, exchange: DirectExchange, scope: Any, headers: dict[bytes, bytes], budget: MemoryBudget) -> None:
         self.exchange, self.scope, self.headers, self.budget = exchange, scope, headers, budget
@@ -74,6 +78,7 @@ class WebRequest:
         self.id = self.size = 0  # of its message, and of its body
         self.key: str | None = None  # the hash of its token, once it was admitted
         self.ended: GatewayError | None = None
+        self.reconnects = False  # the caller is an `EventSource` that follows a feed
 
     def end(self, error: GatewayError) -> None:
         """End the request from outside of its task, which then gives the caller this error."""
@@ -124,9 +129,18 @@ class WebRequest:
         self.exchange.send_head(status, self.lines + lines, body)
         self.exchange.finish()
 
+    def send_events(self, events: bytes) -> None:
+        """Send events or a comment, with the head unless that has left."""
+        if not self.exchange.has_begun:
+            self.exchange.send_head(200, self.lines + EVENTS, None, events)
+        elif self.scope["method"] != "HEAD":
+            self.exchange.push(events)
+
     async def refuse(self, error: GatewayError, lines: bytes = b"") -> None:
         """Give the caller an error: as its answer, or as the last event."""
         exchange = self.exchange
+        if self.reconnects and error.status in (502, 503, 504):  # after such a status it would never come back
+            self.send_events(b"")
         if not exchange.has_begun:
             await self.answer(error.status, problem_lines(error) + lines, problem_json(error, self.id))
         else:

@@ -26,21 +26,19 @@ from zactor.values.text import did_you_mean
 
 from ..catalog import MessageRoute
 from ..errors import GatewayError, invalid, stopped, unavailable
+from ..exposure import FEED
 from ..service import NEEDS_NODE, GatewayService, plain_here
 from .admission import Query, WebAdmission, is_preflight, query_of, token_in
+from .feeds import serve_feed
 from .listener import serve_at
 from .openapi import document
 from .problems import error_of_fault, on_one_line, to_json
-from .requests import EVENTS, JSON, MemoryBudget, WebRequest, is_json, log_trace
+from .requests import FIRST_ITEM_S, JSON, MemoryBudget, WebRequest, is_json, log_trace
 from .settings import WebSettings
 from .shortcut import AskShortcut, ShortAsk
 
 COMMENT_S = 15.0
 """Seconds between two comments in each stream of events, so that proxies keep the connection."""
-
-FIRST_ITEM_S = 3.0
-"""Seconds for which the head of a stream waits for the first item, so that an early failure has its status. A full pool
-refuses sooner, and httpx gives up after 5 s."""
 
 SUBSCRIBE_S = 1.0
 """Seconds for publishers to confirm a subscription. One that is away gets it when it is back."""
@@ -158,6 +156,10 @@ class WebGateway:
         if not path.startswith("/v1/") or not node:
             raise GatewayError(404, "NotFound", "this gateway serves /v1/NODE/Message, /openapi.json and /ready")
         catalog = self._service.catalog
+        if name == FEED and (node, name) not in catalog.routes and (node, name) not in catalog.topics:
+            self._service.check_feed(address, rights)
+            _check_method(request, ("GET", "HEAD"))
+            return await serve_feed(self._service, request, address, query)
         if method != "POST" or (node, name) not in catalog.routes:
             if catalog.exposure.covers(node, name) and (node, name) not in catalog.topics:
                 await catalog.settled()
@@ -237,10 +239,10 @@ class WebGateway:
                 handover.set_exception(problem)
 
         with contextlib.closing(reader):
-            late = asyncio.get_running_loop().call_later(FIRST_ITEM_S, _begin_events, request, b":\n\n")
+            late = asyncio.get_running_loop().call_later(FIRST_ITEM_S, request.send_events, b":\n\n")
             try:
                 items = await reader.several()
-                _begin_events(request, await self._events(route, items))
+                request.send_events(await self._events(route, items))
             finally:
                 late.cancel()
             while items != []:
@@ -267,14 +269,14 @@ class WebGateway:
         exchange = request.exchange
         told = SubscriptionLosses()
         if request.scope["method"] == "HEAD":
-            _begin_events(request, b"")
+            request.send_events(b"")
             exchange.finish()
             return
         with contextlib.closing(self._service.client.subscribe_undecoded(route.node, route.name, key)) as subscription:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(SUBSCRIBE_S):
                     await subscription.ready()
-            _begin_events(request, b": subscribed\n\n")
+            request.send_events(b": subscribed\n\n")
             while (messages := await subscription._messages_or_losses(PUBLISHED_AT_ONCE, told)) is not None:
                 exchange.push(await self._events(route, messages))
                 if (losses := subscription._losses()) != told:
@@ -294,7 +296,7 @@ class WebGateway:
             await asyncio.sleep(COMMENT_S)
             for request in self._requests:
                 if request.exchange.is_streaming and not request.exchange.is_full:
-                    request.exchange.push(b":\n\n")
+                    request.send_events(b":\n\n")
 
     def _end_revoked(self) -> None:
         self._shortcut.hand_over_all()
@@ -306,7 +308,7 @@ class WebGateway:
                 request.end(error)
 
     async def _end_requests(self, is_time_over: bool) -> None:
-        """End subscriptions when the gateway begins to stop, since they never finish; and all others at last."""
+        """End subscriptions and feeds when the gateway begins to stop, and all other requests at last."""
         self._shortcut.hand_over_all()
         for request in self._requests:
             if is_time_over or request.scope["method"] == "GET":
@@ -380,14 +382,6 @@ def _joined(lines: list[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         elif value != headers[name]:
             raise GatewayError(400, "BadRequest", f"the header {name.decode().title()} comes twice, with two values")
     return headers
-
-
-def _begin_events(request: WebRequest, events: bytes) -> None:
-    """Send the first events or a comment, with the head unless that has left."""
-    if request.exchange.has_begun:
-        request.exchange.push(events)
-    else:
-        request.exchange.send_head(200, request.lines + EVENTS, None, events)
 
 
 def _as_events(values: list[Any]) -> bytes:

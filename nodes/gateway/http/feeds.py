@@ -1,0 +1,109 @@
+"""A feed as server-sent events: `GET /v1/chats:17/feed`.
+
+An `EventSource` connects again whenever a stream ends, and gives up for ever at any status but 200 (HTML 9.2.3). Plain
+HTTP would get both cases wrong: the browser would ask for an ended run for ever, and leave at a 503 during a restart.
+So the last event of a feed has an id that ends with `END`, and a request with such an id gets 204. And an
+`EventSource` gets an error that will pass as an event, after the status 200: see `WebRequest.refuse`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+
+from zactor.clients.feeds import feed_pages
+from zactor.durability.feeds.messages import FeedItem, FeedPage, WrongOffset
+
+from zactor.contracts.outputs import rendered
+from zactor.entities.messages import NoSuchEntity
+from zactor.errors import Corrupt, Forbidden, Refused
+from zactor.workflows.messages import RunParked
+
+from ..errors import invalid
+from ..exposure import FEED
+from ..service import GatewayService
+from .admission import Query
+from .problems import on_one_line, to_json
+from .requests import FIRST_ITEM_S, WebRequest
+
+END = "-end"
+
+EVENT_ID = f"^[0-9]{{1,18}}({END})?$"
+
+_RETRY = b"retry: 1000\n\n"
+"""Milliseconds after which a browser connects again. Chromium would wait for three seconds."""
+
+_RETRY_WHEN_PARKED = b"retry: 10000\n\n"
+"""A parked run waits for a person."""
+
+
+async def serve_feed(service: GatewayService, request: WebRequest, address: str, query: Query) -> None:
+    """Send the items of a feed until its end. Raises `GatewayError` and `Failure`."""
+    exchange = request.exchange
+    last_id = _last_id(request, query)
+    if last_id.endswith(END):
+        await request.answer(204, b"cache-control: no-store\r\n")
+        return
+    after = int(last_id) if last_id else None
+    request.reconnects = b"text/event-stream" in request.headers.get(b"accept", b"").lower()
+    late = asyncio.get_running_loop().call_later(FIRST_ITEM_S, request.send_events, _RETRY)
+    try:
+        async with contextlib.aclosing(feed_pages(service.client, address, after)) as pages:
+            async for page in pages:
+                if not exchange.has_begun:
+                    late.cancel()
+                    request.send_events(_RETRY)
+                if request.scope["method"] == "HEAD":
+                    break
+                if page.items:
+                    after = page.items[-1].offset
+                    exchange.push(_events_of(page))
+                if exchange.is_full:  # the items wait in the feed meanwhile
+                    await exchange.drained()
+    except RunParked:  # its text has whatever the run has raised
+        request.send_events(_RETRY_WHEN_PARKED)
+        raise RunParked(f"{address} has failed, and waits for a retry; `zactor lost` has the reason") from None
+    except Refused as refusal:
+        is_end = exchange.has_begun or not isinstance(refusal, WrongOffset | NoSuchEntity | Forbidden)
+        if is_end and not isinstance(refusal, Corrupt):
+            request.send_events(_id_of_end(after))  # the first line of the event `error`
+        raise
+    finally:
+        late.cancel()
+    exchange.finish(_id_of_end(after) + b"event: end\ndata: {}\n\n")
+
+
+def _last_id(request: WebRequest, query: Query) -> str:
+    """Return the id after which the caller reads, or "". The header is newer: a browser repeats its first address."""
+    for name in sorted(query.keys() - {"after", "access_token"}):
+        raise invalid(FEED, (name[:100],), "unknown parameter; a feed has only `after`")
+    written = {
+        "Last-Event-ID": request.headers.get(b"last-event-id", b"").decode("latin-1").strip(),
+        "after": ",".join(query.get("after", ())),
+    }
+    for name, text in written.items():
+        if text and not re.fullmatch(EVENT_ID, text):
+            raise invalid(FEED, (name,), f"expected an offset, as in the `id` of an event; found {text[:40]!r}")
+    return written["Last-Event-ID"] or written["after"]
+
+
+def _id_of_end(after: int | None) -> bytes:
+    return f"id: {after or 0}{END}\n".encode()
+
+
+def _events_of(page: FeedPage) -> bytes:
+    """Return the events for a page. Readers at the same offset share the page, and so this work."""
+    events: bytes | None = vars(page).get("events")
+    if events is None:
+        events = on_one_line(b"".join(map(_event_of, page.items)))
+        vars(page)["events"] = events
+    return events
+
+
+def _event_of(item: FeedItem) -> bytes:
+    """Return one event. JSON has no line break, so no text of a user can begin another event."""
+    value = rendered(item.plain())
+    if item.sort == "item":
+        return b"id: %d\ndata: %b\n\n" % (item.offset, to_json({"type": item.class_name(), "item": value}))
+    return b"id: %d\nevent: %b\ndata: %b\n\n" % (item.offset, item.sort.encode(), to_json(value))
