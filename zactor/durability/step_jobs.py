@@ -13,6 +13,7 @@ from zactor.backoff import Backoff
 from zactor.durability.attempts import Attempt
 from zactor.durability.feeds.recorded_batches import RecordedBatches
 from zactor.durability.stored_errors import error_text
+from zactor.errors import Refused
 from zactor.jobs.limit import StepLimit
 from zactor.kernel.cell import Mail, Wait
 from zactor.message import BUILT_IN, Message
@@ -24,6 +25,8 @@ PAUSE_NS_MAX = 60_000_000_000
 """Pauses between attempts double up to this time, unless the first pause is longer."""
 
 SPAN_NS_MAX = 1 << 61
+
+_IS_FINAL = "_zactor_is_final"
 
 
 class StepEnded(Message[None], wire=f"{BUILT_IN}StepEnded"):
@@ -82,6 +85,16 @@ def span_ns(name: str, span: Any) -> int:
     if isinstance(span, str | bytes) or span != span:
         raise TypeError(f"{name} is {span!r}; expected seconds as a number, a timedelta or a Duration setting")
     return SPAN_NS_MAX if span == float("inf") else max(0, min(to_ns(span), SPAN_NS_MAX))
+
+
+def mark_as_final(error: Exception) -> None:
+    """Let an error end its step without retries, and keep its class. A library knows which of its errors will recur."""
+    vars(error)[_IS_FINAL] = True
+
+
+def is_final_error(error: BaseException) -> bool:
+    """Return whether no attempt follows on this error."""
+    return isinstance(error, Refused) or _IS_FINAL in vars(error)
 
 
 def step_name(function: Any) -> str:

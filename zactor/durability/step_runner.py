@@ -31,7 +31,7 @@ from zactor.durability.permits.gate import StepGate
 from zactor.durability.permits.lines import Release
 from zactor.durability.permits.messages import StepDueByPermit
 from zactor.durability.permits.process import pool_size_of
-from zactor.durability.step_jobs import StepEnded, StepJob, StepsInterrupted
+from zactor.durability.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
 from zactor.durability.stored_errors import LostClass, stored_error
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
 from zactor.jobs.limit import StepLimit
@@ -471,7 +471,7 @@ class StepRunner:
         if self._jobs.get(job.key) is not job:
             return
         self._suspects.has_ended(job.key)
-        is_final = isinstance(error, Refused) or bool(job.target)
+        is_final = (error is not None and is_final_error(error)) or bool(job.target)
         if error is None:
             try:
                 body = stored_value(value, f"the {'answer to' if job.target else 'result of the step'} {job.name}")

@@ -35,6 +35,9 @@ T = TypeVar("T")
 ARGUMENTS_MAX = 16
 """Arguments of a call that get one digest each. All further arguments share a last digest."""
 
+AGENT_MODULE = "pydantic_ai"
+"""The module by which a history names the steps of an AI agent. Users do not write those functions."""
+
 YEAR_S = 366 * 86_400
 
 _CAPTURED_SEED = 1000
@@ -311,6 +314,8 @@ def advice_on_renames(old: RunCommand, new: RunCommand) -> str:
         if not (gone and come):
             return ""
         return f"if {come[0]} is the new name of {gone[0]}, keep the old one beside it: {gone[0]} = {come[0]}"
+    if old.function == f"{AGENT_MODULE}.":
+        return "these runs need their agent with its old name and tools: keep it for them beside the new one"
     paths = new.path.split("+")
     old_paths = old.path.split("+") if old.function else [f"{paths[0].rpartition('.')[0]}.{old.name}"]
     gone = [path for path in old_paths if path not in paths]

@@ -15,7 +15,7 @@ from typing import Any
 
 from zactor.kernel import events
 from zactor.values.changes import are_current, decode_shapes
-from zactor.workflows.calls import ChangedArguments
+from zactor.workflows.calls import AGENT_MODULE, ChangedArguments
 from zactor.workflows.execution import RunDiffers
 from zactor.workflows.history import ENDED, PARKED, STEP, UNSTARTED
 from zactor.workflows.run_state import DIFFERS, new_execution
@@ -163,6 +163,10 @@ def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
         marked = (
             f"self.step(new_arguments({new.name}), ...)" if new.name.isidentifier() else "new_arguments(lambda: ...)"
         )
+        if new.function == f"{AGENT_MODULE}.":
+            what = "another prompt or other deps" if new.name.endswith(":model") else what
+            role = "model" if new.name.endswith(":model") else "tool"
+            marked = f"`with {role}_steps(new_arguments=True):` around agent.run"
         advice = f"if these runs are to keep the result of the old arguments, write {marked}"
     else:
         what = "other fields"

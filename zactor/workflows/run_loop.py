@@ -25,6 +25,7 @@ from zactor.workflows.history import SLEEP, TIMEOUT, RunCommand
 from zactor.workflows.loop.backports import install_backports
 from zactor.workflows.loop.driven import CALLBACKS_MAX, DrivenLoop
 from zactor.workflows.loop.frames import PRIMITIVE_MODULES, asyncio_function, waiting_frames
+from zactor.workflows.loop.inline import InlineExecutor
 from zactor.workflows.loop.set_order import has_fixed_order
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
 from zactor.workflows.useless_locks import LOCKS, begun_argument, held_global
@@ -168,6 +169,14 @@ class RunLoop(DrivenLoop):
         """Park the run, which has reached for the outside."""
         hint = "move that call into a function, and give the function to self.step"
         return self._refuse(f"a run cannot use {what}, since no replay could repeat that: {hint}")
+
+    def run_in_executor(self, executor: object, function: Callable[..., object], /, *values: object) -> object:
+        """Refuse a thread. An `InlineExecutor` has none."""
+        if not isinstance(executor, InlineExecutor):
+            return super().run_in_executor(executor, function, *values)
+        future = self.create_future()
+        future.set_result(executor.submit(function, *values).result())
+        return future
 
     def callback_failed(self, error: BaseException) -> None:
         """Park the run. A loop of asyncio would log the error, and go on without the callback's work."""

@@ -1,0 +1,42 @@
+"""Agents of pydantic-ai in workflows: requests and tools are steps, approvals are signals, and text goes to the feed.
+
+Install `zactor[pydantic-ai]`, and see `zactor help agents`. The items and signals need no pydantic-ai.
+"""
+
+from typing import TYPE_CHECKING
+
+from zactor import moved
+
+if TYPE_CHECKING:
+    from zactor.workflows.agents.capability import ZactorDurability
+    from zactor.workflows.agents.messages import (
+        Approval,
+        ApprovalNeeded,
+        ExternalEvent,
+        TextDelta,
+        TextRejected,
+        ToolEnded,
+    )
+    from zactor.workflows.agents.options import current_attempt, model_steps, tool_steps
+
+moved.lend_names(
+    __name__,
+    {
+        "zactor.workflows.agents.capability": "ZactorDurability",
+        "zactor.workflows.agents.messages": "Approval ApprovalNeeded ExternalEvent TextDelta TextRejected ToolEnded",
+        "zactor.workflows.agents.options": "current_attempt model_steps tool_steps",
+    },
+)
+
+__all__ = [
+    "Approval",
+    "ApprovalNeeded",
+    "ExternalEvent",
+    "TextDelta",
+    "TextRejected",
+    "ToolEnded",
+    "ZactorDurability",
+    "current_attempt",
+    "model_steps",
+    "tool_steps",
+]

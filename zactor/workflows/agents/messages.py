@@ -1,0 +1,63 @@
+"""The items that an AI agent emits to the feed of its run, and the signals for which the agent waits."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from zactor.message import Message
+
+__wire__ = "zactor"  # the file of a user may well be agents.py, and have an `Approval`
+
+
+class TextDelta(Message[None]):
+    """The next piece of text from the model of an `agent`. All pieces of one response have the same `response`."""
+
+    text: str
+    agent: str
+    response: str
+
+
+class TextRejected(Message[None]):
+    """A validator or a hook has rejected the text of a `response` so far. Remove that text: another answer follows."""
+
+    response: str
+
+
+class ApprovalNeeded(Message[None]):
+    """The `call` of a `tool` waits for the signal `Approval` with this `token`."""
+
+    token: str
+    call: str
+    tool: str
+    arguments: dict[str, Any]
+
+
+class ToolEnded(Message[None]):
+    """The `call` of a `tool` has ended. The `outcome` is that of pydantic-ai, such as "success" or "denied"."""
+
+    call: str
+    tool: str
+    outcome: str
+
+
+class Approval(Message[None]):
+    """The signal that decides on a call of a tool. The model hears the `reason` of a denial.
+
+    The first signal with a `token` counts. Any other is dropped, with the warning `token_not_awaited`.
+    """
+
+    token: str
+    is_approved: bool
+    reason: str = ""
+
+
+class ExternalEvent(Message[None]):
+    """The signal that resolves a resume token of pydantic-ai with a JSON `payload`, or fails it with an `error`.
+
+    `wait_for_external_event` and `HandleDeferredToolCalls` hand out such tokens. The part of a token before its last
+    `#` is the address of the run. A token is no secret, so check who sends the signal.
+    """
+
+    token: str
+    payload: Any = None
+    error: str = ""

@@ -1,0 +1,27 @@
+"""Finds the run from within a library, which passes no `self` along: each run has its own event loop."""
+
+from __future__ import annotations
+
+from asyncio import _get_running_loop
+
+from zactor.workflows.run_loop import RunLoop
+from zactor.workflows.workflow import Workflow
+
+
+def is_in_run() -> bool:
+    """Return whether the caller is the code of a run, and not of a step or of another program."""
+    return isinstance(_get_running_loop(), RunLoop)
+
+
+def running_workflow() -> Workflow:
+    """Return the `self` of the run whose code is calling."""
+    loop = _get_running_loop()
+    assert isinstance(loop, RunLoop), "the caller is in a run"
+    workflow: Workflow = loop.execution.workflow
+    return workflow
+
+
+def new_id() -> str:
+    """Return an id that is the same in each replay, and another one if a restored run comes here a second time."""
+    workflow = running_workflow()
+    return f"{workflow.rng.getrandbits(64) ^ workflow.wall_ns():016x}"

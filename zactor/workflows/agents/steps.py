@@ -1,0 +1,217 @@
+"""Makes a step of each operation of pydantic-ai: a request to a model, a call of a tool, and the like.
+
+An operation brings along the whole conversation, and objects that the run goes on using. Three things could go wrong:
+
+- Storing the conversation with each request would let the history grow with its square. So only results are stored.
+- A replay calls no tool, and would miss what a tool does to the run's objects. So an attempt gets copies of `deps` and
+  of the usage, and the result carries the usage back. The attempt has none of the run's context variables: so
+  pydantic-ai puts a tool's events into the result, as for an engine with remote workers.
+- New code could get the old answer for another question. So the prompt and `deps` are the arguments of a request.
+  Instructions and the list of tools are not: they change with most deploys, and what was answered stays answered.
+
+Read `_BoundOperation.__call__`, and then `_attempt`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import dataclasses
+import functools
+from collections.abc import Awaitable, Callable, Sequence
+from types import FunctionType
+from typing import Any
+
+import structlog
+from opentelemetry import context as tracing
+from pydantic_ai import Agent, ModelResponse, RunContext, RunUsage
+from pydantic_ai.durable_exec import (
+    JSON_CODEC,
+    DurableOperation,
+    DurableOperationBackend,
+    JournalOperationNamer,
+    ModelRequestId,
+    ToolsetCallToolId,
+    durable_unit_scope,
+    is_non_retryable,
+)
+from pydantic_ai.exceptions import ModelRequestRejectedError
+
+from zactor.durability.attempts import Attempt
+from zactor.durability.step_jobs import mark_as_final, step_options
+from zactor.values.comparing import is_handle
+from zactor.values.copying import copied_with
+from zactor.workflows.agents.options import AgentStepOptions, current_attempt, options_for, running_attempt
+from zactor.workflows.agents.running import running_workflow
+from zactor.workflows.arguments import StepCall
+from zactor.workflows.calls import AGENT_MODULE, new_arguments
+from zactor.workflows.loop.driven import DrivenLoop
+from zactor.workflows.loop.inline import InlineExecutor
+
+STOPPING_POLL_S = 0.1
+"""Seconds between two looks for a cancellation while the node stops. An `Attempt` wakes its function only once."""
+
+
+class StepBackend(DurableOperationBackend[dict[str, object]]):
+    """The backend of one agent."""
+
+    def __init__(self, agent: str) -> None:
+        self._agent = agent
+
+    def bind(self, operation: DurableOperation[Any, Any, Any]) -> _BoundOperation:
+        """Return the caller of an operation."""
+        return _BoundOperation(self._agent, operation)
+
+    def config_for_tool(self, *_values: object, **_named: object) -> dict[str, object]:
+        """Return no options: `tool_steps` has them."""
+        return {}
+
+    def registrations(self) -> Sequence[Callable[..., object]]:
+        """Return nothing: a step runs in the process of its run."""
+        return ()
+
+    def execution_attempt(self) -> int:
+        """Return the number of the attempt that is calling."""
+        return current_attempt().number
+
+
+class _BoundOperation:
+    """The caller of one operation. Each sort of operation has parameters of its own class, with a `RunContext`."""
+
+    def __init__(self, agent: str, operation: DurableOperation[Any, Any, Any]) -> None:
+        self.operation = operation
+        self._agent = agent
+
+    async def __call__(self, parameters: Any, **_config: object) -> object:
+        operation = self.operation
+        workflow = running_workflow()
+        field = "ctx" if hasattr(parameters, "ctx") else "run_context"
+        context = getattr(parameters, field)
+        tool = parameters.name if isinstance(operation.operation_id, ToolsetCallToolId) else ""
+        name = self._step_name(tool)
+        usage_before = copy.deepcopy(context.usage)
+        kept_deps = StepCall(workflow, _attempt, (context.deps,), {}, step_options(0, 1, 1))
+
+        async def work() -> dict[str, object]:
+            _, (deps,), _ = kept_deps.for_attempt(workflow)
+            _, (deps_before,), _ = kept_deps.for_attempt(workflow)
+            was_equal = _is_equal(deps, deps_before)
+            own = dataclasses.replace(
+                context,
+                deps=deps,
+                usage=copy.deepcopy(usage_before),
+                messages=list(context.messages),
+                metadata=copy.copy(context.metadata),
+            )
+            result = await operation.handler(dataclasses.replace(parameters, **{field: own}))
+            if was_equal and not _is_equal(deps, deps_before):
+                fix = "a step gets a copy of deps, so its changes are lost: return what the run has to know"
+                structlog.get_logger().warning("deps_changed", step=name, fix=fix)
+            outcome = {"result": operation.result_codec.dump(result)}
+            if tool and own.usage != usage_before:  # the tool has run another agent
+                outcome["usage"] = JSON_CODEC.dump(RunUsage, own.usage - usage_before)
+            return outcome
+
+        outcome = await make_step(name, work, self._arguments(context), options_for(operation.config_role, tool))
+        if "usage" in outcome:
+            context.usage.incr(JSON_CODEC.load(RunUsage, outcome["usage"]))
+        return operation.result_codec.load(outcome["result"])
+
+    def _step_name(self, tool: str) -> str:
+        """Return the name in the history. It leaves out the model and the toolset, so that both may change."""
+        if tool:
+            return f"{self._agent}:tool:{tool}"
+        if isinstance(self.operation.operation_id, ModelRequestId):
+            return f"{self._agent}:model"
+        return f"{JournalOperationNamer(self._agent).operation_name(self.operation.operation_id)}"
+
+    def _arguments(self, context: RunContext[object]) -> tuple[object, ...]:
+        """Return the values whose fingerprint the history keeps. They also decide the idempotency key."""
+        if isinstance(self.operation.operation_id, ModelRequestId):
+            return _without_objects(context.prompt), _without_objects(context.deps)
+        if context.tool_call_id is None:
+            return ()
+        # The arguments as the model has sent them: after validation they would have the defaults of today's tool.
+        responses = (each for each in reversed(context.messages) if isinstance(each, ModelResponse))
+        calls = (call for response in responses for call in response.tool_calls)
+        return (next((call.args for call in calls if call.tool_call_id == context.tool_call_id), None),)
+
+
+def _without_objects(value: object) -> object:
+    """Return the data in a value. The content of a client or of a global may be another one in each process."""
+    return copied_with(value, lambda each: None if is_handle(each) else each)
+
+
+def _is_equal(one: object, other: object) -> bool:
+    """Return whether two copies are surely equal. An object without `==` counts by its attributes."""
+    try:
+        return bool(copied_with(one, _comparable) == copied_with(other, _comparable))
+    except Exception:  # the `==` of an array or of a user's class may raise anything
+        return False
+
+
+def _comparable(value: object) -> object:
+    return getattr(value, "__dict__", value) if is_handle(value) else value
+
+
+def make_step(
+    name: str, work: Callable[[], Awaitable[object]], arguments: tuple[object, ...], options: AgentStepOptions
+) -> Awaitable[Any]:
+    """Make a step of the calling run that awaits `work`. The `arguments` are only for the fingerprint."""
+    named: dict[str, object] = dict(options)
+    function = _function_named(name)
+    if named.pop("new_arguments", False):
+        function = new_arguments(function)
+    return running_workflow().step(function, _Work(work), *arguments, **named)
+
+
+class _Work:
+    """Carries a function into a step, which neither copies the function's variables nor makes their fingerprint."""
+
+    def __init__(self, function: Callable[[], Awaitable[object]]) -> None:
+        self._cell = None  # a fingerprint passes over whatever has this attribute, as over an actor
+        self.function = function
+        self.trace = tracing.get_current()
+
+
+@functools.lru_cache(maxsize=1024)
+def _function_named(name: str) -> Callable[..., Awaitable[object]]:
+    """Return `_attempt` under another name, since histories, logs and statuses know a step by its function."""
+    plain_name = name.replace("<", "").replace(">", "").replace(".", ":").replace("+", " ")  # paths use these signs
+    function = FunctionType(_attempt.__code__, globals(), plain_name)
+    function.__qualname__ = plain_name
+    function.__module__ = AGENT_MODULE
+    function.__annotations__ = _attempt.__annotations__
+    return function
+
+
+async def _attempt(work: _Work, *_arguments: object, attempt: Attempt) -> object:
+    """Do the work until it ends or the step is cancelled. Cancelling the task closes its connection to the model."""
+    task = asyncio.current_task()
+    assert task is not None, "a step is a task"
+    watching = asyncio.create_task(_pass_on_cancellation(attempt, task))
+    with contextlib.ExitStack() as stack:
+        stack.callback(watching.cancel)
+        stack.callback(running_attempt.reset, running_attempt.set(attempt))
+        stack.callback(tracing.detach, tracing.attach(work.trace))
+        stack.enter_context(durable_unit_scope())
+        if isinstance(asyncio.get_running_loop(), DrivenLoop):  # a simulation has no threads
+            stack.enter_context(Agent.using_thread_executor(InlineExecutor()))
+        try:
+            return await work.function()
+        except asyncio.CancelledError:
+            attempt.check()
+            raise
+        except Exception as error:
+            if is_non_retryable(error) or isinstance(error, ModelRequestRejectedError):
+                mark_as_final(error)
+            raise
+
+
+async def _pass_on_cancellation(attempt: Attempt, task: asyncio.Task[object]) -> None:
+    await attempt.interrupted()
+    while not attempt.is_cancelled:  # noqa: ASYNC110 - a stop lets the answer end, which is half paid for
+        await asyncio.sleep(STOPPING_POLL_S)
+    if not task.cancelling():  # a timeout has done so
+        task.cancel()

@@ -1,0 +1,102 @@
+"""Lets an AI agent wait for signals: approvals of tools, and the external events of pydantic-ai.
+
+The id of a call would not do to match a signal: some models give each call the same id, so the second click on one
+button would approve the next call. Each wait has a token of its own instead. Several agents of a run may wait at once,
+and `receive` gives a signal to any of them. So they share one table, and pass signals on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from typing import Any, Generic, Self, TypeVar
+
+from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
+
+from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent
+from zactor.workflows.agents.running import new_id, running_workflow
+from zactor.workflows.agents.steps import make_step
+
+S = TypeVar("S", Approval, ExternalEvent)
+
+
+async def approvals_for(requests: DeferredToolRequests) -> DeferredToolResults:
+    """Show each call that needs approval in the feed, and wait until signals have decided on all of them."""
+    workflow = running_workflow()
+    calls = {new_id(): call for call in requests.approvals}
+    with _TokenWait(Approval, list(calls)) as wait:
+        for token, call in calls.items():
+            arguments = call.args_as_dict()
+            workflow.emit(ApprovalNeeded(token=token, call=call.tool_call_id, tool=call.tool_name, arguments=arguments))
+        signals = await wait.signals()
+    decisions = {call.tool_call_id: _decision(signals[token]) for token, call in calls.items()}
+    return requests.build_results(approvals=decisions)
+
+
+def _decision(signal: Approval) -> bool | ToolDenied:
+    if signal.reason and not signal.is_approved:
+        return ToolDenied(signal.reason)
+    return signal.is_approved
+
+
+class SignalWaiter(ExternalEventWaiter):
+    """Waits for the external events of one agent."""
+
+    def __init__(self, agent: str) -> None:
+        self._agent = agent
+
+    async def wait(self, name: str, *, ask: Callable[[str], Awaitable[object]], timeout: timedelta | None) -> Any:
+        """Give a token to `ask` in a step. Return its answer, or else the payload of the signal."""
+        token = f"{running_workflow().ref.name}#{new_id()}"
+        with _TokenWait(ExternalEvent, [token]) as wait:
+            answer = await make_step(f"{self._agent}:ask:{name}", functools.partial(ask, token), (), {})
+            if answer is not None:
+                return answer
+            try:
+                async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
+                    signal = (await wait.signals())[token]
+            except TimeoutError:
+                raise ExternalEventError(f"No resolution arrived within {timeout}.") from None
+        if signal.error:
+            raise ExternalEventError(signal.error)
+        return signal.payload
+
+
+class _TokenWait(Generic[S]):
+    """The wait for one signal for each of some tokens. The tokens count within a `with`."""
+
+    def __init__(self, kind: type[S], tokens: list[str]) -> None:
+        self._workflow = running_workflow()
+        self._kind: type[S] = kind
+        self._tokens = tokens
+        self._received: dict[str, S] = {}
+        self._is_whole = asyncio.Event()
+        self._waits: dict[str, _TokenWait[S]] = vars(self._workflow).setdefault(f"_waits_for_{kind.__name__}", {})
+
+    def __enter__(self) -> Self:
+        self._waits.update(dict.fromkeys(self._tokens, self))
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        for token in self._tokens:
+            self._waits.pop(token, None)
+
+    async def signals(self) -> dict[str, S]:
+        """Return the signals by their tokens, when all have come."""
+        while not self._is_whole.is_set():
+            _, signal = await self._workflow.first(self._workflow.receive(self._kind), self._is_whole.wait())
+            if isinstance(signal, self._kind):
+                self._pass_on(signal)
+        return self._received
+
+    def _pass_on(self, signal: S) -> None:
+        wait = self._waits.pop(signal.token, None)
+        if wait is None:
+            self._workflow.log.warning("token_not_awaited", signal=self._kind.__name__, found=signal.token[:300])
+            return
+        wait._received[signal.token] = signal
+        if len(wait._received) == len(wait._tokens):
+            wait._is_whole.set()
