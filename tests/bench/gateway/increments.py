@@ -136,7 +136,7 @@ async def _fastapi(stack: AsyncExitStack, store: Callable[[], AbstractContextMan
     return counters
 
 
-def _has(*modules: str) -> bool:
+def has_fastapi_with(*modules: str) -> bool:
     return all(map(importlib.util.find_spec, ("fastapi", "uvloop", *modules)))
 
 
@@ -145,8 +145,10 @@ async def rows(stack: AsyncExitStack, size: int) -> list[Row]:
     one_shard = await entities(stack, 1)
     usual = await entities(stack, 12)
     peers = {
-        "PostgreSQL": await _fastapi(stack, postgres) if POSTGRES and _has("asyncpg") else None,
-        "Redis": await _fastapi(stack, redis_server.redis) if redis_server.SERVER and _has("hiredis") else None,
+        "PostgreSQL": await _fastapi(stack, postgres) if POSTGRES and has_fastapi_with("asyncpg") else None,
+        "Redis": await _fastapi(stack, redis_server.redis)
+        if redis_server.SERVER and has_fastapi_with("hiredis")
+        else None,
     }
     mend = "apt-get install postgresql redis-server"
 

@@ -1,7 +1,7 @@
 """Gateways beside FastAPI on uvicorn without any actor: the CPU time of all servers for a request or an event.
 
 The callers run in this process, whose CPU time counts only in the row of the fast stream. Recording is on.
-The groups `increment` and `burst` have files of their own, and `--only NAME` measures one group.
+The groups `increment`, `burst` and `feed` have files of their own, and `--only NAME` measures one group.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import zmq
 
 from nodes.gateway.actor import Endpoint
 from tests.bench import costs
-from tests.bench.gateway import bursts, gateway_apps, increments
+from tests.bench.gateway import bursts, feeds, gateway_apps, increments
 from tests.bench.gateway.gateway_apps import Greet, Tokens
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale
 from zactor import AsyncClient, launch
@@ -142,7 +142,7 @@ async def _actor(stack: AsyncExitStack, size: int) -> list[Row]:
     ]
 
 
-GROUPS = {"actor": _actor, "increment": increments.rows, "burst": bursts.rows}
+GROUPS = {"actor": _actor, "increment": increments.rows, "burst": bursts.rows, "feed": feeds.rows}
 
 
 @asynccontextmanager
