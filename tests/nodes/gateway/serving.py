@@ -36,8 +36,9 @@ class Served:
         (self.place.folder / "served.yaml").write_text(json.dumps({"name": "served", "nodes": nodes, **more}))
         self.zactor("up -d served.yaml --timeout 60s")
 
-    def zactor(self, line: str) -> str:
-        done = self.place.run(f"zactor {line}")
+    def zactor(self, line: str, *, in_shell: bool = False) -> str:
+        """Run a command. Beside an event loop, such as that of Playwright, it needs a shell."""
+        done = (self.place.shell if in_shell else self.place.run)(f"zactor {line}")
         assert done.code == 0, done.err
         return done.out.strip()
 

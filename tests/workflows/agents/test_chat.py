@@ -72,7 +72,7 @@ def test_two_tabs_show_the_same_whole_text_through_kills_and_stop_ends_the_reque
     with model_server() as model, served(None) as topology, sync_playwright() as playwright:
         shutil.copytree(CHAT, topology.place.folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".zactor"))
         settings = f"--set model_url={model.url} --set page_port={port} --set api_port={port + 1}"
-        topology.zactor(f"up -d chat.yaml {settings} --timeout 180s")
+        topology.zactor(f"up -d chat.yaml {settings} --timeout 180s", in_shell=True)
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_context()
         browser.set_default_timeout(120_000)
         tabs = [browser.new_page(), browser.new_page()]
@@ -84,8 +84,8 @@ def test_two_tabs_show_the_same_whole_text_through_kills_and_stop_ends_the_reque
         say(one, "Tell a story")
         wait_for_text(tabs, ".18")
         cut = len(model.calls)
-        leader = json.loads(topology.zactor("ps chats:any --json"))["leader"]
-        topology.zactor(f"kill {leader} api")
+        leader = json.loads(topology.zactor("ps chats:any --json -t chat.yaml", in_shell=True))["leader"]
+        topology.zactor(f"kill {leader} api -t chat.yaml", in_shell=True)
         eventually(lambda: len(model.calls) > cut)
         model.pieces_max = 100
         wait_for_text(tabs, "The end.")
