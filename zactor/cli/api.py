@@ -20,7 +20,7 @@ import zactor
 
 PUBLIC_MODULES = (
     "zactor",
-    *(f"zactor.{name}" for name in ("testing", "judges", "replication", "sansio", "cli")),
+    *(f"zactor.{name}" for name in ("testing", "judges", "replication", "sansio", "cli", "workflows.agents")),
     *(f"nodes.{name}" for name in ("kv", "files", "balancer", "raft", "paxos", "hello")),
 )
 """The modules whose `__all__` is public."""
