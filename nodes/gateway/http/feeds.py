@@ -13,9 +13,8 @@ import contextlib
 import re
 
 from zactor.clients.feeds import feed_pages
-from zactor.durability.feeds.messages import FeedItem, FeedPage, WrongOffset
-
 from zactor.contracts.outputs import rendered
+from zactor.durability.feeds.messages import FeedItem, FeedPage, WrongOffset
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Corrupt, Forbidden, Refused
 from zactor.workflows.messages import RunParked
