@@ -13,7 +13,7 @@ PAGE = Path(__file__).parents[2] / "zactor" / "docs" / "testing.md"
 STORY_SHOWN = 12
 """Lines of the story on the page."""
 
-_PYTHON = re.compile(r"```python\n# (\S+)\n(.*?)```", re.DOTALL)
+_PYTHON = re.compile(r"```(?:python|yaml)\n# (\S+)\n(.*?)```", re.DOTALL)
 _CONSOLE = re.compile(r"```console\n\$ pytest (.*?)\n(.*?)```", re.DOTALL)
 
 
@@ -26,7 +26,7 @@ def example(pytester: pytest.Pytester) -> pytest.Pytester:
 
 
 def test_the_example_passes(example: pytest.Pytester) -> None:
-    example.runpytest_subprocess().assert_outcomes(passed=3)
+    example.runpytest_subprocess().assert_outcomes(passed=4)
 
 
 def test_its_failure_is_shown_as_it_is(example: pytest.Pytester, golden: Callable[[Path, str], None]) -> None:

@@ -30,6 +30,9 @@ REFUSED = 64
 
 BLOCK = 2048
 
+VIEWER = "@viewer-"
+"""The beginning of the names of the viewer's own clients. Their messages are left out."""
+
 Table = dict[str, Column]
 
 
@@ -56,6 +59,7 @@ class Messages:
         self.names = list(self.numbers)
         self.entities = EntityRows(scans)
         self.entities.apply(table, self.names)
+        _leave_out_viewer(table, self.names)
         self._sorted_ids = table["id"]
         order = np.argsort(table["sent"], kind="stable")
         self._by_id = np.empty(len(order), "i4")
@@ -171,6 +175,14 @@ class Messages:
                 table["answer"][rows], table["answer_file"][rows] = answers["body"][chosen], file
                 flags[rows[ways[file][chosen] & FAILED != 0]] |= REFUSED
         np.copyto(table["answered"], table["settled"], where=table["answered"] == 0)
+
+
+def _leave_out_viewer(table: Table, names: list[str]) -> None:
+    is_viewer = np.array([name.startswith(VIEWER) for name in names], bool)
+    if is_viewer.any():
+        kept = ~(is_viewer[table["sender"]] | is_viewer[table["target"]])
+        for name, column in table.items():
+            table[name] = column[kept]
 
 
 def _each(names: list[str], make: Callable[[str], Column]) -> Table:

@@ -14,25 +14,38 @@ from zactor.view.parts import Parts
 FILES = Path(__file__).with_name("page")
 
 
-def document(parts: Parts | None = None) -> Iterator[bytes]:
+def document(parts: Parts | None = None, *, has_runs: bool = False) -> Iterator[bytes]:
     """Yield the page. Without `parts` it asks its server for them; with them it may not ask anybody."""
-    nonce = secrets.token_hex(16)
-    asks = "'self'" if parts is None else "'none'"
-    policy = f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; "
-    imports = json.dumps({"imports": {path.name: _address(path) for path in sorted(FILES.glob("*.js"))}})
-    head = (
-        f'<meta http-equiv="Content-Security-Policy" content="{policy}connect-src {asks}; base-uri \'none\'">\n'
-        f'<style nonce="{nonce}">{(FILES / "style.css").read_text("utf-8")}</style>\n'
-        f'<script type="importmap" nonce="{nonce}">{imports}</script>\n'
-        f'<script type="module" nonce="{nonce}">import "main.js";</script>'
-    )
-    before, _, after = (FILES / "index.html").read_text("utf-8").partition("<!-- parts -->")
-    yield before.replace("<!-- head -->", head).encode()
+    page = _html("index.html", "main.js", ["style.css"], "'self'" if parts is None else "'none'")
+    if has_runs:
+        page = page.replace('aria-label="Pages" hidden', 'aria-label="Pages"')
+    before, _, after = page.partition("<!-- parts -->")
+    yield before.encode()
     if parts is not None:
         for name in parts.names():  # in Base64, no text of a user is ever read as markup
             packed = base64.b64encode(gzip.compress(b"".join(parts.get(name)), 3))
             yield b'<script type="application/gzip" id="part-%b">%b</script>\n' % (name.encode(), packed)
     yield after.encode()
+
+
+def runs_document() -> bytes:
+    """Return the page of the runs of workflows. It is a page of its own, so that it waits for no recording."""
+    return _html("runs.html", "runs.js", ["style.css", "runs.css"], "'self'").encode()
+
+
+def _html(file: str, module: str, styles: list[str], asks: str) -> str:
+    """Return a page with its head. `asks` names the servers that it may ask."""
+    nonce = secrets.token_hex(16)
+    style = "".join((FILES / name).read_text("utf-8") for name in styles)
+    policy = f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; "
+    imports = json.dumps({"imports": {path.name: _address(path) for path in sorted(FILES.glob("*.js"))}})
+    head = (
+        f'<meta http-equiv="Content-Security-Policy" content="{policy}connect-src {asks}; base-uri \'none\'">\n'
+        f'<style nonce="{nonce}">{style}</style>\n'
+        f'<script type="importmap" nonce="{nonce}">{imports}</script>\n'
+        f'<script type="module" nonce="{nonce}">import "{module}";</script>'
+    )
+    return (FILES / file).read_text("utf-8").replace("<!-- head -->", head)
 
 
 def _address(module: Path) -> str:

@@ -14,10 +14,11 @@ from concurrent.futures import CancelledError
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from typing import Any
+from urllib.parse import parse_qsl
 
 from zactor.errors import ZactorError
 from zactor.values.words import encode
-from zactor.view.document import document
+from zactor.view.document import document, runs_document
 from zactor.view.parts import Parts
 
 READINGS_KEPT = 3
@@ -35,6 +36,9 @@ class ViewServer(socketserver.ThreadingTCPServer):
         self._read, self.look = read, look
         self._lock = threading.Lock()
         self._count = 0
+        self.has_runs: Callable[[], bool] = bool
+        self.ask_runs: Callable[[str, dict[str, str]], object] | None = None
+        """Does a `RunReader.answer`, where the page shows a topology."""
         self.readings: dict[str, Parts] = {}
         self.token, self.ticket = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
         self.address = f"http://127.0.0.1:{self.server_address[1]}/{self.token}/"
@@ -83,7 +87,12 @@ class _Request(BaseHTTPRequestHandler):
         reading, _, name = path.partition("/")
         parts = self.server.readings.get(reading)
         if not path:
-            self._send(HTTPStatus.OK, document(), "text/html")
+            self._send(HTTPStatus.OK, document(has_runs=self.server.has_runs()), "text/html")
+        elif path == "runs" and self.server.ask_runs is not None:
+            self._send(HTTPStatus.OK, [runs_document()], "text/html")
+        elif path in ("runs/workflows", "runs/list", "runs/run") and self.server.ask_runs is not None:
+            given = dict(parse_qsl(self.path.partition("?")[2]))
+            self._send(HTTPStatus.OK, [encode(self.server.ask_runs(name, given))], "application/json")
         elif path in ("reading", "now"):
             self._send(HTTPStatus.OK, [encode(self.server.look() if path == "now" else self.server.reading())])
         elif parts is not None and name in parts.names():

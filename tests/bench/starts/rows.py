@@ -7,12 +7,13 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from nodes.hello.messages import Greet
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale
 from tests.bench.running import launched, zactor
+from tests.bench.starts.reloads import CASE, reload_rows
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
 from zactor.home.folders import Home
@@ -103,6 +104,15 @@ class _Frail:
 
 @asynccontextmanager
 async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
+    async with AsyncExitStack() as stack:
+        rows = [] if wanted.only.startswith(CASE) else await stack.enter_async_context(_start_rows(wanted))
+        if wanted.only in CASE or wanted.only.startswith(CASE):
+            rows += await stack.enter_async_context(reload_rows())
+        yield rows
+
+
+@asynccontextmanager
+async def _start_rows(wanted: Scale) -> AsyncIterator[list[Row]]:
     count = 20 if wanted.quick else 100
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)

@@ -17,6 +17,7 @@ from typing import Any
 from tests.bench.bench import Flood, Ping
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.running import launched, zactor
+from tests.view.parcels import Ship
 from zactor.clients.blocking import AsyncClient
 
 HERE = Path(__file__).parent
@@ -96,6 +97,34 @@ async def recorded(folder: Path, node: str, messages: list[Any]) -> Path:
     return run
 
 
+def list_of_runs(page: Any, address: str, count: int) -> float:
+    """Return the seconds from opening the page of runs until it shows their counts and the list."""
+    page.goto("about:blank")
+    began_s = time.perf_counter()
+    page.goto(f"{address}runs")
+    page.wait_for_function("() => document.body.ariaBusy === 'false'", polling=20, timeout=1000 * WAIT_S)
+    took_s = time.perf_counter() - began_s
+    assert page.inner_text("#found") == f"{count:,} runs"
+    return took_s
+
+
+@asynccontextmanager
+async def waiting_runs(count: int) -> AsyncIterator[Measure]:
+    """Launch a workflow in which so many runs wait. Yield the measure of `state list`."""
+
+    async def state_list() -> float:
+        began_s = time.perf_counter()
+        lines = await zactor(run.parents[2], "state", "list", "waiters", "--json", "-t", "bench-runs")
+        assert json.loads(lines)["runs"] == count
+        return time.perf_counter() - began_s
+
+    async with launched(HERE / "runs.yaml", "bench-runs") as run:
+        async with AsyncClient(run) as client:
+            for first in range(0, count, 1000):
+                await asyncio.gather(*(client.start(f"waiters:{first + n}", Ship(), WAIT_S) for n in range(1000)))
+        yield state_list
+
+
 def _rate(client: AsyncClient, before: Measure, after: Measure) -> Measure:
     async def measure() -> float:
         await before()
@@ -113,6 +142,10 @@ def _rate(client: AsyncClient, before: Measure, after: Measure) -> Measure:
 async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
     from tests.view.browser import chromium
 
+    if wanted.group == "list" and wanted.only and not wanted.only.startswith("list"):
+        yield []
+        return
+
     def beside(function: Callable[..., Any], *values: Any) -> Measure:
         return lambda: asyncio.wrap_future(thread.submit(function, *values))
 
@@ -121,6 +154,12 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
         stack.callback(lambda: thread.submit(inner.close).result())
         browser = thread.submit(inner.enter_context, chromium()).result()
         page = thread.submit(lambda: browser.new_page(viewport={"width": 1440, "height": 900})).result()
+        if wanted.group == "list":
+            count = 10_000 if wanted.quick else 100_000
+            async with waiting_runs(count) as state_list:
+                ours = beside(list_of_runs, page, stack.enter_context(served("-t", "bench-runs")), count)
+                yield [Row(f"list of {count:,} runs", "s", ours, Peer("state list", state_list), Bar(ratio=1))]
+            return
         rows = []
         for name, (node, messages, count) in list(RUNS.items())[: 1 if wanted.quick else None]:
             cases = f"first picture of a million {name}", f"longest frame of a million {name}"
@@ -141,4 +180,4 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
             yield [*rows, Row("flood with the page open", "1/s", shown, closed, Bar(ratio=0.98))]
 
 
-BENCH = Bench(_open, wants_quiet=True)
+BENCH = Bench(_open, wants_quiet=True, groups=("messages", "list"))

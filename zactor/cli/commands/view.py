@@ -24,6 +24,7 @@ from zactor.system.machine import has_screen
 if TYPE_CHECKING:
     from zactor.cli.commands.top import RunSample
     from zactor.view.parts import Parts
+    from zactor.view.run_reader import RunReader
 
 app = Commands()
 
@@ -45,6 +46,7 @@ def view(
 ) -> int:
     """Show a run in the browser: a map of its nodes, a timeline, and each message.
 
+    For a topology that runs, it also lists the runs of its workflows, each with its history.
     It prints the address of the page, and serves it until Ctrl-C. On a terminal it also opens the browser.
     """
     need_numpy()
@@ -70,6 +72,8 @@ async def _serve(shown: _Shown, port: int) -> int:
         server = ViewServer(port, shown.read, lambda: asyncio.run_coroutine_threadsafe(shown.look(), loop).result())
     except OSError as problem:
         raise UserError(f"--port {port}: {problem.strerror}; name another one, or none") from None
+    server.has_runs = shown.has_runs
+    server.ask_runs = lambda *asked: asyncio.run_coroutine_threadsafe(shown.ask_runs(*asked), loop).result()
     ended: asyncio.Queue[int] = asyncio.Queue()
     with server:
         if shown.has_times:  # an error in them is said here, and not on the page
@@ -106,6 +110,7 @@ class _Shown:
         self._span: tuple[int, int] | None = None
         self._turn = asyncio.Lock()
         self._before: RunSample | None = None
+        self._runs: RunReader | None = None
 
     def read(self) -> Parts:
         """Read the files as they are now."""
@@ -126,17 +131,34 @@ class _Shown:
         lock = None if self._home is None else self._home.running()
         return lock is not None and lock.run == self._where.name
 
+    def has_runs(self) -> bool:
+        """Return whether the topology runs, and has a workflow."""
+        if self._home is None or not self.is_live():
+            return False
+        from zactor.upgrades.run_folders import workflows_in
+
+        return bool(workflows_in(self._home.read_run(self._where.name)))
+
+    async def ask_runs(self, question: str, given: dict[str, str]) -> object:
+        """Answer a question of the page about the runs of workflows. Raises `ZactorError`."""
+        from zactor.view.run_reader import RunReader
+
+        if self._home is None:
+            raise UserError("Only a topology that runs shows the runs of its workflows.")
+        self._runs = self._runs or RunReader(self._home)
+        return await self._runs.answer(question, given)
+
     async def look(self) -> list[dict[str, Any]] | None:
         """Return the rows of `ps` and `top` together, or None when the run has ended."""
-        from zactor.cli.client import TopologyClient
         from zactor.cli.commands.ps import for_people
         from zactor.cli.commands.top import between, look
+        from zactor.view.client import ViewerClient
 
         async with self._turn:
             if self._home is None or not self.is_live():
                 return None
             try:
-                async with TopologyClient(self._home) as client:  # to join each time costs less than to stay
+                async with ViewerClient(self._home) as client:  # to join each time costs less than to stay
                     now = await look(client)
             except (ZactorError, FileNotFoundError):  # it is starting or stopping
                 return []

@@ -3,7 +3,7 @@
 import { lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
 import { states } from "./states.js";
-import { brief, duration, fill, h, number, own, quoted, speak } from "./text.js";
+import { brief, copyButton, duration, fill, h, number, own, quoted } from "./text.js";
 import { change, including, page, view } from "./view.js";
 
 const CAUSES_SHOWN = 3;
@@ -83,16 +83,7 @@ function code(source, traceback) {
 
 function command(text) {
   const shown = h("pre", { id: "replay" }, text);
-  const onclick = async ({ target }) => {
-    getSelection().selectAllChildren(shown);
-    const word = await navigator.clipboard?.writeText(text).then(
-      () => "Copied",
-      () => null,
-    );
-    fill(target, word ?? "Selected: press Ctrl-C");
-    speak(target.textContent);
-  };
-  return [shown, h("button", { onclick }, "Copy")];
+  return [shown, copyButton(shown, text)];
 }
 
 function ofLine(run, line) {

@@ -24,9 +24,9 @@ export function matcher(query) {
 }
 
 /** Returns what a view leaves of a run, or null if `goesOn`, which hears the share that is done, gave a search up. */
-export async function filtered(run, { q, node, type, level }, goesOn) {
+export async function filtered(run, { q, node, type, level, entity }, goesOn) {
   const lanes = run.nodes.map(each => !node || node === each.name || node === each.group);
-  const actors = Uint8Array.from(run.lanes, lane => lanes[lane]);
+  const actors = Uint8Array.from(run.lanes, (lane, name) => lanes[lane] && (!entity || run.names[name] === entity));
   const kinds = Uint8Array.from(run.shortNames, name => !type || name === type);
   let rows = chosen(run, actors, kinds);
   const fits = matcher((q = q.trim())),
@@ -34,8 +34,9 @@ export async function filtered(run, { q, node, type, level }, goesOn) {
   if (ofId.length) rows = Uint32Array.from(ofId);
   else if (q) rows = await searched(run, rows, fits, goesOn);
   const isFound = line => (ofId.length ? line.message === q : !q || fits(`${line.event} ${line.node}`, line.fields));
+  const isOfEntity = line => !entity || [line.node, `${line.node.split("/")[0]}:${line.fields.key}`].includes(entity);
   const lines = run.lines.filter(
-    line => (!node || lanes[line.lane]) && rank(line.level) >= rank(level) && isFound(line),
+    line => (!node || lanes[line.lane]) && rank(line.level) >= rank(level) && isFound(line) && isOfEntity(line),
   );
   return rows && new Shown(run, rows, lines);
 }

@@ -71,6 +71,7 @@ async function show() {
 
 function showTheme() {
   document.documentElement.dataset.theme = view.theme || (dark.matches ? "dark" : "light");
+  $("to-runs").href = view.theme ? `runs#${new URLSearchParams({ theme: view.theme })}` : "runs";
   readColours();
 }
 
@@ -80,6 +81,7 @@ function showHeader(run, shown) {
   fill($("mode"), run.isLive ? "live" : run.seed === null ? run.run : `simulated, seed ${run.seed}`);
   $("mode").classList.toggle("good", run.isLive);
   $("refresh").hidden = !run.isLive;
+  $("entity").hidden = !view.entity;
   $("clear").hidden = !FILTERS.some(name => view[name]);
   const nodes = run.nodes.filter(node => node.kind).length,
     some = shown.rows.length < run.count && `${number(shown.rows.length)} of `;

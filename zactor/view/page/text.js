@@ -42,6 +42,20 @@ export const own = text => h("bdi", { dir: "ltr" }, text);
 
 export const speak = text => fill($("spoken"), text);
 
+/** Returns a button that copies a text. Where the browser forbids that, the element `shown` is left selected. */
+export function copyButton(shown, text) {
+  const onclick = async ({ target }) => {
+    getSelection().selectAllChildren(shown);
+    const word = await navigator.clipboard?.writeText(text).then(
+      () => "Copied",
+      () => null,
+    );
+    fill(target, word ?? "Selected: press Ctrl-C");
+    speak(target.textContent);
+  };
+  return h("button", { onclick }, "Copy");
+}
+
 export const number = value => `${value}`.replace(/\B(?=(\d{3})+$)/g, ",");
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 

@@ -3,7 +3,7 @@
 import { $, clamp, speak } from "./text.js";
 
 const NOTHING = { from: "", to: "", at: "", m: "", of: "", line: "", card: "", tab: "", map: "", theme: "" };
-export const NO_FILTER = { q: "", node: "", type: "", level: "" };
+export const NO_FILTER = { q: "", node: "", type: "", level: "", entity: "" };
 export const NO_CHOICE = { m: "", of: "", line: "", card: "", at: "" };
 const SPAN_MIN = 1000,
   SPAN_MAX = 3600e9;

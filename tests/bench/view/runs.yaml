@@ -1,0 +1,3 @@
+name: bench-runs
+nodes:
+  waiters: {kind: "../../view/parcels.py:Waiter"}
