@@ -230,6 +230,30 @@ def test_it_watches_a_topology_that_runs_already_until_that_stops(place: Place) 
     assert watching.process.wait(TIMEOUT_S) == 0
 
 
+@pytest.mark.live
+@pytest.mark.extra
+def test_a_typo_that_is_saved_during_the_checks_is_not_loaded(place: Place) -> None:
+    watching = Watching(place)
+
+    said = watching.edit("teller.py", "import os", "import os; print('(', file=open(__file__, 'a'))", is_loaded=False)
+
+    assert "teller.py has changed again" in said
+    assert said_by(place) == "one."
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_a_node_that_shares_its_process_gets_a_new_setting_with_its_code(place: Place) -> None:
+    with open(place.folder / "topology.yaml", "a") as file:
+        file.write("  greeter: {kind: hello.greeter}\nprocesses: {both: {nodes: [teller, greeter]}}\n")
+    watching = Watching(place)
+
+    watching.edit("topology.yaml", "Teller}", "Teller, settings: {more: x}}", is_loaded=False)
+    watching.edit("teller.py", "    mark:", "    more: str\n    mark:", '"one"', "self.more")
+
+    assert said_by(place) == "x."
+
+
 @pytest.mark.parametrize("words", ["-d", "--inline", "--dry-run", "-", "--set a.b=@-"])
 def test_what_cannot_be_watched_is_refused(place: Place, words: str) -> None:
     outcome = place.command(f"zactor up --watch {words}")

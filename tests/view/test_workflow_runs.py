@@ -83,6 +83,7 @@ def browser(place: Place) -> Iterator[Browser]:
         yield started
 
 
+@pytest.mark.extra
 def test_the_run_that_hangs_and_its_line_are_three_clicks_away(browser: Browser, address: str, tmp_path: Path) -> None:
     with opened(browser, address) as page:
         page.get_by_role("link", name="Runs").click()

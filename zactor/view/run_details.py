@@ -218,11 +218,15 @@ def _last_items(feed: Feed) -> list[ShownItem]:
         items += page.items
     resets = [each.value() for each in items if each.sort == "reset"]
     return [
-        ShownItem(
-            each.class_name(), _text(each.plain()), each.offset, any(one.takes_back(each.offset) for one in resets)
-        )
+        ShownItem(each.class_name(), _item_text(each), each.offset, any(one.takes_back(each.offset) for one in resets))
         for each in items
     ]
+
+
+def _item_text(item: FeedItem) -> str:
+    if item.sort == "reset":
+        return f"takes back the items of an attempt of {item.value().step}"
+    return _text(item.plain())
 
 
 def _source(row: RunRow, files: Mapping[str, int]) -> SourceLines | None:

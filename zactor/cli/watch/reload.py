@@ -28,10 +28,11 @@ from zactor.errors import Refused, UserError, ZactorError
 from zactor.home.folders import Home, NotRunning
 from zactor.launchers.control import Nodes
 from zactor.live.exit import end_after
+from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.diagnostics import Diagnostics, TopologyError
 from zactor.topology.model import Topology, path_in
 from zactor.topology.read import composed
-from zactor.upgrades.new_code import CodeSurvey, survey_code
+from zactor.upgrades.new_code import CodeSurvey, changed_processes, survey_code
 from zactor.upgrades.waves import reached_from
 
 
@@ -69,6 +70,7 @@ class _Reload:
         if lock is None:
             raise NotRunning(f"{order.name} is not running")
         self._lock = lock
+        self._checksums: dict[str, int | None] = {}
         self._running = self._home.read_run(lock.run)
         self._timeout_s = seconds(order.timeout or DEFAULT_TIMEOUT)
         self._change_s = self._timeout_s if order.timeout else with_stops(self._timeout_s, self._running)
@@ -77,6 +79,8 @@ class _Reload:
         """Load the saved files, and return whether all nodes have taken them. Raises `ZactorError`."""
         _remove_bytecode(self._order.saved)
         survey = survey_code(self._home, self._timeout_s)
+        imported = {path for report in survey.reports.values() for path in report.get("files", ())}
+        self._checksums = {path: checksum_of(path) for path in imported.union(self._order.saved)}
         gone = {name for name, state in survey.unknown.items() if state == "gone"}
         survey.unknown = {name: state for name, state in survey.unknown.items() if name not in gone}
         changed = set(changed_nodes(self._running, survey))
@@ -104,10 +108,13 @@ class _Reload:
         yield self._order.file
         yield from self._running.secret_sources
         survey = survey_code(self._home)
+        imported: set[str] = set()
         for process in self._running.processes:
             yield from (str(path_in(self._running.folder, name)) for layer in process.env for name in layer.files)
             if not process.host:
-                yield from survey.reports.get(process.name, {}).get("files", ())
+                imported.update(survey.reports.get(process.name, {}).get("files", ()))
+        for folder in set(map(os.path.dirname, imported)):  # new code may have failed on a neighbour of those files
+            yield from map(str, Path(folder).glob("[!.]*.py"))
         given = given_file(Path(self._order.file), self._order.overrides)
         report = Diagnostics(str(given.path), given.text)
         composed(given.text, given.path, given.overrides, report)
@@ -139,21 +146,36 @@ class _Reload:
         receivers = {node for name in starting for node in reached_from(wanted, name.partition("/")[0])}
         first: set[str] = set()
         for process in self._running.processes:
-            if any(each.node in receivers for each in process.instances):
-                first.update(each.name for each in process.instances)
-        others = changed - starting
-        return (
-            self._restart(self._running, others & first)
-            and self._change(wanted)
-            and self._restart(self._home.read_run(self._lock.run), others - first)
-        )
+            names = {each.name for each in process.instances}
+            if starting.isdisjoint(names) and any(each.node in receivers for each in process.instances):
+                first |= names
+        if not self._restart(self._running, changed & first):
+            return False
+        is_applied = self._change(wanted)
+        # `up` restarts a node within the process that it shares, and so with old code, which may refuse a new setting.
+        running = self._home.read_run(self._lock.run)
+        survey = survey_code(self._home, self._timeout_s)
+        outdated = changed_processes(survey, running)
+        processes = (each for each in running.processes if each.name in outdated)
+        rest = [name for each in processes for name in survey.running_in(each, running)]
+        if not rest:
+            return is_applied
+        return self._restart(running, rest) and (is_applied or self._change(wanted))
+
+    def _check_not_saved_again(self) -> None:
+        """Raise `Refused` if a file is no longer the one that was checked, as when an editor saves while you type."""
+        for path, checksum in self._checksums.items():
+            if checksum_of(path) != checksum:
+                raise Refused(f"{os.path.basename(path)} has changed again meanwhile")
 
     def _change(self, wanted: Topology) -> bool:
+        self._check_not_saved_again()
         return change_running(wanted, self._home, self._lock, self._change_s, loads_code=False) == OK
 
     def _restart(self, topology: Topology, names: Collection[str]) -> bool:
         if not names:
             return True
+        self._check_not_saved_again()
         request = Nodes("restart", tuple(sorted(names)), self._change_s)
         outcome = restart_in_waves(self._home, self._lock, topology, request.nodes, request)
         for node, word in outcome.done.items():
