@@ -44,8 +44,8 @@ def deploy_over_old_orders(running):
     (running.place.folder / "shop.py").write_bytes(old)
     running.zactor(f"up -d shop.yaml --set port={free_port()} --timeout 120s")
     running.zactor("ask stock:tea Restock count=1000000 --timeout 60s")
-    running.zactor("ask orders:old Paid 'items=[tea, tea]' receipt=r --timeout 60s")
-    running.zactor("tell checkouts:waiting Place 'items=[tea]'")
+    running.zactor("""ask orders:old Paid 'items=["tea", "tea"]' receipt=r --timeout 60s""")
+    running.zactor("""send checkouts:waiting Place 'items=["tea"]'""")
     shutil.copy(SHOP / "shop.py", running.place.folder)
     running.zactor("restart --changed --timeout 120s")
 
