@@ -21,6 +21,7 @@ from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import served
 from tests.sql.model import Model
 from tests.sql.records import Begin, Put
+from tests.sql.test_new_code import CODE, IMPORTS
 from tests.sql.test_tables import ENDLESS
 from tests.support.older import python_with
 from zactor import AsyncClient, Client, Forbidden, Secret, UserError
@@ -205,3 +206,31 @@ def test_an_older_process_is_named_and_its_save_can_be_asked(tmp_path_factory):
         assert running.place.shell(f"{older} save saved").code == 0
         found = running.zactor("state query 'select n, message from t join jobs using (key)' --save saved --json")
         assert json.loads(found) == {"n": 1, "message": {"value": 2}}
+
+
+@pytest.mark.extra
+def test_a_full_disk_ends_a_query_with_its_cause(running):
+    for order in ("", "order by -n"):  # the file of the result, and one of SQLite
+        done = running.place.shell(
+            f"ulimit -f 1000; zactor state query '{ENDLESS} select zeroblob(9999) from c {order}'"
+        )
+        assert (done.code, done.out, "set TMPDIR" in done.err) == (1, "", True), done
+
+
+@pytest.mark.extra
+def test_a_save_after_a_deploy_follows_renames_and_names_missing_defaults():
+    with served(None) as running:
+        file = running.place.folder / "boxes.py"
+        code = IMPORTS.replace("from tests.sql.records import Put", "from zactor import Message")
+        code += "class Put(Message[None]): pass\n" + CODE
+        file.write_text(code)
+        running.up({"t": {"kind": "./boxes.py:Box", "shards": 1}})
+        running.zactor("ask t:old Put --timeout 60s")
+        file.write_text(code.replace("qty: int", "n: int = field(was='qty')").replace("= 2\n  ", "= self.vat = 2\n  "))
+        running.zactor("restart t --timeout 60s")
+        running.zactor("ask t:new Put --timeout 60s")
+        running.zactor("save saved")
+
+        done = running.place.run("""zactor state query "select line ->> 'n' n, vat from t" --json --save saved""")
+        assert done.out.split() == ['{"n":5,"vat":2}', '{"n":5,"vat":null}']
+        assert "1 of 2 entities of t have not stored vat" in done.err

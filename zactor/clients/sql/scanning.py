@@ -8,10 +8,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
-from msgspec.structs import replace
 
 from zactor.durability.scans.messages import ScanPage, ScanState
 from zactor.entities.messages import CountShard
@@ -68,7 +68,7 @@ class RunningState:
             start = b""
             while True:
                 began_s = self._now_s()
-                page = await self._page(address, title, replace(request, start=start))
+                page = await self._page(address, title, request, start)
                 ended_s = self._now_s()
                 if not is_sharded:
                     page.entities[0].key = address.partition("/")[2]
@@ -95,16 +95,16 @@ class RunningState:
         shards = (await self._ask(f"{node}#0", f"shard 0 of {node}", CountShard())).shards
         return {f"{node}#{slots_of(shard, shards)[0]}": f"shard {shard} of {node}" for shard in range(shards)}
 
-    async def _page(self, address: str, title: str, request: ScanState) -> ScanPage:
-        request = replace(request, scan=next(_scans))
+    async def _page(self, address: str, title: str, request: ScanState, start: bytes) -> ScanPage:
+        piece_at = partial(ScanState, columns=request.columns, table=request.table, start=start, scan=next(_scans))
         for attempt in range(ATTEMPTS):
-            piece, size = await self._ask(address, title, request)
+            piece, size = await self._ask(address, title, piece_at(offset=0))
             content = bytearray(piece)
             size_now = size
             try:
                 # An ask that the router has repeated skips a piece. The size then differs.
                 while len(content) < size == size_now:
-                    piece, size_now = await self._ask(address, title, replace(request, offset=len(content)))
+                    piece, size_now = await self._ask(address, title, piece_at(offset=len(content)))
                     content += piece
             except Refused:
                 await asyncio.sleep(RETRY_S * attempt)

@@ -12,7 +12,7 @@ import dis
 import functools
 import inspect
 import itertools
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import CodeType
 
 import msgspec
@@ -61,8 +61,7 @@ def outline_with(kind: type[Actor], given: Mapping[str, object]) -> ClassOutline
     return msgspec.structs.replace(outline, columns=columns, unchanged=unchanged)
 
 
-@functools.lru_cache(maxsize=256)
-def outline_of(kind: type[Actor]) -> ClassOutline:
+def _outline_of(kind: type[Actor]) -> ClassOutline:
     """Return the outline of a durable class that is no workflow, without values."""
     about = class_of(kind)
     settings = describe(kind).settings
@@ -90,6 +89,9 @@ def outline_of(kind: type[Actor]) -> ClassOutline:
         has_upgrade="upgrade" in methods,
         settings=tuple(settings),
     )
+
+
+outline_of: Callable[..., ClassOutline] = functools.lru_cache(maxsize=256)(_outline_of)
 
 
 def _methods_of(kind: type[Actor]) -> dict[str, list[CodeType]]:
