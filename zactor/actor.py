@@ -89,23 +89,23 @@ def _ignore(_actor: Actor, _message: LinkChanged) -> None:
 class _Sent:
     """The awaitable that `send` returns when the target has capacity. Nothing is left to wait for."""
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[None, None, None]:
         return _NOTHING
 
 
 # An iterator that has ended does for a generator here, and costs a fifth of one.
-_NOTHING = cast("Generator[Any, None, None]", iter(()))
+_NOTHING = cast("Generator[None, None, None]", iter(()))
 _SENT = _Sent()
 
 
 class _OwnLog:
     """`Actor.log`: like a property, but an attribute of the object may replace it."""
 
-    def __get__(self, actor: Any, kind: type | None = None) -> Log:
+    def __get__(self, actor: Actor | None, kind: type | None = None) -> Log:
         return cast("Log", self) if actor is None else Log(actor._cell)
 
 
-def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
+def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[object]) -> bool:
     """Add a message to the open frame for another process. Return False if the checks of `Kernel.tell` are needed."""
     kernel = sender.kernel
     peer = target.peer
@@ -183,8 +183,8 @@ class Actor:
     _own_handlers: ClassVar[dict[type, Handler]] = {}
     _handlers: ClassVar[dict[type, Handler]] = {}
     _wires: ClassVar[dict[str, Handler]] = {}
-    _description: ClassVar[Any] = None
-    _blank: ClassVar[dict[str, Any] | None] = None
+    _description: ClassVar[Description | None] = None
+    _blank: ClassVar[dict[str, object] | None] = None
     _has_turn_end: ClassVar[bool] = False
     _is_pooled: ClassVar[bool] = False  # whether a handler has `concurrency` or `batch`
     if not typing.TYPE_CHECKING:

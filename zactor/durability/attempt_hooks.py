@@ -67,7 +67,7 @@ class HookedFunction:
         finally:
             self._hooks.after()
 
-    async def _awaited(self, call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+    async def _awaited(self, call: Callable[[], Coroutine[object, None, object]]) -> object:
         self._hooks.before()
         try:
             result = call()

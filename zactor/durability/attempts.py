@@ -175,7 +175,7 @@ class FunctionTraits(NamedTuple):
 _known_traits: dict[CodeType, FunctionTraits] = {}
 
 
-def traits_of(function: Any) -> FunctionTraits:
+def traits_of(function: Callable[..., object]) -> FunctionTraits:
     """Return whether a function is async, and the positions of the idempotency key and of the `Attempt`."""
     is_plain = function.__class__ is FunctionType and not function.__dict__  # else this may be a wrapper
     if is_plain and function.__code__ in _known_traits:
@@ -196,7 +196,7 @@ def traits_of(function: Any) -> FunctionTraits:
     return traits
 
 
-def _is_attempt(annotation: Any, function: Any) -> bool:
+def _is_attempt(annotation: object, function: Callable[..., object]) -> bool:
     if not isinstance(annotation, str):
         return annotation is Attempt or set(typing.get_args(annotation)) == {Attempt, type(None)}
     if "Attempt" not in annotation:
@@ -213,7 +213,7 @@ def _is_attempt(annotation: Any, function: Any) -> bool:
 
 
 def with_attempt(
-    traits: FunctionTraits, values: tuple[Any, ...], named: dict[str, Any], attempt: Attempt
+    traits: FunctionTraits, values: tuple[object, ...], named: dict[str, object], attempt: Attempt
 ) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Return the arguments of a call with the `Attempt`, at whatever position that parameter stands."""
     position = traits.attempt_position

@@ -50,7 +50,7 @@ def _in_order(names: tuple[str, ...]) -> tuple[str, ...]:
     return names
 
 
-def _differs(value: Any, given: Any) -> bool:
+def _differs(value: object, given: object) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
     with contextlib.suppress(ValueError):  # arrays compare by item
         if value == given and not is_array(value):
@@ -58,7 +58,7 @@ def _differs(value: Any, given: Any) -> bool:
     return not same(value, given)
 
 
-def _own(value: Any) -> Any:
+def _own(value: object) -> object:
     """Return a setting or a default for one object."""
     return Table(copied(dict(value))) if value.__class__ is Table else copied(value, shares_handles=True)
 
@@ -82,7 +82,7 @@ class Attributes:
         "entries",
     )
 
-    def __init__(self, actor: Actor, given: dict[str, Any], entries: Entries) -> None:
+    def __init__(self, actor: Actor, given: dict[str, object], entries: Entries) -> None:
         self._actor = actor
         self.entries = entries
         self._fixed = dict(given)  # the settings and links that the actor has never changed
@@ -98,7 +98,7 @@ class Attributes:
         self._row_writer.classes = self._writer.classes
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 
-    def reset(self, defaults: dict[str, Any]) -> None:
+    def reset(self, defaults: dict[str, object]) -> None:
         """Replace all attributes of the object by these defaults and the unchanged settings and links."""
         self._actor.__dict__ = {
             name: value if value.__class__ in PLAIN else _own(value) for name, value in (defaults | self._fixed).items()
@@ -131,7 +131,7 @@ class Attributes:
         """Break the reference cycle through the writer, so the object is freed without the garbage collector."""
         self._writer = self._row_writer
 
-    def give(self, name: str, value: Any) -> None:
+    def give(self, name: str, value: object) -> None:
         """Give a link the topology's new value, unless the actor has changed that link."""
         if name in self._fixed:
             self._fixed[name] = value
@@ -183,7 +183,7 @@ class Attributes:
         self._take(source, opened.state, opened.tables)
         return opened
 
-    def _take(self, source: Entries, stored: dict[str, Any], tables: dict[int, Table[Any, Any]]) -> None:
+    def _take(self, source: Entries, stored: dict[str, object], tables: dict[int, Table[Any, Any]]) -> None:
         self._delete_again(source)
         vars(self._actor).update(stored)
         self._unfix(stored)
@@ -193,7 +193,7 @@ class Attributes:
         if tables or self._tables:
             self._use(tables)
 
-    def _unfix(self, state: dict[str, Any]) -> None:
+    def _unfix(self, state: dict[str, object]) -> None:
         """Note that the settings among these attributes are a part of the state from now on."""
         if not self._fixed.keys().isdisjoint(state):
             self._fixed = {name: value for name, value in self._fixed.items() if name not in state}
@@ -271,7 +271,7 @@ class Attributes:
             if name not in without:
                 yield name, dumps(value, self._number)
 
-    def _state(self) -> dict[str, Any]:
+    def _state(self) -> dict[str, object]:
         """Return the attributes without the unchanged settings and links."""
         fixed = self._fixed
         return {
@@ -364,7 +364,7 @@ class Attributes:
         self._found[number] = value
         return number
 
-    def _name_the_attribute(self, state: dict[str, Any]) -> None:
+    def _name_the_attribute(self, state: dict[str, object]) -> None:
         """Encode the attributes one by one, to raise an error that names the faulty attribute."""
         for name, value in state.items():
             self._found = {}

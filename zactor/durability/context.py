@@ -66,7 +66,7 @@ class Outboxes(Protocol):
     def is_full(self, target: str, count: int, size: int) -> bool:
         """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
 
-    def add(self, address: str, kept: Kept, message: Message[Any], /) -> None:
+    def add(self, address: str, kept: Kept, message: Message[object], /) -> None:
         """Take a message from a handler that has ended."""
 
 
@@ -103,11 +103,11 @@ class DurableContext:
         self._amounts: dict[str, tuple[int, int]] = {}  # the count and size of told messages, by receiver
         self._stream: random.Random | None = None
 
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when all that has happened until the end of this turn is committed."""
         raise NotImplementedError
 
-    def post(self, message: Message[Any]) -> None:
+    def post(self, message: Message[object]) -> None:
         """Give the object a message from itself that is not stored, between two transactions."""
         raise NotImplementedError
 
@@ -190,14 +190,14 @@ class DurableContext:
         self._kernel.log("info", self.cell, "state_upgraded", {"before": before, "version": self._about.version})
 
     # --- transactions
-    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+    def handle(self, handler: Handler, message: Message[object], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
         if message.__class__ is DurableAsk:
             error = serve_ask(self, message, NoRoom)
             self._store.crash_marker[-1] = 0
             return None, None, error
         self.is_asked = is_asked
-        values: tuple[Any, ...] = (message,)
+        values: tuple[object, ...] = (message,)
         if handler.mode & WITH_ENVELOPE:
             mail = self._kernel.current
             left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked and mail.ask else None
@@ -220,7 +220,7 @@ class DurableContext:
             raise error
 
     def _transact(
-        self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None
+        self, function: Callable[..., object], values: tuple[object, ...], asked: type[Message[object]] | None
     ) -> Outcome:
         """Call the actor's code as one transaction. `asked` is the class of the message, if an answer is wanted.
 
@@ -314,11 +314,11 @@ class DurableContext:
             raise RuntimeError(OUTSIDE_OF_A_TRANSACTION)
         return self
 
-    def effect(self, function: Callable[..., None], *values: Any) -> None:
+    def effect(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when this transaction has ended without an undo. The transaction then counts as a change."""
         self._effects.append((function, values))
 
-    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
+    def tell(self, target: Ref[Any], message: Message[object]) -> None:
         """Queue a message, which leaves when this turn is committed, and is dropped if the handler fails."""
         kept = self.common.message(message)
         channel = channel_of(target.name)
@@ -335,7 +335,7 @@ class DurableContext:
         else:
             raise NoRoom(f"the outbox of {self.name} for {target.name} is full")
 
-    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
+    def publish(self, topic: Topic[Any], message: Message[object]) -> None:
         """Queue a message for a topic. Check the message now, while an error can still undo the handler."""
         if topic.__class__ is not Topic:
             raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
@@ -348,12 +348,12 @@ class DurableContext:
         self._effects.append((append_items, (self, (stored_item(item),))))
 
     def call_outside(
-        self, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, *options: Any
+        self, function: object, values: tuple[object, ...], named: dict[str, object], then: object, *options: object
     ) -> str:
         """Store a step, whose function is called after the commit. Return the step's idempotency key."""
         return begin_step(self._actor, function, values, named, then, step_options(*options))
 
-    def park(self, message: Message[Any], because: str) -> None:
+    def park(self, message: Message[object], because: str) -> None:
         """Park a message for the object itself, when the handler has ended."""
         self._effects.append((self._add_parked, (self.common.message(message), because)))
 
@@ -364,7 +364,7 @@ class DurableContext:
             self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
         return self._stream
 
-    def _publish(self, topic: str, message: Message[Any]) -> None:
+    def _publish(self, topic: str, message: Message[object]) -> None:
         try:
             self._kernel.publishing.publish(self.cell, Topic(topic), message)
         except TypeError as error:  # its key or its class does not fit a topic; other effects still have to follow
@@ -374,7 +374,7 @@ class DurableContext:
 OUTSIDE_OF_A_TRANSACTION = "a durable actor sends, emits, sets timers and draws only in its handlers and in on_start"
 
 
-def lose(cell: Cell, reason: str, target: str, message: Message[Any]) -> None:
+def lose(cell: Cell, reason: str, target: str, message: Message[object]) -> None:
     """Make a dead letter of a message that a handler has told or published, and that never leaves."""
     cell.kernel.ledger.lose(cell, reason, target, message)
 

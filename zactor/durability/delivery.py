@@ -91,7 +91,9 @@ class Delivery:
         outbox = self.outboxes.get((slot, target))
         return is_too_much(count, size) if outbox is None else outbox.is_full(count, size)
 
-    def add(self, address: str, kept: Kept, message: Message[Any], sender: Cell | None = None, slot: int = 0) -> None:
+    def add(
+        self, address: str, kept: Kept, message: Message[object], sender: Cell | None = None, slot: int = 0
+    ) -> None:
         """Take a message from a handler that has ended. Only an entity gives `sender` and `slot`."""
         shell = self._shell
         sender = sender or shell.cell
@@ -106,7 +108,7 @@ class Delivery:
         number = outbox.add(Outgoing(kept, address, sender, self._kernel.current, message))
         shell.hold(self._committed, outbox, number)
 
-    def tell_once(self, sender: Cell, address: str, message: Message[Any]) -> None:
+    def tell_once(self, sender: Cell, address: str, message: Message[object]) -> None:
         """Tell a plain actor. A full mailbox makes a dead letter, since no handler is left to get an error."""
         if ask_key := key_of_ask(message):  # a plain actor does not know the wrapper, so it gets an ordinary ask
             if self._shell.steps is not None:
@@ -276,7 +278,7 @@ def note_plain(plain: dict[str, int], target: str, now_ns: int) -> None:
     plain[target] = now_ns + PLAIN_NS
 
 
-def readable_for(kernel: RuntimeKernel, target: str, message: Message[Any]) -> Message[Any]:
+def readable_for(kernel: RuntimeKernel, target: str, message: Message[object]) -> Message[object]:
     """Decode a kept message for a receiver in this process, so that recordings show the fields."""
     cell = kernel.cells.get(target)
     if cell is not None and isinstance(message, Opaque) and message.name in cell.wires:

@@ -48,7 +48,7 @@ class WrappedValue(msgspec.Struct, frozen=True, array_like=True, dict=True):
         own: KeptType | None = self.__dict__.get("own_type")
         return own and kept_type(own.form, own.message, own.classes, position)
 
-    def answer(self, kind: type[Message[Any]]) -> Any:
+    def answer(self, kind: type[Message[object]]) -> Any:
         """Decode the answer to a message of that class. Raises one of `UNDECODABLE`, or `LayoutMismatch`."""
         return read_answer(kind, msgspec.Raw(self.body), (), self.mark, self.opaque().layout)
 
@@ -95,7 +95,7 @@ class AskProbe(Message[None], wire=f"{BUILT_IN}AskProbe"):
     path: tuple[tuple[str, str], ...]
 
 
-def wrapped(message: Message[Any]) -> WrappedValue:
+def wrapped(message: Message[object]) -> WrappedValue:
     """Encode a message; an `Opaque` is encoded already. Raises TypeError and `TooLarge`."""
     if isinstance(message, Opaque):
         return WrappedValue(message.name, bytes(message.body), *(message.layout or ()))
@@ -112,7 +112,7 @@ def _wrapped_kept(entries: Entries, kept: Kept, form: Form, kind: type) -> Wrapp
     return value
 
 
-def unwrapped(cell: Any, value: WrappedValue) -> Message[Any]:
+def unwrapped(cell: Any, value: WrappedValue) -> Message[object]:
     """Decode a message for an actor. Raises `Unhandled`."""
     _, _, name = value.wire.rpartition(".")
     if value.wire not in cell.wires or value.wire.startswith(BUILT_IN):
@@ -124,7 +124,7 @@ def unwrapped(cell: Any, value: WrappedValue) -> Message[Any]:
         raise Unhandled(f"{cell.kind.__name__} cannot read {name}: {problem}") from None
 
 
-def answer_of(key: str, kind: type[Message[Any]], value: Any) -> AskAnswered:
+def answer_of(key: str, kind: type[Message[object]], value: object) -> AskAnswered:
     """Return the message that brings an answer. Raises TypeError and `TooLarge`."""
     entries = Entries({})
     return AskAnswered(key=key, value=_wrapped_kept(entries, entries.answer(kind, value), "answer", kind))
@@ -167,7 +167,7 @@ def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure 
     return None
 
 
-def key_of_ask(message: Message[Any]) -> str:
+def key_of_ask(message: Message[object]) -> str:
     """Return the key of a `DurableAsk`, which may be in an `Opaque`; "" for any other message."""
     if isinstance(message, Opaque) and message.name == DurableAsk.wire:
         message = read_body(DurableAsk, message)

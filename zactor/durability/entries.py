@@ -74,7 +74,7 @@ KeptAnswer: TypeAlias = Kept | tuple[str, str, str]
 """The stored result of an ask: a value, or the wire name, text and detail of a failure."""
 
 
-def apply(values: dict[str, Any], changes: Changes) -> None:
+def apply(values: dict[str, object], changes: Changes) -> None:
     """Apply changes to the entries. Applying the same changes twice does no harm."""
     for name, value in changes.items():
         if value is None:
@@ -93,7 +93,7 @@ class Entries:
         self.changes: Changes = {}
         self.timer_classes: set[type] = set()  # in the messages of new timers, until `SHAPES` has them
 
-    def put(self, name: str, value: Any) -> None:
+    def put(self, name: str, value: object) -> None:
         """Set an entry, now in memory and with the next record on disk."""
         self.values[name] = value
         self.changes[name] = value
@@ -119,7 +119,7 @@ class Entries:
         self.put(NUMBER + counter, number)
         return number
 
-    def message(self, message: Message[Any]) -> Kept:
+    def message(self, message: Message[object]) -> Kept:
         """Encode a message. Raises TypeError and `TooLarge`."""
         if not isinstance(message, Message) or message.__class__ is Opaque or byte_fields(message.__class__):
             hint = "let a plain actor beside it send the others"
@@ -131,7 +131,7 @@ class Entries:
         kept_type = type_of_kept("message", kind, body) if inner_type is None else inner_type(message)
         return self._kind(message.wire, layout_of(kind), kept_type), body
 
-    def timer_message(self, message: Message[Any]) -> Kept:
+    def timer_message(self, message: Message[object]) -> Kept:
         """Encode the message of a timer, and note the classes: a start reads the timers only if a class has changed."""
         kept = self.message(message)
         kind, body = kept
@@ -139,7 +139,7 @@ class Entries:
             self.timer_classes |= kept_type.classes
         return kept
 
-    def answer(self, kind: type[Message[Any]], value: Any) -> Kept:
+    def answer(self, kind: type[Message[object]], value: object) -> Kept:
         """Encode the answer to a message. Raises TypeError and `TooLarge`."""
         if value.__class__ is kind.answer and value.__class__ in _SMALL:  # such a type has no layout and no packer
             return "", encoded(value)
@@ -206,7 +206,7 @@ class Entries:
         return Opaque(name=new.wire, body=Raw(new.body), layout=written.layout if new.is_inner else new.layout)
 
 
-def _body_of(what: str, value: Any) -> bytes:
+def _body_of(what: str, value: object) -> bytes:
     body = encoded(value)
     if len(body) > BODY_SIZE_MAX:
         raise TooLarge(f"{what} has {len(body):,} bytes, and at most {BODY_SIZE_MAX:,} are kept")

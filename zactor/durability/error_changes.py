@@ -8,7 +8,6 @@ storing either, and still becomes the nearest base. The values in an exception f
 from __future__ import annotations
 
 import contextlib
-from typing import Any
 
 from zactor.errors import Failure, plugin_name
 from zactor.values.changes import Migration, ShapeMismatch, classes_named_in
@@ -92,7 +91,7 @@ def _migrated_part(part: bytes, migration: Migration) -> bytes:
     if not part:
         return part
 
-    def content_of(inner: Any) -> bytes:
+    def content_of(inner: object) -> bytes:
         return migrated_error(inner.content, migration) if isinstance(inner, _InnerError) else refuse(inner)
 
     return ValueWriter(content_of).dumps(migration.read(part, _InnerError))

@@ -74,7 +74,7 @@ def _search(error: BaseException) -> ClassPath:
     return ()
 
 
-def _held_by(holder: Any) -> Iterator[tuple[str | int, Any]]:
+def _held_by(holder: object) -> Iterator[tuple[str | int, object]]:
     """Yield the items or the attributes of an object, without running the object's code."""
     if isinstance(holder, list | tuple):
         yield from enumerate(holder[:HOLDERS_MAX])

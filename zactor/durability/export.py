@@ -61,7 +61,7 @@ _TYPES: dict[str, Any] = {
 _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _TYPES.items()}
 
 
-def _entry(name: str, content: msgspec.Raw) -> Any:
+def _entry(name: str, content: msgspec.Raw) -> object:
     value = _DECODERS[name[0]](content)
     return Timer(*msgspec.structs.astuple(value)).entry() if isinstance(value, _Timer) else value
 

@@ -145,7 +145,7 @@ def _hidden(name: str) -> str:
     return name[:2] + digest(name.encode()).hex()
 
 
-def message_hash(message: Message[Any]) -> str:
+def message_hash(message: Message[object]) -> str:
     """Return a hash that equal messages share in every process. Raises `Unkeepable`.
 
     Fields with their default do not count, so a new version of the class may add one.
@@ -161,7 +161,7 @@ def message_hash(message: Message[Any]) -> str:
 
 
 @functools.lru_cache(maxsize=4096)
-def _defaults(kind: Any) -> list[tuple[str, Any]]:
+def _defaults(kind: type) -> list[tuple[str, Any]]:
     """Return each field with its default, unless a function of the user makes that."""
     return [
         (each.name, each.default_factory() if each.default_factory in (list, dict, set) else each.default)

@@ -82,7 +82,7 @@ class JournalState:
         outline = outline_with(self._cell.kind, self._given)
         return page_of_actor(request, outline, self.shell.entries.values).pieces()
 
-    def serve(self, request: DurableRequest) -> Any:
+    def serve(self, request: DurableRequest) -> object:
         """Answer the message of a tool. Raises a `Failure`."""
         return self.shell.operating.serve(request)
 

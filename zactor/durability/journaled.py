@@ -100,7 +100,7 @@ class JournaledActor(DurableContext):
         if because := check.objection():
             raise UserError(because)
 
-    def _use(self, values: dict[str, Any]) -> None:
+    def _use(self, values: dict[str, object]) -> None:
         self.state.open(values)
         self._attributes = Attributes(self._actor, self._given, self.entries)
         self.timers = Timers(self.cell, self.entries)
@@ -138,7 +138,7 @@ class JournaledActor(DurableContext):
         self.timers.resume()
         self._finish()
 
-    def relink(self, role: str, value: Any) -> None:
+    def relink(self, role: str, value: object) -> None:
         """Give the actor the new targets of a link that follows the topology."""
         self._given[role] = value
         self._attributes.give(role, value)
@@ -148,7 +148,7 @@ class JournaledActor(DurableContext):
         self.shell.close(lambda: ActorStopped(f"{self.name}: {because}"))
 
     # --- messages
-    def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
+    def receive(self, handler: Handler | None, message: Message[object]) -> Later[Any]:
         """Give the current mail to the shell. A message without a handler is that of a tool."""
         mail = self._kernel.current
         numbering = None if mail.ask is None or handler is None else direct_numbering(mail.ask)
@@ -183,11 +183,11 @@ class JournaledActor(DurableContext):
         else:
             self.must_write = True
 
-    def timer_message(self, message: Message[Any]) -> Opaque | None:
+    def timer_message(self, message: Message[object]) -> Opaque | None:
         """Return the message of the timer for which a `Due` comes; None for other messages and cancelled timers."""
         return self.timers.message_of(message) if hasattr(self, "timers") else None
 
-    def post(self, message: Message[Any]) -> None:
+    def post(self, message: Message[object]) -> None:
         """Handle the end of a step now."""
         cause = self._kernel.current
         mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, self.name)
@@ -201,7 +201,7 @@ class JournaledActor(DurableContext):
         self.shell.parked.add_in(0, kept, self.name, self.name, because)
 
     # --- transactions
-    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+    def handle(self, handler: Handler, message: Message[object], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
         self._has_handled = True
         if handler.mode & WITH_ENVELOPE or message.__class__ is DurableAsk:
@@ -219,7 +219,7 @@ class JournaledActor(DurableContext):
         return self.cell.ref()
 
     # --- turns
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when all that has happened until the end of this turn is synced."""
         self.shell.hold(function, *values)
 
@@ -242,7 +242,7 @@ class JournaledActor(DurableContext):
         return bool(self.shell.commits.turns)
 
     # --- for `ps` and for recordings
-    def about(self) -> dict[str, Any]:
+    def about(self) -> dict[str, object]:
         """Return the number of parked messages, and the reasons why records or told messages wait."""
         troubles = [self._store.trouble] if self._store.trouble else []
         if self.cell.state != "ready":
@@ -265,7 +265,7 @@ class JournaledActor(DurableContext):
         """Return the early warnings that the shell has."""
         return self.shell.continuity.warnings() | limit_warnings(self.cell)
 
-    def checkpoint(self) -> Any:
+    def checkpoint(self) -> object:
         """Return the state of actor and shell, for a recording. No turn may be waiting for the disk."""
         shell = self.shell
         feed = feed_of(self)

@@ -128,16 +128,16 @@ class _Context:
 
     _cell: _RunningCell
 
-    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
+    def tell(self, target: Ref[Any], message: Message[object]) -> None:
         self._cell.durable.transaction().tell(target, message)
 
-    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
+    def publish(self, topic: Topic[Any], message: Message[object]) -> None:
         self._cell.durable.transaction().publish(topic, message)
 
-    def after(self, seconds: TimeSpan, message: Message[Any]) -> Any:
+    def after(self, seconds: TimeSpan, message: Message[object]) -> int:
         return self._cell.durable.transaction().timers.after(to_ns(seconds), message)
 
-    def cancel(self, timer: int) -> Any:
+    def cancel(self, timer: int) -> bool:
         return self._cell.durable.transaction().timers.cancel(timer)
 
     @property
@@ -148,7 +148,7 @@ class _Context:
     def ref(self) -> Any:
         return self._cell.durable.ref()
 
-    def checkpoint(self) -> Any:
+    def checkpoint(self) -> object:
         return self._cell.durable.checkpoint()
 
     def from_checkpoint(self: Any, state: Any) -> None:
@@ -236,7 +236,7 @@ def _make_keyed(kind: type[Actor]) -> None:
 
 def _through_shell(handler: Handler) -> Handler:
     @functools.wraps(handler.function)
-    def receive(actor: Actor, message: Message[Any]) -> Any:
+    def receive(actor: Actor, message: Message[object]) -> object:
         runtime = actor._cell.durable
         assert runtime is not None, "it runs"  # `runtime_of`, written out for speed
         return runtime.receive(handler, message)
@@ -250,7 +250,7 @@ def _due(actor: Actor, message: Due) -> None:
         runtime.due(message)
 
 
-def _serve(actor: Actor, message: Message[Any]) -> Any:
+def _serve(actor: Actor, message: Message[object]) -> object:
     return runtime_of(actor._cell).receive(None, message)
 
 
@@ -263,7 +263,7 @@ def _read_feed(actor: Actor, message: ReadFeed) -> object:
     return HELD
 
 
-def _ignore(_actor: Actor, _message: Message[Any]) -> None:
+def _ignore(_actor: Actor, _message: Message[object]) -> None:
     """Do nothing: only a workflow waits for others."""
 
 
@@ -328,7 +328,7 @@ def _check_messages(kind: type[Actor]) -> None:
         _check_message(kind, message)
 
 
-def _is_method(value: Any) -> bool:
+def _is_method(value: object) -> bool:
     return inspect.isfunction(value.fget if isinstance(value, property) else value)
 
 

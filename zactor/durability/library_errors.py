@@ -13,6 +13,7 @@ import importlib
 import io
 import json
 import sys
+from collections.abc import Callable
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
@@ -50,7 +51,7 @@ def read_body(error: BaseException) -> None:
         chain += [one for one in inner if one is not None and not any(one is seen for seen in chain[:100])]
 
 
-def library_part(value: Any, size: int = CONTENT_SIZE_MAX) -> LibraryPart | None:
+def library_part(value: object, size: int = CONTENT_SIZE_MAX) -> LibraryPart | None:
     """Return the stored form of an object of a library, or None for any other. A body gets at most `size` bytes."""
     if value.__class__.__module__ == "builtins":
         return None
@@ -120,11 +121,11 @@ def _answer(response: Any, headers: Any, size: int) -> tuple[int, _Headers, byte
     return int(response.status_code), _kept(headers), bytes(content[:size])
 
 
-def _httpx_makers(module: str) -> dict[str, Any]:
-    def request(method: str, url: str) -> Any:
+def _httpx_makers(module: str) -> dict[str, Callable[..., object]]:
+    def request(method: str, url: str) -> object:
         return importlib.import_module(module).Request(method, url)
 
-    def response(status: int, headers: _Headers, content: bytes, its_request: Any) -> Any:
+    def response(status: int, headers: _Headers, content: bytes, its_request: Any) -> object:
         encoded = [(name.encode(), value.encode()) for name, value in headers]
         made = its_request and request(*its_request)
         return importlib.import_module(module).Response(status, headers=encoded, content=content, request=made)
@@ -132,7 +133,7 @@ def _httpx_makers(module: str) -> dict[str, Any]:
     return {f"{module}.Request": request, f"{module}.Response": response}
 
 
-def _requests_response(status: int, headers: _Headers, content: bytes, *others: Any) -> Any:
+def _requests_response(status: int, headers: _Headers, content: bytes, *others: object) -> object:
     response = importlib.import_module("requests").Response()
     response.status_code = status
     response._content = content
@@ -142,34 +143,34 @@ def _requests_response(status: int, headers: _Headers, content: bytes, *others: 
     return response
 
 
-def _requests_request(method: str, url: str) -> Any:
+def _requests_request(method: str, url: str) -> object:
     request = importlib.import_module("requests").PreparedRequest()
     request.method = method
     request.url = url
     return request
 
 
-def _aiohttp_request(method: str, url: str) -> Any:
+def _aiohttp_request(method: str, url: str) -> object:
     address = importlib.import_module("yarl").URL(url)
     headers = _headers("multidict", "CIMultiDictProxy", [])
     return importlib.import_module("aiohttp").RequestInfo(address, method, headers, address)
 
 
-def _urllib_error(url: str, code: int, reason: str, headers: _Headers, body: bytes) -> Any:
+def _urllib_error(url: str, code: int, reason: str, headers: _Headers, body: bytes) -> object:
     message = importlib.import_module("http.client").HTTPMessage()
     for name, value in headers:
         message[name] = value
     return importlib.import_module("urllib.error").HTTPError(url, code, reason, message, io.BytesIO(body))
 
 
-def _headers(module: str, name: str, headers: _Headers) -> Any:
+def _headers(module: str, name: str, headers: _Headers) -> object:
     if (module, name) not in _HEADER_CLASSES:
         raise LookupError(name)
     library = importlib.import_module(module)
     return getattr(library, name)(library.CIMultiDict(headers) if name == "CIMultiDictProxy" else headers)
 
 
-def _validation_error(title: str, errors: str) -> Any:
+def _validation_error(title: str, errors: str) -> object:
     core = importlib.import_module("pydantic_core")
     lines = [
         {"type": core.PydanticCustomError(each["type"], each["msg"], each.get("ctx")), "loc": tuple(each["loc"])}
@@ -178,11 +179,11 @@ def _validation_error(title: str, errors: str) -> Any:
     return core.ValidationError.from_exception_data(title, lines, hide_input=True)
 
 
-def _stripe_error(content: str) -> Any:
+def _stripe_error(content: str) -> object:
     return importlib.import_module("stripe").ErrorObject.construct_from(json.loads(content), None)
 
 
-_MAKERS: dict[str, Any] = {
+_MAKERS: dict[str, Callable[..., object]] = {
     **{name: maker for module in _HTTPX for name, maker in _httpx_makers(module).items()},
     "requests.Response": _requests_response,
     "requests.PreparedRequest": _requests_request,

@@ -11,7 +11,7 @@ No process writes into the folder of another process. The launcher ensures that 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,6 +20,7 @@ from zactor.durability.batches import Batch, States
 from zactor.durability.entries import NODE
 from zactor.durability.journals import Journals, journals_in, read_journals
 from zactor.errors import Corrupt
+from zactor.kernel.cell import Wait
 from zactor.message import UNDECODABLE, encode
 from zactor.storage.journal import Journal
 from zactor.storage.length import LENGTH, length_in
@@ -111,7 +112,7 @@ class Ownership:
         except Corrupt as problem:
             raise Corrupt(f"../{owner}/{problem}") from None
 
-    def _do(self, operation: Operation) -> Any:
+    def _do(self, operation: Operation) -> Wait:
         cell = self._store._cell
         return cell.kernel.waits.operate(cell, operation, None)
 

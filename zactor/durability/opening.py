@@ -117,12 +117,12 @@ class OpenedState:
             self.tables[number] = table_of(self._rows.get(number, ()))
         return self.tables[number]
 
-    def _number(self, table: Any) -> int:
+    def _number(self, table: object) -> int:
         if table.__class__ is not Table:
             refuse(table)
         return next(number for number, each in self.tables.items() if each is table)
 
-    def _read(self, content: bytes, *other: Any) -> tuple[Any, bytes]:
+    def _read(self, content: bytes, *other: object) -> tuple[Any, bytes]:
         """Decode a value. Return the value and the bytes to store from now on."""
         migration = self.migration
         value = migration.read(content, *other)

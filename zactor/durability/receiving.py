@@ -12,7 +12,7 @@ in the same request again. Read `handle`, then `transact`.
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.context import NoRoom, Outcome, kept_failure, kept_outcome
@@ -35,7 +35,7 @@ from zactor.values.plain import Unkeepable
 if TYPE_CHECKING:
     from zactor.durability.shell import DurableShell
 
-Reply: TypeAlias = tuple[Any, Failure | None]
+Reply: TypeAlias = tuple[object, Failure | None]
 """The value and the failure of an ask. The value counts only if the failure is None."""
 
 

@@ -47,7 +47,7 @@ class NumberedAsks:
 
 
 def calls_with_key(
-    target: str, key: str | IdempotencyKey, message: Message[Any], *, is_durable: bool, owner: str = ""
+    target: str, key: str | IdempotencyKey, message: Message[object], *, is_durable: bool, owner: str = ""
 ) -> NumberedAsks | None:
     """Return the session for one ask with an idempotency key; None if the target is plain and needs no key.
 

@@ -14,7 +14,7 @@ Read `receiving.py` for the way of a message, then `end_turn`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
 from zactor.durability.commits import CommitQueue
@@ -32,6 +32,9 @@ from zactor.errors import ActorFailed, Failure
 from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
+
+if TYPE_CHECKING:
+    from zactor.kernel.cell import RemoteAsk, Wait
 
 UNWRITTEN_MAX = 4096
 """So many changes may wait for the next record if their loss does no harm: acknowledgements, answers of reads."""
@@ -115,11 +118,11 @@ class DurableShell:
         return ActorFailed(f"{name}: {name_of(kept)} is parked as {known_as}: {because}", because)
 
     # --- the commit
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when all that has happened until the end of this turn is committed."""
         self.commits.held.append((self._kernel.current, function, values))
 
-    def answer(self, ask: Any, value: Any, error: Failure | None) -> None:
+    def answer(self, ask: Wait | RemoteAsk | None, value: object, error: Failure | None) -> None:
         """Send an answer at once. Call this through `hold`, or the answer could overtake the commit."""
         self._kernel.answer(self.cell, ask, value, error)
 

@@ -60,7 +60,7 @@ class StateStore(Protocol):
     def sender(self, name: str) -> Cell:
         """Return the cell in whose name the messages of an object leave."""
 
-    def serve(self, request: DurableRequest) -> Any:
+    def serve(self, request: DurableRequest) -> object:
         """Answer the message of a tool. Raises a `Failure`."""
 
     def page(self, request: ScanState) -> list[bytes]:

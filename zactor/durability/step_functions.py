@@ -101,7 +101,7 @@ class RealCall:
 
     __slots__ = ("captured", "functions", "last_name", "named", "path", "values")
 
-    def __init__(self, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> None:
+    def __init__(self, function: Any, values: tuple[object, ...], named: dict[str, object]) -> None:
         self.values = values
         self.named = named
         self.captured: list[Any] = []
@@ -116,7 +116,7 @@ class RealCall:
             self.path = "+".join(each.path for each in self.functions)
         _, _, self.last_name = self.path.rpartition(".")
 
-    def _behind(self, function: Any, former: tuple[str, ...], depth: int) -> list[RealFunction]:
+    def _behind(self, function: Callable[..., object], former: tuple[str, ...], depth: int) -> list[RealFunction]:
         if function.__class__ is FunctionType and not function.__dict__ and depth <= WRAPPERS_MAX:  # the fast path
             return self._of_function(function, former, depth)
         if not isinstance(function, MethodType):
@@ -137,7 +137,7 @@ class RealCall:
             return self._of_function(function, former, depth)
         return self._of_object(function, former, depth)
 
-    def _capture_owner(self, owner: Any, name: str) -> None:
+    def _capture_owner(self, owner: object, name: str) -> None:
         """Capture the object of a method, or the class that has inherited a class method."""
         if isinstance(owner, type):
             if name not in vars(owner):
@@ -170,7 +170,7 @@ class RealCall:
         inner = [found for each in called for found in self._behind(each, (), depth + 4)]
         return [_described(function, former), *inner]
 
-    def _of_object(self, function: Any, former: tuple[str, ...], depth: int) -> list[RealFunction]:
+    def _of_object(self, function: Callable[..., object], former: tuple[str, ...], depth: int) -> list[RealFunction]:
         """Look into an object with `__call__`. An object that passes the arguments on is a decorator."""
         call = inspect.getattr_static(type(function), "__call__", None)
         if isinstance(call, FunctionType) and _passes_on(call.__code__):
@@ -213,7 +213,7 @@ def _passes_on(code: CodeType) -> bool:
     return bool(code.co_flags & inspect.CO_VARARGS)
 
 
-def _is_function(value: Any) -> bool:
+def _is_function(value: object) -> bool:
     if isinstance(value, _FUNCTIONS):
         return True
     if not callable(value) or isinstance(value, type):
@@ -221,7 +221,7 @@ def _is_function(value: Any) -> bool:
     return "__wrapped__" in getattr(value, "__dict__", ()) or isinstance(type(value).__call__, FunctionType)
 
 
-def _is_standard(function: Any) -> bool:
+def _is_standard(function: object) -> bool:
     if isinstance(function, functools.partial):
         return False
     package, _, _ = (getattr(function, "__module__", None) or "builtins").partition(".")
@@ -310,7 +310,7 @@ def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
         yield usage.constants, False
 
 
-def _followed(value: Any, attributes: tuple[str, ...]) -> tuple[Any, bool]:
+def _followed(value: object, attributes: tuple[str, ...]) -> tuple[object, bool]:
     """Return an attribute of a value without running user code, and whether no attribute of an object was needed."""
     is_fixed = True
     for name in attributes:
@@ -335,7 +335,7 @@ def _followed(value: Any, attributes: tuple[str, ...]) -> tuple[Any, bool]:
     return value, is_fixed
 
 
-def _is_field(value: Any, name: str) -> bool:
+def _is_field(value: object, name: str) -> bool:
     """Return whether an attribute is a field of a message, or a plain field of a dataclass."""
     if isinstance(value, msgspec.Struct):
         return name in value.__struct_fields__ and getattr(type(value), name).__class__ is MemberDescriptorType

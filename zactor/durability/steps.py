@@ -85,7 +85,12 @@ class StepDue(Message[None], wire=f"{BUILT_IN}StepDue"):
 
 
 def begin_step(
-    actor: Actor, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
+    actor: Actor,
+    function: object,
+    values: tuple[object, ...],
+    named: dict[str, object],
+    then: Any,
+    options: StepOptions,
 ) -> str:
     """Store a step, and have its first attempt made after the commit. Return the idempotency key."""
     context = runtime_of(actor._cell).transaction()
@@ -316,7 +321,7 @@ def job_of(cell: Cell, owner: str, post: Callable[[Message[Any]], None], key: st
     return StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, timeout_ns, limit=limit)
 
 
-def _path_of(function: Any, name: str) -> str:
+def _path_of(function: object, name: str) -> str:
     path = f"{getattr(function, '__module__', '')}:{getattr(function, '__qualname__', '')}"
     if _function_at(path) != function:
         hint = "define it at the top of a file, and give it what it needs as arguments"
@@ -324,7 +329,7 @@ def _path_of(function: Any, name: str) -> str:
     return path
 
 
-def _function_at(path: str) -> Any:
+def _function_at(path: str) -> object:
     """Return the function of a step, or a function that raises LookupError if the code has lost it."""
     module, _, name = path.partition(":")
     try:
@@ -334,7 +339,7 @@ def _function_at(path: str) -> Any:
         return functools.partial(_gone, path) if new_path in (None, path) else _function_at(new_path)
 
 
-def _gone(path: str, /, *_values: Any, **_named: Any) -> None:
+def _gone(path: str, /, *_values: object, **_named: object) -> None:
     raise LookupError(_text_of_loss(path))
 
 
@@ -364,7 +369,7 @@ def _message_of(actor: Actor, then: Any) -> tuple[Any, dict[str, Any]]:
     return kind, fields
 
 
-def _filled(kind: Any, fields: dict[str, Any], name: str, value: Any) -> Any:
+def _filled(kind: type, fields: dict[str, object], name: str, value: object) -> Any:
     """Return the message with a result or an error. The other of the two has its default, or None, or ""."""
     declared = {each.name: each for each in msgspec.structs.fields(kind)}
     fields = {each: item for each, item in (fields | {name: value}).items() if each in declared}

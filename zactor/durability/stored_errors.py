@@ -173,7 +173,7 @@ class _ErrorWriter:
                 attributes[_LIBRARY] = dumps(parts)
         return attributes
 
-    def _part(self, value: Any) -> bytes:
+    def _part(self, value: object) -> bytes:
         """Encode an argument or an attribute. Return b"" for a value that cannot be stored."""
         try:
             return dumps(_with_cut_texts(value, self._room.text_length), self._inner)
@@ -218,7 +218,7 @@ def _leaves_of(group: BaseExceptionGroup[Any]) -> Iterator[BaseException]:
             yield each
 
 
-def _with_cut_texts(value: Any, length: int) -> Any:
+def _with_cut_texts(value: Any, length: int) -> object:
     kind = value.__class__
     if kind is str:
         return _cut(readable(value), length)
@@ -304,7 +304,7 @@ def _has_text(error: BaseException, text: str) -> bool:
     return own[:TEXT_LENGTH_MAX] == text or (text.endswith(CUT) and own[:50] == text[:50])
 
 
-def _made(kind: Any, values: tuple[Any, ...], attributes: dict[str, Any]) -> BaseException:
+def _made(kind: Any, values: tuple[Any, ...], attributes: dict[str, object]) -> BaseException:
     """Make an exception without the class's own `__init__`, whose parameters may differ from `args`."""
     base = next(each for each in kind.__mro__ if each.__module__ == "builtins" and issubclass(each, BaseException))
     try:

@@ -125,7 +125,7 @@ class Timers:
         self._declared: dict[int, _Declaration] | None = None  # while `on_start` runs
 
     # --- the context of the actor
-    def after(self, span_ns: int, message: Message[Any]) -> int:
+    def after(self, span_ns: int, message: Message[object]) -> int:
         """Set a timer that fires once, and return the timer's number."""
         timer = self._new(span_ns, message, ONCE)
         number = self._entries.next_number(TIMER)
@@ -138,7 +138,7 @@ class Timers:
         self.changes[number] = Timer(BY_PERMIT_NS, 0, self._entries.message(message))
         return number
 
-    def every(self, schedule: int | Cron, message: Message[Any]) -> int:
+    def every(self, schedule: int | Cron, message: Message[object]) -> int:
         """Set or declare a timer with an interval in nanoseconds, or with a `Cron`. Return the timer's number."""
         sort = PERIODIC if self._declared is None else DECLARED
         if isinstance(schedule, Cron):
@@ -172,7 +172,7 @@ class Timers:
         self.changes[number] = Timer(*entry)._replace(sort=CANCELLED) if sort_of(entry) == DECLARED else None
         return True
 
-    def _new(self, span_ns: int, message: Message[Any], sort: int) -> Timer:
+    def _new(self, span_ns: int, message: Message[object], sort: int) -> Timer:
         if type(message) not in self._cell.handlers:
             raise TypeError(f"{self._cell.kind.__name__} has no handler for {type(message).__name__}")
         span_ns = max(0, min(span_ns, SPAN_NS_MAX))
@@ -310,7 +310,7 @@ class Timers:
         wall_ns, _ = self._now()
         return new.timer._replace(due_ns=next_time_ns(new.timer.cron, min(wall_ns, old.timer.due_ns - 1)))
 
-    def _read(self, source: Entries, timer: Timer) -> Message[Any] | None:
+    def _read(self, source: Entries, timer: Timer) -> Message[object] | None:
         try:
             return read_message(self._cell, source.opaque(timer.kept))
         except Exception:  # the new code does not have this message
@@ -364,7 +364,7 @@ class Timers:
             self._entries.put(NUMBER + TIMER, last)
 
 
-def _predecessor(stored: dict[int, _Declaration], new: dict[int, _Declaration], message: Message[Any] | None) -> int:
+def _predecessor(stored: dict[int, _Declaration], new: dict[int, _Declaration], message: Message[object] | None) -> int:
     """Return the number of the stored timer that a new declaration changes, or 0.
 
     That is a timer with an equal message, or else the only timer with a message of that class.

@@ -71,7 +71,7 @@ class EntityEntries(Entries):
         self.before: dict[str, Any] = {}
         self.growth = 0
 
-    def put(self, key: str, value: Any) -> None:
+    def put(self, key: str, value: object) -> None:
         """Set an entry."""
         old = self.values.get(key)
         if key not in self.before:
@@ -119,7 +119,7 @@ class EntityTimers(Timers):
                 self._entries.drop(f"{TIMER}{number}")
         self.changes = {}
 
-    def _new(self, span_ns: int, message: Message[Any], sort: int) -> Timer:
+    def _new(self, span_ns: int, message: Message[object], sort: int) -> Timer:
         is_restarting = self._declared is not None and ATTRIBUTES in self._entries.values
         if is_restarting and sort == ONCE and type(message) in self._cell.handlers:
             return _DROPPED
@@ -180,18 +180,18 @@ class Entity(DurableContext):
         self._counters: list[str] = []
         self.entries = EntityEntries(self._decoded(found) if found else {})
 
-    def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, Any]:
+    def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, object]:
         (_, head), *others = found
         shared, attributes, counters = decode_any(head)
         self._shared = rows.SHARED + shared.hex()
         self._counters = list(counters)
-        values: dict[str, Any] = {**self.shard.shared.named(self._shared), "a": attributes, **counters}
+        values: dict[str, object] = {**self.shard.shared.named(self._shared), "a": attributes, **counters}
         for row, value in others:
             values[row[len(self._head) :].decode()] = _entry(decode_any(value))
         self.size = _size_of(tuple(values.values()))
         return values
 
-    def adopt(self, shared: str, values: dict[str, Any]) -> None:
+    def adopt(self, shared: str, values: dict[str, object]) -> None:
         """Give a new entity the entries that a recording has."""
         self._shared = shared
         self.entries = EntityEntries({name: _entry(value) for name, value in values.items()})
@@ -348,7 +348,7 @@ class Entity(DurableContext):
         self._finish()
 
     # --- transactions
-    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+    def handle(self, handler: Handler, message: Message[object], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
         tap = self._tap
         is_inner = self.asker is not None  # the message within the ask of a workflow is no input
@@ -379,7 +379,7 @@ class Entity(DurableContext):
         """Remove the entity at the end of this transaction, unless the handler fails."""
         self._is_erasing = True
 
-    def post(self, message: Message[Any]) -> None:
+    def post(self, message: Message[object]) -> None:
         """Give this entity a message soon, from any turn. The message is not stored, and ends with the shard's term."""
         self.shard.post(self.key, message)
 
@@ -421,11 +421,11 @@ class Entity(DurableContext):
     def _add_parked(self, kept: Kept, because: str) -> None:
         self.shard.shell.parked.add_in(self.slot, kept, self.name, self.name, because)
 
-    def unpark(self, kind: type[Message[Any]]) -> None:
+    def unpark(self, kind: type[Message[object]]) -> None:
         """Remove the parked messages of a class for this entity, when the handler has ended."""
         self.effect(self.shard.shell.parked.discard, self.name, kind.__name__)
 
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when the shard has committed this turn and all earlier turns."""
         self.shard.hold(function, *values)
 
@@ -632,7 +632,7 @@ def _begins_step(values: tuple[object, ...]) -> bool:
     return bool(values) and values[0].__class__ is StepJob
 
 
-def _entry(value: Any) -> Any:
+def _entry(value: object) -> object:
     """Turn the lists of a decoded entry back into tuples, so that an unchanged entry compares equal."""
     if value.__class__ is not list:
         return value

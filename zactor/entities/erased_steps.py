@@ -53,7 +53,7 @@ class ErasedSteps:
         for name, _ in self._shard.entries.of(rows.ERASED_STEP):
             self._look(rows.ERASED_STEP + name)
 
-    def add(self, key: str, step_key: str, row: dict[str, Any]) -> None:
+    def add(self, key: str, step_key: str, row: dict[str, object]) -> None:
         """Take over a step that has not begun, and make the first attempt when this turn is committed."""
         name = f"{rows.ERASED_STEP}{slot_of(key):02}{step_key}"
         due = StepDue(step=name_in(row), key=step_key, row=dumps(row | {ERASED: True}))
@@ -127,7 +127,7 @@ class ErasedSteps:
             job.is_alone = True
             self._shard.shell.step_runner().add(job)
 
-    def _ended(self, name: str, message: Message[Any]) -> None:
+    def _ended(self, name: str, message: Message[object]) -> None:
         entry = self._get(name)
         self._shard.shell.step_runner().forget(name[_STEP_KEY], entry.attempt)
         if isinstance(message, StepsInterrupted):

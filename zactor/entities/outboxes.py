@@ -9,7 +9,7 @@ A *channel* has the messages from one slot to one durable node, or to one slot o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.durability.delivery import KnownReceivers
 from zactor.durability.entries import Kept
@@ -52,7 +52,7 @@ class EntityOutboxes:
             self._runtime.tap.add("full", target, "", count)
         return is_full
 
-    def add(self, address: str, kept: Kept, message: Message[Any], /) -> None:
+    def add(self, address: str, kept: Kept, message: Message[object], /) -> None:
         """Take a message from a handler that has ended."""
         entity = self._runtime.current
         assert entity is not None, "it has told this"

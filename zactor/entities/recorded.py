@@ -72,7 +72,7 @@ class EntityTap:
         """Note that an entity is about to be used. Return whether this tap wants the entity's inputs and deeds."""
         raise NotImplementedError
 
-    def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool, /) -> None:
+    def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool, /) -> None:
         """Note that a handler is about to run; without a message, `on_turn_end`."""
         raise NotImplementedError
 
@@ -80,7 +80,7 @@ class EntityTap:
         """Note that the handler or the start has ended."""
         raise NotImplementedError
 
-    def add(self, sort: str, to: str = "", kind: str = "", body: Any = None) -> None:
+    def add(self, sort: str, to: str = "", kind: str = "", body: object = None) -> None:
         """Add a deed. A large body becomes a digest, so that one handler cannot fill the recording."""
         if self.deeds is not None:
             size = len(body) if body.__class__ is bytes else 0
@@ -135,7 +135,7 @@ class EntityTap:
             else:
                 self.add("timer", f"{timer.span_ns / 1e9:.9g} s", *timer.kept)
 
-    def saving(self, entity: Entity, changes: dict[str, Any]) -> None:
+    def saving(self, entity: Entity, changes: dict[str, object]) -> None:
         """Add the changes of attributes and tables. The numbers of rows depend on when the object was made."""
         if state := [value for name, value in changes.items() if name[0] in _STATE]:
             self.add_state(entity, state)
@@ -212,7 +212,7 @@ class EntityRecorder(EntityTap):
         about = self._runtime.name, kernel.hlc, kernel.now_ns, rng, how, shared
         self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)
 
-    def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool) -> None:
+    def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool) -> None:
         """Write an input."""
         kernel = self._kernel
         mail = kernel.current

@@ -64,7 +64,7 @@ class _ReplayShard(Shard):
     def put(self, row: bytes, value: bytes | None) -> None:
         """Forget a row."""
 
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Forget an effect."""
 
 
@@ -228,7 +228,7 @@ class EntityReplay(EntityTap):
         self._mail = Mail(message, each.id, each.cause, each.root, each.stamp, each.sender, ask)
         kernel.run_for(self._mail, self._handle, message, each, is_asked)
 
-    def _handle(self, message: Message[Any], each: EntityInput, is_asked: bool) -> None:
+    def _handle(self, message: Message[object], each: EntityInput, is_asked: bool) -> None:
         entity = self._entity
         if entity.actor is None:
             raise Differs("its object", "it is there for this message", "it was erased, or nothing was stored")
@@ -240,7 +240,7 @@ class EntityReplay(EntityTap):
         handler = entity.cell.kind._durability.handlers[message.__class__]
         entity.handle(handler, message, is_asked=is_asked)
 
-    def _message(self, each: EntityInput) -> Message[Any]:
+    def _message(self, each: EntityInput) -> Message[object]:
         what = f"{each.wire} {format_id(each.id)}"
         if isinstance(each.body, LostValue):
             raise _NotKept(f"the recording does not have {what}: {each.body.because}")
@@ -256,7 +256,7 @@ class EntityReplay(EntityTap):
             raise Differs("an input", what, f"it cannot be decoded: {problem}") from None
         return message
 
-    def _look_at(self, message: Message[Any], each: EntityInput) -> None:
+    def _look_at(self, message: Message[object], each: EntityInput) -> None:
         """Stop at the wanted message. The user may name the id of the call, or of the router's attempt."""
         is_wanted = self._stop_at in (each.id, each.ask and each.cause) if self._stop_at else self._debugger is not None
         if is_wanted and not self.has_stopped:
@@ -270,7 +270,7 @@ class EntityReplay(EntityTap):
             else:
                 break_at(self._debugger, function)
 
-    def _function_of(self, message: Any) -> Any:
+    def _function_of(self, message: Message[object]) -> object:
         """Return the code of the user that a message leads to."""
         kind = self._entity.cell.kind
         wire = message.message.wire if message.__class__ is DurableAsk else message.wire
@@ -353,7 +353,7 @@ class EntityReplay(EntityTap):
             return bool(old.body == new.body)
         return blanked(new.body) == old.body or same_value(new.body, old.body, self._type_of(new))
 
-    def _type_of(self, deed: Deed) -> Any:
+    def _type_of(self, deed: Deed) -> object:
         if deed.sort != "answer":
             return kind_of(_opaque(deed)) or Any
         message: Any = self._kernel.current.message
@@ -413,7 +413,7 @@ class _ReplayOutboxes:
         pass
 
 
-def _rows(value: Any) -> Any:
+def _rows(value: object) -> object:
     """Return the rows of a table, and any other value unchanged."""
     return dict(value) if value.__class__ is Table else value
 

@@ -8,7 +8,7 @@ comes a second time, the rewritten entities are passed over.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.actor import Handler
 from zactor.durability.entries import Entries
@@ -129,7 +129,7 @@ class PageRewriter:
         return error
 
 
-def _open_and_handle(entity: Entity, handler: Handler, message: Message[Any]) -> Failure | None:
+def _open_and_handle(entity: Entity, handler: Handler, message: Message[object]) -> Failure | None:
     error = entity.open()
     if error is None:
         _, _, error = entity.handle(handler, message)

@@ -130,13 +130,13 @@ def parse_outgoing(row: bytes) -> tuple[int, str, int]:
     return row[_SLOT_BYTE], row[2:-9].decode(), int.from_bytes(row[-8:])
 
 
-def shared_entries(values: Mapping[str, Any]) -> tuple[str, bytes]:
+def shared_entries(values: Mapping[str, object]) -> tuple[str, bytes]:
     """Return the name and the encoded content of the entries that an entity shares with others."""
     content = encode({name: values[name] for name in sorted(values) if name[0] in IS_SHARED})
     return SHARED + hashlib.blake2b(content, digest_size=8).hexdigest(), content
 
 
-def encode_head(shared: str, values: Mapping[str, Any], counters: list[str]) -> bytes:
+def encode_head(shared: str, values: Mapping[str, object], counters: list[str]) -> bytes:
     """Return the value of an entity's first row."""
     numbers = {name: values[name] for name in counters} if counters else {}
     return encode((bytes.fromhex(shared[1:]), values[ATTRIBUTES], numbers))
@@ -185,7 +185,7 @@ def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
     return rows | {OWN + name.encode(): encode(value) for name, value in own.items()}
 
 
-def _own_entries(name: str, value: Any, values: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def _own_entries(name: str, value: Any, values: Mapping[str, object]) -> Iterator[tuple[str, object]]:
     if name[0] in CLASS + LAYOUT + RNG + PUBLISHED:
         yield name, value
     elif name[0] == RECEIVED:

@@ -87,7 +87,7 @@ def prepare(cell: Cell) -> None:
         raise UserError(f"the name of a keyed node has at most {NODE_LENGTH_MAX} characters; {node} has {len(node)}")
     cell.sharding = cell.sharding or Sharding()
     passed = [each.message for each in placement_kind()._handlers.values() if each.message.wire.startswith("zactor.")]
-    own: dict[Any, Callable[..., Any]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
+    own: dict[Any, Callable[..., object]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
     own[ListPublished] = _list_published
     own[GetStepsState] = lambda actor, _message: steps_of(actor._cell).state()
     own |= dict.fromkeys(SERVED, _serve) | {kind: _pass_on for kind in passed if kind.__module__ != Actor.__module__}
@@ -122,11 +122,11 @@ def _share_strikes(actor: Actor, message: ShareStrikes) -> tuple[Suspect, ...]:
     return runtime_in(actor._cell).strikes.share(sender_name(actor._cell.kernel.current) or "", message)
 
 
-def _serve(actor: Actor, message: Message[Any]) -> Later[Any]:
+def _serve(actor: Actor, message: Message[object]) -> Later[Any]:
     return runtime_in(actor._cell).receive(None, message)
 
 
-def _pass_on(actor: Actor, message: Message[Any]) -> Later[Any]:
+def _pass_on(actor: Actor, message: Message[object]) -> Later[Any]:
     cell = actor._cell
     ask = actor._cell.kernel.current.ask
     asked = cell.kernel.ask(cell, Ref(f"{cell.name}/{PLACEMENT_NAME}"), message, PASS_ON_NS)
@@ -268,7 +268,7 @@ class EntityRuntime:
         return {number: (shard.active, shard.stored.total) for number, shard in self.shards.items()}
 
     # --- messages
-    def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
+    def receive(self, handler: Handler | None, message: Message[object]) -> Later[Any]:
         """Give a message to the shard of the addressed key. The shard answers after the commit, so return `HELD`."""
         mail = self._kernel.current
         if handler is not None and took_usual_call(self, handler, mail):
@@ -332,14 +332,14 @@ class EntityRuntime:
         """Return the shard of a key."""
         return shard_of(slot_of(key), self.sharding.shards)
 
-    def feed(self, entity: Entity, message: Message[Any], root: int, cause: int = 0) -> Mail:
+    def feed(self, entity: Entity, message: Message[object], root: int, cause: int = 0) -> Mail:
         """Make and count the mail for a timer's message or a posted message, which come from no mailbox."""
         kernel = self._kernel
         number = kernel.ledger.count_fed(self.cell)
         self.fed = number
         return Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
 
-    def timer_message(self, _message: Message[Any], /) -> None:
+    def timer_message(self, _message: Message[object], /) -> None:
         """Return None: the timers of entities are rows, so no kernel timer of this cell has a user's message."""
 
     def sender(self, name: str) -> Cell:
@@ -442,7 +442,7 @@ class EntityRuntime:
     def _loaded(self) -> list[Shard]:
         return [shard for shard in self.shards.values() if shard.is_loaded]
 
-    def _of_placement(self, read: Callable[[Cell], Any], default: Any) -> Any:
+    def _of_placement(self, read: Callable[[Cell], object], default: object) -> Any:
         cell = (self.cell.children or {}).get(PLACEMENT_NAME)
         return default if cell is None else read(cell)
 
@@ -467,7 +467,7 @@ class EntityRuntime:
                 found["cannot_start"] = self.cell.last_error or ""
         return found | limit_warnings(self.cell)
 
-    def about(self) -> dict[str, Any]:
+    def about(self) -> dict[str, object]:
         """Return the counts and troubles of the shards, for `zactor ps`."""
         shards = self._loaded()
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]

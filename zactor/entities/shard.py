@@ -205,7 +205,7 @@ class Shard:
         else:
             self.shell.answer(request.mail.ask, None, OutOfOrder(f"{self.cell.name} is busy", "busy"))
 
-    def post(self, key: str, message: Message[Any]) -> None:
+    def post(self, key: str, message: Message[object]) -> None:
         """Give an entity a message that is not stored."""
         if self.is_running:
             current = self._kernel.current
@@ -412,7 +412,7 @@ class Shard:
         self._changes[row] = value
         self._size += len(row) if value is None else len(value)
 
-    def hold(self, function: Callable[..., None], *values: Any) -> None:
+    def hold(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when all that has happened until the end of this turn is committed."""
         self.commits.held.append((self._kernel.current, function, values))
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Awaitable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -95,7 +94,7 @@ class Strikes:
         runtime = self._runtime
         return [name for name in runtime.instances() if name != runtime.name] if runtime.sharding.copies > 1 else []
 
-    def _ask(self, name: str, timeout_ns: int) -> Awaitable[tuple[Suspect, ...]]:
+    def _ask(self, name: str, timeout_ns: int) -> Wait:
         return self._kernel.ask(self._runtime.cell, Ref(name), ShareStrikes(strikes=self._own()), timeout_ns)
 
     def _learn(self, name: str, strikes: tuple[Suspect, ...]) -> None:
@@ -122,7 +121,7 @@ class Strikes:
         return bool(self._doubts[suspect])
 
     def _inquire(self, name: str, suspect: Suspect, until_ns: int, _pause: Wait | None) -> None:
-        asked: Any = self._kernel.run_for(NOTHING, self._ask, name, max(1, until_ns - self._kernel.now_ns))
+        asked = self._kernel.run_for(NOTHING, self._ask, name, max(1, until_ns - self._kernel.now_ns))
         asked.notify = partial(self._heard, name, suspect, until_ns)
 
     def _heard(self, name: str, suspect: Suspect, until_ns: int, asked: Wait) -> None:

@@ -162,7 +162,7 @@ class EntityWhatIf(EntityReplay):
         handling = f"{_short_name(wire_of(each))} {format_id(each.id)}" if each.wire else ""
         self.effects.append(WhatIfEffect(handling, does, recorded))
 
-    def _logged(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
+    def _logged(self, level: str, node: str, event: str, fields: dict[str, object]) -> None:
         super()._logged(level, node, event, fields)
         if self.changed and level != "debug" and not self._is_opening:
             self._note(log_text(event, {name: value for name, value in fields.items() if name != "key"}))

@@ -31,15 +31,15 @@ class Caller:
         """Return a ref to an actor anywhere."""
         return self._kernel.ref(name)
 
-    def send(self, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
+    def send(self, target: Ref[Any], message: Message[object], timeout_ns: int) -> Wait:
         """Send a message. The `Wait` ends when the target has capacity."""
         return self._kernel.send(self._cell, target, message, timeout_ns)
 
-    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int) -> Wait:
+    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[object]] | None], timeout_ns: int) -> Wait:
         """Ask in the next pass. `make` then returns the target and the message."""
         return self._kernel.ask_soon(self._cell, make, timeout_ns)
 
-    def ask_again(self, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
+    def ask_again(self, target: Ref[Any], message: Message[object], timeout_ns: int) -> Wait:
         """Ask, and repeat the ask while the target restarts or moves."""
         return self._kernel.ask_again(self._cell, None, target, message, timeout_ns)
 

@@ -83,7 +83,7 @@ NOTHING = Mail(None, 0, 0, 0, 0, None)
 ON_STOP = Mail(None, 0, 0, 0, 0, None)
 """The current mail during an async `on_stop`."""
 
-Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
+Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[object, ...]]
 """A call that was put off: the mail that caused the call, the function, and the arguments."""
 
 FAILURES = (Exception, SystemExit, CancelledError, BaseExceptionGroup)
@@ -117,7 +117,7 @@ class Wait(msgspec.Struct, eq=False):
     target: Ref[Any] | None = None  # the actor that was asked; None unless this is an ask
     parent: Wait | RemoteAsk | None = None  # the ask that the asker was handling
     depth: int = 1  # the number of asks that wait for each other, this one included
-    message: Message[Any] | None = None
+    message: Message[object] | None = None
     flags: int = 0
     operation: Operation | RoutedMessage | None = None  # the world's operation, or the call that a router attempts
     task: Task | None = None  # the handler that waits
@@ -174,7 +174,7 @@ class RemoteAsk(msgspec.Struct, eq=False, gc=False):
     deadline_ns: int
     chain: Chain
     wants_load: bool = False
-    message: type[Message[Any]] | None = None  # the class, which says how the answer is encoded
+    message: type[Message[object]] | None = None  # the class, which says how the answer is encoded
     flags: int = 0
 
     @property
@@ -243,7 +243,7 @@ class Task(msgspec.Struct, eq=False):
     """A suspended handler: an async handler from the first `await` that has to wait, until the end."""
 
     cell: Cell
-    coroutine: Coroutine[Any, Any, Any]
+    coroutine: Coroutine[Any, None, object]
     mail: Mail
     busy: bool  # the actor takes no other message meanwhile; False for an interleaved handler
     wait: Wait  # the result that the handler awaits, or awaited last

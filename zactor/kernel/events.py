@@ -41,7 +41,9 @@ class LogOutlet(Protocol):
     def beside(self, cell: Cell) -> Callable[[str, str, dict[str, Any]], None] | None:
         """Return a function that writes an event, if the caller is a thread or a library. None within a handler."""
 
-    def processed(self, level: str, node: str, event: str, fields: dict[str, Any]) -> tuple[str, dict[str, Any]] | None:
+    def processed(
+        self, level: str, node: str, event: str, fields: dict[str, object]
+    ) -> tuple[str, dict[str, Any]] | None:
         """Return name and fields of an event after the processors, or None if one of them drops it."""
 
 
@@ -99,7 +101,7 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         write(level, event, fields)
 
 
-def stamps(hlc: int, mail: Mail) -> dict[str, Any]:
+def stamps(hlc: int, mail: Mail) -> dict[str, object]:
     """Return the `STAMPS` of an event. Without a message, as in `on_start`, there is only the time."""
     number = mail.id
     cause = mail.cause

@@ -10,7 +10,6 @@ import itertools
 import math
 import re
 from collections.abc import Sequence
-from typing import Any
 
 NAMES_MAX = 100
 """Most counters of a node, and most histograms. Each is a series in Prometheus, and a line in `top`."""
@@ -61,7 +60,7 @@ class Measures:
             self._counts[BEYOND] = self._counts.get(BEYOND, 0.0) + 1
         return count < NAMES_MAX
 
-    def about(self) -> dict[str, Any]:
+    def about(self) -> dict[str, object]:
         """Return all counters and histograms as plain values."""
         observed = {name: {"sum": self._sums[name], "buckets": list(each)} for name, each in self._buckets.items()}
         return {"counts": dict(self._counts), "observed": observed}

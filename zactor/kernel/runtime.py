@@ -55,11 +55,11 @@ class DurableRuntime(Protocol):
     def stop(self, because: str) -> None:
         """End all that waits for a commit. This takes the place of `on_stop`."""
 
-    def relink(self, role: str, value: Any) -> None:
+    def relink(self, role: str, value: object) -> None:
         """Give the new targets of a link with `follow=True` to all objects of the node."""
 
     # --- turns
-    def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
+    def receive(self, handler: Handler | None, message: Message[object]) -> Later[Any]:
         """Take the current mail, and answer after the commit. `handler` is None for the message of a tool."""
 
     def end_turn(self) -> None:
@@ -93,13 +93,13 @@ class DurableRuntime(Protocol):
     def warnings(self) -> Mapping[str, str]:
         """Return the early warnings of shell and store."""
 
-    def about(self) -> dict[str, Any]:
+    def about(self) -> dict[str, object]:
         """Return the number of parked messages, and what holds the node up."""
 
-    def checkpoint(self) -> Any:
+    def checkpoint(self) -> object:
         """Return all that a replay needs to begin here. Raises ValueError."""
 
-    def timer_message(self, message: Message[Any], /) -> Opaque | None:
+    def timer_message(self, message: Message[object], /) -> Opaque | None:
         """Return the message of the user for which a timer of the kernel comes, if it is such a timer."""
 
 

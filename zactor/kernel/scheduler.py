@@ -247,7 +247,7 @@ class Kernel:
         """Return a ref to an actor anywhere."""
         return Ref(name, self.cells.get(name), drop=drop)
 
-    def direct(self, cell: Cell, command: Command, argument: Any) -> None:
+    def direct(self, cell: Cell, command: Command, argument: object) -> None:
         """Give an actor a command, which comes before all other inputs of the next turn."""
         if cell.commands is None:
             cell.commands = deque()
@@ -282,7 +282,7 @@ class Kernel:
     log = events.log
 
     # --- the current mail, which only the kernel assigns
-    def run_for(self, mail: Mail, function: Callable[..., Result], *values: Any) -> Result:
+    def run_for(self, mail: Mail, function: Callable[..., Result], *values: object) -> Result:
         """Call a function on behalf of `mail`, which becomes the cause of the function's messages and log events."""
         before = self.current
         self.current = mail
@@ -320,7 +320,7 @@ class Kernel:
         self.sequence = number
         return number
 
-    def tell(self, sender: Cell, target: Ref[Any], message: Message[Any]) -> None:
+    def tell(self, sender: Cell, target: Ref[Any], message: Message[object]) -> None:
         """Send a message with all checks. `Actor.tell` comes here when the fast path is closed."""
         number = self.next_id()
         current = self.current
@@ -333,7 +333,7 @@ class Kernel:
             if not target.drop:
                 raise Overloaded(problem)
 
-    def send(self, sender: Cell, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
+    def send(self, sender: Cell, target: Ref[Any], message: Message[object], timeout_ns: int) -> Wait:
         """Send a message, or queue the sender at a full target. The `Wait` ends when the target takes the message."""
         number = self.next_id()
         current = self.current
@@ -663,7 +663,7 @@ class Kernel:
         if mail.ask is not None:
             self.fail_ask(mail.ask, error or ActorStopped(f"{target}: {reason}"))
 
-    def output(self, cell: Cell, kind: str, values: Any) -> None:
+    def output(self, cell: Cell, kind: str, values: object) -> None:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
         assert self.tap is not None
         self.tap.output(cell, kind, digest_of(values))
@@ -681,6 +681,6 @@ class Kernel:
             "shipped": self.shipped,
         }
 
-    def inspect(self, rights: Rights | None = None) -> dict[str, Any]:
+    def inspect(self, rights: Rights | None = None) -> dict[str, object]:
         """Return the state of this process, for `ps`: counts, other processes, actors; or what a client may see."""
         return inspect(self) if rights is None else inspect_for(self, rights)

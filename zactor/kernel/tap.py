@@ -40,7 +40,7 @@ class Tap(Protocol):
     def settled(self, cell: Cell, count: int) -> int:
         """Note that the actor will be fed `count` results from `Cell.inputs`. Return `count`."""
 
-    def input(self, cell: Cell, kind: str, *values: Any) -> None:
+    def input(self, cell: Cell, kind: str, *values: object) -> None:
         """Note another input: boot, start, timer, cancel, queued, deferred, child or stop.
 
         Five more kinds are immediate results of the actor's calls: full, unsent, timer_cancelled, spawned and chance.
@@ -74,7 +74,7 @@ class Tap(Protocol):
         """Note the end of a pass."""
 
 
-def digest_of(values: Any) -> int:
+def digest_of(values: object) -> int:
     """Return the CRC32C of an output's encoded form, as a tap sees it."""
     try:
         return crc32c.crc32c(blanked(encode(values)))

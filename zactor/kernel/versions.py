@@ -55,7 +55,7 @@ def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
     return {message.wire: layout_of(message) for message in messages if message is not Opaque}
 
 
-def read_message(cell: Cell, message: Opaque) -> Message[Any]:
+def read_message(cell: Cell, message: Opaque) -> Message[object]:
     """Decode an `Opaque` for an actor's handler. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     layout = message.layout
     kind = message.name if layout is None else message.name + layout.mark
@@ -68,14 +68,14 @@ def read_message(cell: Cell, message: Opaque) -> Message[Any]:
     return unsplit(value, blobs) if blobs or handler.is_bulk else value  # type: ignore[no-any-return]
 
 
-def other_sort(kind: type[Message[Any]]) -> str:
+def other_sort(kind: type[Message[object]]) -> str:
     """Return the error text for a sender that expects a stream from a plain message, or the reverse."""
     if kind._is_stream:
         return f"{kind.wire} is a Stream here, and its sender wants one answer: read it with stream(...)"
     return f"{kind.wire} has one answer here, and its sender wants a stream: use ask(...)"
 
 
-def read_body(kind: type[Message[Any]], message: Opaque) -> Any:
+def read_body(kind: type[Message[object]], message: Opaque) -> Any:
     """Decode an `Opaque` without bulk, which any version of a class has written. Raises as `read_message` does."""
     if message.layout is None or message.layout.mark == layout_of(kind).mark:
         return read(decoder(kind), kind, message.body)
@@ -95,7 +95,7 @@ def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
     return msgspec.structs.replace(own, decode=decode, places=how.blobs)
 
 
-def _refuse(because: str, _body: Any) -> Any:
+def _refuse(because: str, _body: object) -> object:
     raise LayoutMismatch(because)
 
 
@@ -117,7 +117,7 @@ def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
 
 
 @functools.lru_cache(maxsize=4096)
-def decoder_of_several(kind: type[Message[Any]]) -> Callable[[msgspec.Raw], list[Any]]:
+def decoder_of_several(kind: type[Message[object]]) -> Callable[[msgspec.Raw], list[Any]]:
     """Return a decoder of several messages of one kind."""
     return decoder(Several[kind])  # type: ignore[valid-type]
 
@@ -128,7 +128,7 @@ def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[
 
 
 def read_answer(
-    kind: type[Message[Any]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Layout | None
+    kind: type[Message[object]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Layout | None
 ) -> Any:
     """Decode the answer to a message of that kind. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     own = answer_layout(kind) if mark else None

@@ -96,7 +96,7 @@ class LiveWorld:
         self.raw_ns = raw_ns
         self.ahead_ns = 0  # the error of this machine's wall clock, by a fault
         self.hooks = OwnerHooks(shared_threads=SHARED_THREADS, abandoned=self._calls.abandoned)
-        self.kernel = Kernel(
+        self.kernel: Kernel = Kernel(
             self,
             process=process,
             number=number,
@@ -110,7 +110,7 @@ class LiveWorld:
         self._calls.on_thread_freed = self.kernel.waits.on_thread_freed
         self.boot = 0 if state is None else _boot()
         self.disk = None if state is None else LiveDisk(state, self._disk_done, prepare, image_lost)
-        self.sockets = Sockets(
+        self.sockets: Sockets = Sockets(
             process,
             incarnation,
             self.kernel.receive,

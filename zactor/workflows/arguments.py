@@ -29,7 +29,7 @@ from types import (
     MethodType,
     ModuleType,
 )
-from typing import Any, NamedTuple, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
 
 from zactor.actor import Actor, describe
 from zactor.durability.step_functions import LAMBDA
@@ -40,6 +40,9 @@ from zactor.values.codec import PLAIN
 from zactor.values.comparing import is_handle
 from zactor.values.copying import copied, copied_with
 from zactor.workflows.user_code import frames_of_run, is_of_user, names_used_by
+
+if TYPE_CHECKING:
+    from zactor.workflows.workflow import Workflow
 
 _OF_RESOURCES = frozenset(
     [
@@ -108,12 +111,12 @@ class StepCall:
     )
 
     def __init__(
-        self, workflow: Any, function: Any, values: tuple[Any, ...], named: dict[str, Any], options: StepOptions
+        self, workflow: Workflow, function: Any, values: tuple[Any, ...], named: dict[str, Any], options: StepOptions
     ) -> None:
         self.options = options
         self.limit: StepLimit | None = None
         self.streams: list[StreamArgument] | tuple[()] = ()
-        self._outside: dict[int, Any] | None = None  # None: the call has only containers and objects with fields
+        self._outside: dict[int, object] | None = None  # None: the call has only containers and objects with fields
         self._is_fixed = False  # nothing in it can change
         self._function = function
         self._values = values
@@ -138,7 +141,7 @@ class StepCall:
         self._cell_names = copier.copied_cells
         self.streams = copier.streams
 
-    def for_attempt(self, workflow: Any) -> _Call:
+    def for_attempt(self, workflow: Workflow) -> _Call:
         """Return the function and the arguments for one attempt."""
         if self._is_fixed:
             return self._function, self._values, self._named
@@ -176,7 +179,7 @@ class _OtherObject(Exception):
     """The quick copy has met an object about which a `_Copier` has to decide."""
 
 
-def _give_up(_value: Any) -> NoReturn:
+def _give_up(_value: object) -> NoReturn:
     raise _OtherObject
 
 
@@ -200,14 +203,14 @@ def _with_fixed_variables(function: FunctionType) -> FunctionType | None:
     return made
 
 
-def _may_change(value: Any) -> bool:
+def _may_change(value: object) -> bool:
     try:
         return value.__class__ not in PLAIN and copied_with(value, _give_up) is not value
     except _OtherObject:
         return True
 
 
-def _position_of(stream: Any) -> int | None:
+def _position_of(stream: object) -> int | None:
     if isinstance(stream, GeneratorType):
         return 0 if inspect.getgeneratorstate(stream) == inspect.GEN_CREATED else None
     if isinstance(stream, io.IOBase):
@@ -220,20 +223,20 @@ class _Copier:
     """Copies one call. The first copier has the `workflow`, and finds the objects from outside of the run."""
 
     def __init__(
-        self, module: str, workflow: Any, passed_on: dict[int, Any] | None = None, cells: set[str] | None = None
+        self, module: str, workflow: Any, passed_on: dict[int, object] | None = None, cells: set[str] | None = None
     ) -> None:
         self._module = module
         self._workflow = workflow
         self.passed_on = {} if passed_on is None else passed_on  # by their ids
         self.copied_cells = set() if cells is None else cells
         self.streams: list[StreamArgument] = []
-        self._copies: dict[int, Any] = {}
+        self._copies: dict[int, object] = {}
         self._depth = 0
         self._unfilled: list[tuple[Any, Any]] = []
         self._name: int | str = ""  # of the argument that is being copied
         self._function: Any = None  # of the call
 
-    def copy_call(self, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> _Call:
+    def copy_call(self, function: Any, values: tuple[object, ...], named: dict[str, object]) -> _Call:
         self._name = "self"
         self._function = function
         function = self._copy_other(function) if function.__class__ is FunctionType else self._copy(function)
@@ -248,10 +251,10 @@ class _Copier:
             self._fill(*self._unfilled.pop())
         return function, tuple(own_values), own_named
 
-    def _copy(self, value: Any) -> Any:
+    def _copy(self, value: object) -> Any:
         return value if value.__class__ in PLAIN else copied_with(value, self._copy_other)
 
-    def _copy_other(self, value: Any) -> Any:
+    def _copy_other(self, value: object) -> object:
         """Copy an object that is no container and has no fields."""
         if id(value) in self.passed_on or isinstance(value, (type, ModuleType, BuiltinFunctionType)):
             return value
@@ -262,7 +265,7 @@ class _Copier:
             self._copies[id(value)] = made
         return self._copies[id(value)]
 
-    def _new_copy(self, value: Any) -> Any:
+    def _new_copy(self, value: Any) -> object:
         kind = type(value)
         if kind is FunctionType:
             return self._copy_function(value)
@@ -327,7 +330,7 @@ class _Copier:
         with_attributes(made, self._copy(attributes_in(value)))
         self._depth -= 1
 
-    def _copy_iterator(self, value: Any) -> Any:
+    def _copy_iterator(self, value: object) -> object:
         is_outside = self._is_outside(value)
         if isinstance(value, io.IOBase):
             if not value.closed and not value.readable():  # such as a log
@@ -424,14 +427,14 @@ def _has_own_defaults(function: FunctionType) -> bool:
     return bool(function.__defaults__ or function.__kwdefaults__) and "<" in function.__code__.co_qualname
 
 
-def _parts_of(holder: Any, names: set[str]) -> list[Any]:
+def _parts_of(holder: object, names: set[str]) -> list[Any]:
     if isinstance(holder, dict | list | tuple):
         return [] if len(holder) > ITEMS_MAX else list(holder.values() if isinstance(holder, dict) else holder)
     attributes = getattr(holder, "__dict__", {})
     return [attributes[name] for name in names if name in attributes]
 
 
-def _is_resource(value: Any) -> bool:
+def _is_resource(value: object) -> bool:
     """Return whether an object can be closed, or is or holds something of the operating system."""
     if any(hasattr(type(value), name) for name in _CLOSING):
         return True
@@ -439,7 +442,7 @@ def _is_resource(value: Any) -> bool:
     return any(type(each).__module__.partition(".")[0].lstrip("_") in _OF_RESOURCES for each in parts)
 
 
-def _copy_of_memory(view: Any) -> Any:
+def _copy_of_memory(view: Any) -> object:
     if view.obj.__class__ is bytes or not view.nbytes:
         return view
     return memoryview(bytearray(view)).cast(view.format, view.shape)

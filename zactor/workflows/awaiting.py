@@ -58,7 +58,7 @@ class Promise(DirectWait):
             raise self.error
         return self.value
 
-    def settle(self, value: Any, error: BaseException | None) -> None:
+    def settle(self, value: object, error: BaseException | None) -> None:
         """Set the result, and wake all waiters."""
         self.is_done = True
         self.value = value
@@ -114,7 +114,7 @@ class Branch(Promise):
 
     __slots__ = ("task",)
 
-    def __init__(self, execution: Execution, coroutine: Coroutine[Any, Any, Any]) -> None:
+    def __init__(self, execution: Execution, coroutine: Coroutine[object, None, object]) -> None:
         Promise.__init__(self, execution)
         self.task = LoopTask(execution.loop, coroutine)
         self.task.on_end = self.settle
@@ -205,7 +205,7 @@ class Race(Promise):
         self.parts = []
 
 
-async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], return_exceptions: bool) -> list[Any]:
+async def gather(execution: Execution, awaitables: tuple[Awaitable[object], ...], return_exceptions: bool) -> list[Any]:
     """Wait for all awaitables. Unlike in asyncio, the first error cancels the other awaitables before being raised."""
     parts = _promises(execution, "gather", awaitables)
     if parts:
@@ -218,7 +218,7 @@ async def gather(execution: Execution, awaitables: tuple[Awaitable[Any], ...], r
     return [part.value if part.error is None else part.error for part in parts]
 
 
-async def first(execution: Execution, awaitables: tuple[Awaitable[Any], ...]) -> tuple[int, Any]:
+async def first(execution: Execution, awaitables: tuple[Awaitable[object], ...]) -> tuple[int, Any]:
     """Wait for one awaitable. The others are cancelled, and `first` returns after all compensations."""
     if not awaitables:
         raise TypeError("self.first takes at least one awaitable; with none it would wait for ever")
@@ -275,7 +275,7 @@ async def _joined(execution: Execution, parts: list[Promise], count: int, *, end
     return last
 
 
-def _promises(execution: Execution, method: str, awaitables: tuple[Awaitable[Any], ...]) -> list[Promise]:
+def _promises(execution: Execution, method: str, awaitables: tuple[Awaitable[object], ...]) -> list[Promise]:
     if execution.is_closed:
         for each in awaitables:
             getattr(each, "close", bool)()

@@ -51,7 +51,7 @@ AskPath: TypeAlias = tuple[tuple[str, str], ...]
 """A chain of asks between waiting runs. An entry has the asker's address, and the ask's idempotency key."""
 
 
-def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
+def result_of(run: RunState, asked: type[Message[object]] = GetResult) -> object:
     """Answer `GetResult`, or the first message. Raises `NotYet` for an asker that is to wait."""
     run.check_started()
     header = run.header
@@ -101,7 +101,7 @@ def answer_askers(run: RunState) -> None:
     run.set_alarm(run.now_ns if askers else max(run.now_ns, run.header.ended_ns + run.entity.retention))
 
 
-def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
+def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> object:
     """Return the result of a run that has ended. Raises the run's `Refused`, or `RunCancelled`."""
     turn = last_turn(history)
     assert turn is not None, "a turn has ended it"
@@ -110,7 +110,7 @@ def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
     raise error_from(turn.outcome) if status == REFUSED else RunCancelled(f"{address} was cancelled")
 
 
-def _add_asker(address: str, askers: Table[Any, str], ask: DurableAsk, asked: type[Message[Any]]) -> None:
+def _add_asker(address: str, askers: Table[Any, str], ask: DurableAsk, asked: type[Message[object]]) -> None:
     """Note a workflow that waits for the end of a run. Raises `Overloaded`."""
     if len(askers) >= ASKERS_MAX:
         raise Overloaded(f"{ASKERS_MAX:,} workflows wait for {address} already")

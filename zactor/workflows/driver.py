@@ -15,7 +15,7 @@ Read `RunDriver.take`, `_advance`, then `_turn`.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.durable_asks import failure_of, wrapped
@@ -77,6 +77,9 @@ from zactor.workflows.run_feed import end_attempt
 from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
 
+if TYPE_CHECKING:
+    from zactor.workflows.workflow import Workflow
+
 SIGNALS_MAX = 10_000
 """Signals that wait for a `receive`, as in a mailbox."""
 
@@ -108,7 +111,7 @@ class RunDriver:
 
     __slots__ = ("_arrivals", "_effects", "_goes_on", "_is_reloaded", "_is_retry", "_overdue", "run")
 
-    def __init__(self, entity: Any, context: Any = None) -> None:
+    def __init__(self, entity: Workflow, context: Any = None) -> None:
         self.run = RunState(entity, context)
         self._effects = RunEffects(self.run)
         self._arrivals = Backlog()
@@ -118,7 +121,7 @@ class RunDriver:
         self._overdue: tuple[int, ...] = ()  # the numbers of commands whose timeouts count last
 
     # --- inputs
-    def start(self, message: Message[Any], *, again: bool = False) -> bool:
+    def start(self, message: Message[object], *, again: bool = False) -> bool:
         """Begin a run if the key has none, or with `again` if its run has ended. Return whether a run has begun."""
         run = self.run
         if type(message) not in run.entity._first:

@@ -7,8 +7,6 @@ A crash after the commit loses the attempt instead. `repeat_lost` makes up for t
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from zactor.durability.durable_asks import DurableAsk, WrappedValue
@@ -170,7 +168,7 @@ class RunEffects(msgspec.Struct):
             self._add_ask(promise, promise.details)
         context.tell(Ref(target), DurableAsk(message=message, asker=context.name, key=promise.key))
 
-    def _add_ask(self, promise: CommandPromise, message: Message[Any] | None) -> None:
+    def _add_ask(self, promise: CommandPromise, message: Message[object] | None) -> None:
         context = self.run.context
         command = promise.command
         job = StepJob(context.name, context.post, command.name, promise.key, 1, message, target=command.target)

@@ -31,7 +31,7 @@ class ContinueAsNew(BaseException):
     """Ends a history. The argument is the encoded first message of the next history."""
 
 
-async def run_to_end(execution: Execution, message: Any) -> Any:
+async def run_to_end(execution: Execution, message: object) -> Any:
     """Call the user's `run`, and then finish the remaining tasks and steps."""
     try:
         value = await execution.workflow.run(message)

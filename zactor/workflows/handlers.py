@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.durability.durable_asks import AskAnswered, AskProbe, unwrapped
 from zactor.durability.permits.messages import StepDueByPermit
@@ -34,8 +34,11 @@ from zactor.workflows.messages import (
 from zactor.workflows.rewriting import rewrite_run
 from zactor.workflows.run_state import RunState
 
+if TYPE_CHECKING:
+    from zactor.workflows.workflow import Workflow
 
-def take_message(entity: Any, message: Message[Any]) -> Any:
+
+def take_message(entity: Any, message: Message[object]) -> Any:
     """Handle a first message or a signal."""
     driver = RunDriver(entity)
     kind = type(message)
@@ -48,7 +51,7 @@ def take_message(entity: Any, message: Message[Any]) -> Any:
     return result_of(driver.run, kind) if is_awaited else None
 
 
-def _start(entity: Any, message: StartRun | StartRunAgain) -> RunStatus:
+def _start(entity: Workflow, message: StartRun | StartRunAgain) -> RunStatus:
     driver = RunDriver(entity)
     try:
         first = unwrapped(entity._cell, message.message)
@@ -58,23 +61,23 @@ def _start(entity: Any, message: StartRun | StartRunAgain) -> RunStatus:
     return dataclasses.replace(driver.run.status(), is_new=is_new)
 
 
-def _retry(entity: Any, _message: RetryRun) -> RunStatus:
+def _retry(entity: Workflow, _message: RetryRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.retry()
     return driver.run.status()
 
 
-def _cancel(entity: Any, _message: CancelRun) -> RunStatus:
+def _cancel(entity: Workflow, _message: CancelRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.cancel()
     return driver.run.status()
 
 
-def _step_ended(entity: Any, message: StepEnded) -> None:
+def _step_ended(entity: Workflow, message: StepEnded) -> None:
     RunDriver(entity, own_context(entity)).take_result(StepArrival(message), message.key, message.attempt)
 
 
-def _ask_answered(entity: Any, message: AskAnswered) -> None:
+def _ask_answered(entity: Workflow, message: AskAnswered) -> None:
     RunDriver(entity).take_result(AnswerArrival(message), message.key, 1)
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import functools
 from asyncio import _get_running_loop, _set_running_loop
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -42,6 +42,10 @@ from zactor.workflows.messages import RunNotReplayable, RunParked
 from zactor.workflows.run_state import new_execution
 from zactor.workflows.run_values import has_current_shapes, readable_history
 from zactor.workflows.run_view import ViewMaker
+
+if TYPE_CHECKING:
+    from zactor.entities.entity import Entity
+    from zactor.workflows.workflow import Workflow
 
 _ERRORS_OF_ENDS: dict[str, type] = {DONE: type(None), REFUSED: Refused, WITHDRAWN: Cancelled}
 
@@ -94,7 +98,7 @@ def _load(entity: Any, context: Any) -> Execution:
     return execution
 
 
-def _begin(entity: Any, context: Any) -> RunHeader:
+def _begin(entity: Workflow, context: Entity) -> RunHeader:
     """Return the header of a run that has a turn. Between two histories the next first turn is due, and is made now."""
     attributes = vars(entity)
     if HISTORY not in attributes:

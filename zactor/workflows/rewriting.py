@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Refused
 from zactor.kernel import events
@@ -11,6 +11,9 @@ from zactor.workflows.history import HEADER, HISTORY, PARKED, RUNNING, read_head
 from zactor.workflows.messages import RewriteRun
 from zactor.workflows.run_state import new_execution
 from zactor.workflows.run_values import RunValues
+
+if TYPE_CHECKING:
+    from zactor.workflows.workflow import Workflow
 
 
 def rewrite_run(entity: Any, message: RewriteRun) -> bool:
@@ -30,7 +33,7 @@ def rewrite_run(entity: Any, message: RewriteRun) -> bool:
         raise Refused(f"the run {context.name} {differs}") from None
 
 
-def _rewrite_commands(entity: Any, address: str, nonce: str) -> bool:
+def _rewrite_commands(entity: Workflow, address: str, nonce: str) -> bool:
     history = vars(entity)[HISTORY]
     execution = new_execution(entity, address, nonce)
     execution.calls.purpose = "rewrite"

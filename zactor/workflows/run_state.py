@@ -7,7 +7,7 @@ truth, and the execution is a cache. Whoever doubts the execution calls `unload`
 from __future__ import annotations
 
 import hashlib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
@@ -42,6 +42,10 @@ from zactor.workflows.limits import SentAmounts
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunStatus
 from zactor.workflows.queued_steps import awaited_limit, unqueue_all
 from zactor.workflows.run_values import RunValues
+
+if TYPE_CHECKING:
+    from zactor.kernel.events import Level
+    from zactor.workflows.workflow import Workflow
 
 DIFFERS = "the run "
 """The beginning of the error of a run that is parked for a difference between code and history."""
@@ -166,13 +170,13 @@ class RunState:
         table: Table[Any, Any] = self.attributes[name]
         return table
 
-    def log(self, level: Any, event: str, **fields: Any) -> None:
+    def log(self, level: Level, event: str, **fields: object) -> None:
         """Log an event of the run."""
         cell = self.context.cell
         cell.kernel.log(level, cell, event, fields)
 
 
-def new_execution(entity: Any, address: str, nonce: str) -> Execution:
+def new_execution(entity: Workflow, address: str, nonce: str) -> Execution:
     """Return an execution on a new object, with the settings and links of an entity and fresh containers."""
     kind: Any = type(entity)
     workflow = kind.__new__(kind)

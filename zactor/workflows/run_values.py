@@ -13,7 +13,7 @@ from __future__ import annotations
 import functools
 import weakref
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -39,6 +39,9 @@ from zactor.workflows.history import (
     stored,
 )
 from zactor.workflows.waiting_answers import give_stored_form, set_stored_answer, stored_answer
+
+if TYPE_CHECKING:
+    from zactor.entities.entity import Entity
 
 _OUTDATED = "$outdated "
 """Begins the `waits_for` in the last row of an ended run whose other values no class reads any more."""
@@ -92,7 +95,7 @@ def readable_history(rows: list[bytes], shapes: bytes | None, *, is_current: boo
     return rows if is_current else migrated(RunTables(rows, [], []), shapes, RUNNING)[0].history
 
 
-def has_current_shapes(context: Any, shapes: bytes | None) -> bool:
+def has_current_shapes(context: Entity, shapes: bytes | None) -> bool:
     """Return whether the classes of the code have the given shapes."""
     if shapes is None:
         return False

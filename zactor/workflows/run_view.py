@@ -57,7 +57,7 @@ class ViewMaker(msgspec.Struct):
         self._copies.clear()
         self._originals.clear()
 
-    def copy_attribute(self, name: str, value: Any) -> Any:
+    def copy_attribute(self, name: str, value: object) -> Any:
         """Return the view's value for an attribute of the run."""
         if name == "_execution":
             return _ReadOnlyExecution(self.execution)
@@ -66,7 +66,7 @@ class ViewMaker(msgspec.Struct):
             return value
         return self._copy(value)
 
-    def _copy(self, value: Any) -> Any:
+    def _copy(self, value: object) -> Any:
         """Return the one copy of an object. So `is`, `in` and cycles are among the copies as they are in the run."""
         if value.__class__ in PLAIN:
             return value
@@ -75,7 +75,7 @@ class ViewMaker(msgspec.Struct):
             self._copies[id(value)] = self._new_copy(value)
         return self._copies[id(value)]
 
-    def _new_copy(self, value: Any) -> Any:
+    def _new_copy(self, value: Any) -> object:
         kind: Any = type(value)
         if kind in _CONTAINERS:
             return self._copy_container(value)
@@ -107,7 +107,7 @@ class ViewMaker(msgspec.Struct):
             return value if is_constant else self._copy_object(value)
         return copied_with(value, self._copy_or_share)
 
-    def _copy_container(self, value: Any) -> Any:
+    def _copy_container(self, value: Any) -> object:
         made = value.copy()
         self._copies[id(value)] = made  # before its items, which may lead back to the container
         is_dict = isinstance(value, dict)
@@ -123,7 +123,7 @@ class ViewMaker(msgspec.Struct):
             made.extend(map(self._copy, value))
         return made
 
-    def _copy_object(self, value: Any) -> Any:
+    def _copy_object(self, value: Any) -> object:
         """Make a shallow copy, which a set in a cycle can hash already. Then replace its parts by their copies."""
         kind: Any = type(value)
         if is_model(kind):
@@ -141,7 +141,7 @@ class ViewMaker(msgspec.Struct):
         self._copies[id(value)] = with_attributes(made, parts)
         return with_attributes(made, self._copy(parts))
 
-    def _copy_or_share(self, value: Any) -> Any:
+    def _copy_or_share(self, value: object) -> object:
         made = value if is_handle(value) else copied_with(value, None)
         if made is value:
             self.has_shared = True

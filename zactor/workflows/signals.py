@@ -19,14 +19,14 @@ from zactor.message import Message
 _LIBRARIES = frozenset({"zactor", *sys.stdlib_module_names})
 
 
-def message_classes(kinds: Any) -> tuple[Any, ...]:
+def message_classes(kinds: object) -> tuple[Any, ...]:
     """Return the classes of a union or of a tuple, or the one class."""
     if isinstance(kinds, tuple):
         return tuple(each for kind in kinds for each in message_classes(kind))
     return (kinds,) if isinstance(kinds, type) else typing.get_args(kinds) or (kinds,)
 
 
-def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
+def signals_in(classes: list[type]) -> list[type[Message[object]]]:
     """Return the signals of a workflow's classes. Raises NameError for a signal that is defined later in the file."""
     found: dict[Any, None] = {}
     todo = [each for kind in classes for each in _code_of(kind)]
@@ -43,7 +43,7 @@ def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
     return [each for each in found if isinstance(each, type) and issubclass(each, Message)]
 
 
-def _code_of(value: Any) -> Iterator[tuple[CodeType, dict[str, Any]]]:
+def _code_of(value: object) -> Iterator[tuple[CodeType, dict[str, object]]]:
     """Yield the code of a function or of the methods of a class, each with the names in scope."""
     if isinstance(value, type) and value.__module__.partition(".")[0] not in _LIBRARIES:
         for member in vars(value).values():
@@ -62,7 +62,7 @@ def _may_wait(code: CodeType) -> bool:
     return bool(code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR)) or "receive" in code.co_names
 
 
-def _named(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[CodeType, dict[str, Any]]]:
+def _named(code: CodeType, names: dict[str, object]) -> Iterator[tuple[CodeType, dict[str, object]]]:
     for name in (*code.co_names, *code.co_freevars):
         value = names.get(name)
         if isinstance(value, ModuleType):
@@ -73,7 +73,7 @@ def _named(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[CodeType, di
             yield from ((each, names) for each in _later_code(names) if each.co_name == name)
 
 
-def _later_code(names: dict[str, Any]) -> Iterator[CodeType]:
+def _later_code(names: dict[str, object]) -> Iterator[CodeType]:
     """Yield the functions and classes of a module that is being imported, also from below the current line."""
     frame: Any = sys._getframe()
     while frame is not None:
@@ -82,7 +82,7 @@ def _later_code(names: dict[str, Any]) -> Iterator[CodeType]:
         frame = frame.f_back
 
 
-def _received(code: CodeType, names: dict[str, Any]) -> Iterator[Any]:
+def _received(code: CodeType, names: dict[str, object]) -> Iterator[object]:
     """Yield the objects that the first argument of each `receive` names."""
     values: list[Any] | None = None
     for each in dis.get_instructions(code):

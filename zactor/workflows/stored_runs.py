@@ -107,7 +107,7 @@ def described(run: StoredRun) -> dict[str, Any]:
     """Return a run for people: the status, the current line, the history, and the signals that wait."""
     status = run.status()
     turns = [read_turn(row) for row in run.history]
-    shown: dict[str, Any] = {"status": status.status or "not started"}
+    shown: dict[str, object] = {"status": status.status or "not started"}
     shown |= {name: getattr(status, name) for name in ("place", "waits_for", "error") if getattr(status, name)}
     shown |= {name: _time(at) for name, at in (("started", status.started_ns), ("ended", status.ended_ns)) if at}
     if status.status == DONE:
@@ -145,14 +145,14 @@ def _history(turns: list[RunTurn]) -> list[dict[str, Any]]:
     return entries
 
 
-def _entry(command: RunCommand, at: str) -> dict[str, Any]:
+def _entry(command: RunCommand, at: str) -> dict[str, object]:
     entry = {"did": str(command), "to": command.target, "place": command.place, "at": at}
     entry["function"] = command.path if command.sort == STEP else ""
     entry["for"] = "" if command.span_ns == NO_TIME else format_duration(command.span_ns)
     return {name: value for name, value in entry.items() if value}
 
 
-def _value(body: bytes) -> Any:
+def _value(body: bytes) -> object:
     return loads(body, for_people=True)
 
 

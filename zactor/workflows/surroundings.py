@@ -41,7 +41,7 @@ class RunSurroundings:
         real = RealCall(function, (), {})
         return (real.path, *real.functions[0].former_paths), [real.values, real.named, real.captured]
 
-    def names_of_global(self, value: Any) -> tuple[str, ...]:
+    def names_of_global(self, value: object) -> tuple[str, ...]:
         """Return the globals that the code names and that hold an object: `hotels`, or `services.hotels`."""
         found: dict[str, None] = {}
         for frame in frames_of_run():
@@ -92,6 +92,6 @@ def _names_in(code: CodeType) -> tuple[str, ...]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _settings_with_secrets(kind: Any) -> tuple[str, ...]:
+def _settings_with_secrets(kind: type) -> tuple[str, ...]:
     hints = typing.get_type_hints(kind)
     return tuple(name for name in describe(kind).settings if holds_secret(hints.get(name)))

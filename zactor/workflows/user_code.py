@@ -132,7 +132,7 @@ def _is_in_except(code: CodeType, offset: int) -> bool:
     return False
 
 
-def names_used_by(function: Any, kind: type) -> frozenset[str]:
+def names_used_by(function: object, kind: type) -> frozenset[str]:
     """Return the names of attributes and globals in a step's function, and in the methods of `kind` that it names."""
     codes: list[CodeType] = []
     waiting = [function]

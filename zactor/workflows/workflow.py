@@ -12,7 +12,7 @@ import sys
 import typing
 from collections.abc import Awaitable, Callable
 from types import FunctionType
-from typing import Any, ClassVar, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeVar, overload
 
 from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
 from zactor.context import BoundLog
@@ -35,6 +35,9 @@ from zactor.workflows.queries import query_handler
 from zactor.workflows.run_columns import WorkflowColumns
 from zactor.workflows.signals import message_classes, signals_in
 from zactor.workflows.user_code import file_of_user
+
+if TYPE_CHECKING:
+    from zactor.kernel.events import Level
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -62,15 +65,15 @@ class _RunLog(BoundLog):
 
     __slots__ = ("_workflow",)
 
-    def __init__(self, workflow: Any, fields: dict[str, Any]) -> None:
+    def __init__(self, workflow: Workflow, fields: dict[str, object]) -> None:
         super().__init__(workflow._cell, fields)
         self._workflow = workflow
 
-    def _write(self, level: Any, event: str, fields: dict[str, Any]) -> None:
+    def _write(self, level: Level, event: str, fields: dict[str, object]) -> None:
         if not self._workflow._execution.is_silent:
             super()._write(level, event, fields)
 
-    def bind(self, **fields: Any) -> BoundLog:
+    def bind(self, **fields: object) -> BoundLog:
         return _RunLog(self._workflow, self.fields | fields)
 
     def unbind(self, *names: str) -> BoundLog:
@@ -78,14 +81,14 @@ class _RunLog(BoundLog):
 
 
 class _OwnLog:
-    def __get__(self, workflow: Any, kind: type | None = None) -> Any:
+    def __get__(self, workflow: Workflow | None, kind: type | None = None) -> Any:
         return self if workflow is None else _RunLog(workflow, {})
 
 
 class _ShouldContinue:
     """Whether the history is half full. Unlike a property, this yields to an attribute of the same name."""
 
-    def __get__(self, workflow: Any, kind: type | None = None) -> Any:
+    def __get__(self, workflow: Workflow | None, kind: type | None = None) -> Any:
         return self if workflow is None else workflow._execution.should_continue_as_new
 
 
@@ -93,7 +96,7 @@ class _Refusal:
     def __init__(self, name: str) -> None:
         self._name = name
 
-    def __get__(self, workflow: Any, kind: type) -> Any:
+    def __get__(self, workflow: Workflow | None, kind: type) -> Any:
         if workflow is None:
             return self
         raise TypeError(f"{kind.__name__} uses self.{self._name}, but a workflow {_REFUSED[self._name]}")
@@ -437,7 +440,7 @@ def _caller(workflow: Workflow) -> str:
     return workflow._execution.loop.place_of(frame) or f"{path.rpartition('/')[2]}:{frame.f_lineno}"
 
 
-def _name_of(method: str, target: Any, message: Any) -> str:
+def _name_of(method: str, target: object, message: object) -> str:
     if not isinstance(target, Ref) or not isinstance(message, Message) or is_stream(message):
         found = f"a {type(target).__name__} and a {type(message).__name__}"
         raise TypeError(f"self.{method} takes a Ref and a Message, and got {found}")

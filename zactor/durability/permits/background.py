@@ -57,7 +57,7 @@ class Background:
             world.cancel(wait.id)
             self.kernel.settle(wait, None, None)
 
-    def ask(self, target: Ref[Any], message: Message[Any], timeout_ns: int, then: Callable[[Wait], None]) -> None:
+    def ask(self, target: Ref[Any], message: Message[object], timeout_ns: int, then: Callable[[Wait], None]) -> None:
         """Ask an actor, in a trace of its own."""
         self.kernel.run_for(NOTHING, self.kernel.ask, self._cell, target, message, timeout_ns).notify = then
 

@@ -72,7 +72,7 @@ class Lifecycle:
         self,
         name: str,
         kind: type[Actor],
-        given: dict[str, Any] | None = None,
+        given: dict[str, object] | None = None,
         links: dict[str, tuple[str, ...] | str] | None = None,
         policy: Supervision | None = None,
         *,
@@ -139,7 +139,7 @@ class Lifecycle:
             peers.greet(process)
         self._begin(cell)
 
-    def spawn(self, kind: type[Actor], name: str, **given: Any) -> Ref[Any]:
+    def spawn(self, kind: type[Actor], name: str, **given: object) -> Ref[Any]:
         """Create and start an actor that is in no topology, such as the actor of a client."""
         return self._spawn(self._create(name, kind, given))
 
@@ -160,7 +160,7 @@ class Lifecycle:
             raise
         return cell.ref()
 
-    def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, Any]) -> Ref[Any]:
+    def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, object]) -> Ref[Any]:
         """Create and start a child, under the name `PARENT/NAME`."""
         if kind._durability is not None:
             raise TypeError(f"{kind.__name__} is durable, so it cannot be a child: make it a node of the topology")
@@ -188,7 +188,7 @@ class Lifecycle:
         parent.children[name] = cell
         return self._spawn(cell)
 
-    def _create(self, name: str, kind: type[Actor], given: dict[str, Any]) -> Cell:
+    def _create(self, name: str, kind: type[Actor], given: dict[str, object]) -> Cell:
         if name in self._kernel.cells:
             raise ValueError(f"there is an actor {name} already")
         if len(name) > NAME_LENGTH_MAX:
@@ -621,7 +621,7 @@ def _is_told_by_another(cell: Cell, mail: Mail) -> bool:
     return mail.ask is None and (mail.size > 0 or is_from_here)
 
 
-def _copy_of(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
+def _copy_of(kind: type[Actor], given: dict[str, object]) -> dict[str, object]:
     """Return a deep copy of the settings, with the same links."""
     links = describe(kind).links
     return {name: each if name in links else copied(each, shares_handles=True) for name, each in given.items()}

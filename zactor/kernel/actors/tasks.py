@@ -181,7 +181,7 @@ def go_on(
     kernel.current = NOTHING
 
 
-def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
+def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: object) -> None:
     """Go on after a coroutine has returned: a handler, `on_start` (whose mail is `NOTHING`), or `on_stop`."""
     if mail.ask is not None and value.__class__ is not Later:
         kernel.answer(cell, mail.ask, value, None)

@@ -66,7 +66,7 @@ class Waits:
         self.order = 0  # entries with the same time fire in the order in which they were made
         self.alarm_ns = 0  # the time of the world's alarm; 0 if there is none
         self.timers: dict[int, _Timer] = {}  # by token; a token in the heap that is missing here was cancelled
-        self._periods: dict[int, tuple[int, Message[Any]]] = {}  # interval and message of each timer of `every`
+        self._periods: dict[int, tuple[int, Message[object]]] = {}  # interval and message of each timer of `every`
         self.first_deadline_ns = 0
         self._expiry_times: set[int] = set()  # the times at which the heap calls `_expire`
         self.threads: dict[Cell, Threads] = {}  # for actors with a `thread_pool_size`
@@ -118,7 +118,7 @@ class Waits:
         self.at(self._kernel.world.now_ns() + span_ns, wait.id)
         return wait
 
-    def after(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
+    def after(self, cell: Cell, span_ns: int, message: Message[object]) -> int:
         """Set a timer that gives an actor a message once. Return the timer's token."""
         if type(message) not in cell.handlers:
             raise TypeError(f"{cell.kind.__name__} has no handler for {type(message).__name__}")
@@ -131,18 +131,18 @@ class Waits:
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
 
-    def on_demand(self, cell: Cell, message: Message[Any]) -> Callable[[], None]:
+    def on_demand(self, cell: Cell, message: Message[object]) -> Callable[[], None]:
         """Return a function that gives an actor a message, as a timer would."""
         return partial(self._kernel.push_due, cell, Mail(message, 0, 0, self._kernel.current.root, 0, cell))
 
-    def every(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
+    def every(self, cell: Cell, span_ns: int, message: Message[object]) -> int:
         """Set a repeating timer. The messages have no cause, since a common trace would never end."""
         token = self.after(cell, span_ns, message)
         self.timers[token] = _Timer(cell, NOTHING)
         self._periods[token] = span_ns, detached(message)
         return token
 
-    def by_cron(self, cell: Cell, cron: Cron, message: Message[Any]) -> int:
+    def by_cron(self, cell: Cell, cron: Cron, message: Message[object]) -> int:
         """Set a timer that repeats by the calendar."""
         token = self.every(cell, 0, message)
         self.timers[token].cron = cron
@@ -175,7 +175,7 @@ class Waits:
         heapq.heappush(self.heap, (now_ns + span_ns - late_ns, self.order, token))
         self._deliver(self.timers[token], message)
 
-    def _deliver(self, timer: _Timer, message: Message[Any]) -> None:
+    def _deliver(self, timer: _Timer, message: Message[object]) -> None:
         """Deliver the message of `every`, unless the last message still waits."""
         cell = timer.cell
         last = timer.mail
@@ -398,7 +398,7 @@ class Waits:
         self.syncs[token] = _RunningSync(cell, cell.generation, write_ids[-1] if write_ids else None, waits)
         self._kernel.world.begin(token, Sync(cell.folder, files))
 
-    def complete(self, token: int, value: Any, error: BaseException | None) -> None:
+    def complete(self, token: int, value: object, error: BaseException | None) -> None:
         """Handle the end of an operation of the world."""
         sync = self.syncs.pop(token, None)
         if sync is not None:
@@ -446,7 +446,7 @@ def _timeout_of(wait: Wait, target: Ref[Any]) -> AskTimeout:
     return AskTimeout(text)
 
 
-def _callable(method: str, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Any:
+def _callable(method: str, function: Any, values: tuple[object, ...], named: dict[str, Any]) -> Any:
     """Return the function that `call` or `in_thread` is to run. Raises TypeError."""
     if function is None and "function" in named:
         function = named.pop("function")

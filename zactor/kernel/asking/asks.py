@@ -58,7 +58,7 @@ def ask(
     kernel: Kernel,
     cell: Cell,
     target: Ref[Any],
-    message: Message[Any],
+    message: Message[object],
     timeout_ns: int,
     promised: Wait | None = None,
     flags: int = 0,
@@ -140,7 +140,7 @@ def ask(
 
 
 def ask_for(
-    kernel: Kernel, cell: Cell, later: Later[Any], target: Ref[Any], message: Message[Any], timeout_ns: int
+    kernel: Kernel, cell: Cell, later: Later[Any], target: Ref[Any], message: Message[object], timeout_ns: int
 ) -> Wait:
     """Ask on behalf of the message that a `Later` answers, with the deadline and the chain of that message."""
     before = kernel.current
@@ -154,7 +154,7 @@ def ask_for(
 
 
 def ask_soon(
-    kernel: Kernel, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int
+    kernel: Kernel, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[object]] | None], timeout_ns: int
 ) -> Wait:
     """Promise an ask for the end of this turn. `tasks.ask_now` then calls `make` for the target and the message."""
     wait = Wait(cell, 0)
@@ -172,7 +172,9 @@ def then(kernel: Kernel, wait: Wait, function: Callable[[Any, Any], None]) -> No
     wait.notify = lambda done: function(done.value, done.error)
 
 
-def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None) -> None:
+def answer(
+    kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: object, error: BaseException | None
+) -> None:
     """Send the value or the error of the actor in `cell` to the asker. For a tell, `ask` is None."""
     if ask is None:
         return
@@ -211,7 +213,7 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
         _answer_each(kernel, cell, ask.mails, elements)
 
 
-def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
+def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[object]:
     """Return the answers that a batch handler has returned. Raises TypeError unless there is one for each message."""
     count = len(batch.mails)
     kind = batch.mails[0].message.__class__
@@ -226,7 +228,7 @@ def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
     raise TypeError(f"{_handler_name(cell, kind)} returned {found}; expected {expected}")
 
 
-def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequence[Any]) -> None:
+def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequence[object]) -> None:
     """Answer each message of a batch. An element that is an exception fails only the message at that position."""
     whole = kernel.current
     for mail, element in zip(mails, elements, strict=True):
@@ -247,13 +249,13 @@ def _as_failure(cell: Cell, error: BaseException) -> Failure:
     return error if isinstance(error, Failure) else ActorFailed(f"{cell.name}: {type(error).__name__}: {error}")
 
 
-def _handler_name(cell: Cell, kind: Any) -> str:
+def _handler_name(cell: Cell, kind: type) -> str:
     """Return class and name of the handler for a class of messages; "" if there is none."""
     handler = cell.handlers.get(kind)
     return "" if handler is None else f"{cell.kind.__name__}.{handler.function.__name__}"
 
 
-def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
+def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException | None]:
     """Copy a mutable answer, so that two actors never share state. Return (value, error)."""
     message: Any = ask.message
     try:
@@ -277,7 +279,7 @@ def unsendable_answer(sender: str, problem: Exception, cell: Cell | None = None,
     return ActorFailed(f"{text} (in {handler})", f"{handler} returned this answer")
 
 
-def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
+def _converted(ask: Wait, value: Any) -> tuple[object, BaseException | None]:
     """Encode a local answer for a forwarding asker, or decode a forwarded answer. Return (value, error)."""
     message: Any = ask.message
     try:
@@ -307,7 +309,7 @@ def later(kernel: Kernel, cell: Cell) -> Later[Any]:
 
 
 def answer_later(
-    kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None
+    kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: object, error: BaseException | None
 ) -> None:
     """Answer by a `Later`. After the end of the actor this does nothing: the asker has got an error already."""
     if ask is None or cell.laters is None or cell.laters.pop(ask.id, None) is None:
@@ -323,7 +325,7 @@ def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
         kernel.answer_later(cell, ask, None, NeverAnswered(f"{cell.name} dropped its Later of {format_id(ask.id)}"))
 
 
-def settle(kernel: Kernel, wait: Wait, value: Any, error: BaseException | None) -> None:
+def settle(kernel: Kernel, wait: Wait, value: object, error: BaseException | None) -> None:
     """Queue a value or an error for the next turn of the waiting actor. Only the first result of a `Wait` counts."""
     if kernel.pending.pop(wait.id, None) is None:
         return

@@ -17,6 +17,7 @@ from zactor.message import Opaque, Ref, encode
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+    from zactor.message import Message
 
 
 def bundling_link(kernel: Kernel, leader: Ref[Any]) -> PeerLink | None:
@@ -33,7 +34,7 @@ def bundling_link(kernel: Kernel, leader: Ref[Any]) -> PeerLink | None:
     return None if is_full else link
 
 
-def encoded_call(message: Any, known_kinds: set[str]) -> tuple[str, Raw] | None:
+def encoded_call(message: Message[object], known_kinds: set[str]) -> tuple[str, Raw] | None:
     """Return the kind and the body of a message for a bundle, or None if the message has to go alone."""
     try:
         if message.__class__ is Opaque:

@@ -49,7 +49,7 @@ def forward(
     target: Ref[Any],
     message: Opaque,
     done: Callable[[Any, Any, Any], None],
-    tag: Any,
+    tag: object,
 ) -> Wait:
     """Ask `target` on behalf of the asker of `later`, and have `done(tag, answer, error)` called with the result."""
     if message.is_stream and later is not None:
@@ -87,7 +87,7 @@ def forward(
     return wait
 
 
-def _ended(done: Callable[[Any, Any, Any], None], tag: Any, wait: Wait) -> None:
+def _ended(done: Callable[[Any, Any, Any], None], tag: object, wait: Wait) -> None:
     done(tag, wait.value, wait.error)
 
 

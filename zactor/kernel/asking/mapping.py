@@ -65,7 +65,7 @@ class TaskTransport(Protocol):
     def now_ns(self) -> int:
         """Return the time."""
 
-    def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Any:
+    def ask(self, message: Message[object], timeout_ns: int, ended: Ended) -> Any:
         """Send a task, and return a handle for `cancel`. `ended` is called later."""
 
     def cancel(self, ask: Any) -> None:
@@ -99,7 +99,7 @@ class MapTask:
 
     __slots__ = ("ask", "attempts", "deadline_ns", "error", "is_done", "message", "refusals", "value")
 
-    def __init__(self, message: Message[Any], deadline_ns: int) -> None:
+    def __init__(self, message: Message[object], deadline_ns: int) -> None:
         self.message = message
         self.deadline_ns = deadline_ns
         self.attempts = 0  # failed attempts that a worker may have begun
@@ -144,7 +144,7 @@ class TaskWindow:
             self.has_input = False
             self.input_error = error
 
-    def add(self, message: Message[Any]) -> None:
+    def add(self, message: Message[object]) -> None:
         """Send a task. Raises TypeError for a stream, and for an object that is no message."""
         if not isinstance(message, Message) or is_stream(message):
             raise TypeError(f"map takes messages that have one answer each, and got a {type(message).__name__}")
@@ -323,7 +323,7 @@ class _HandlerInput:
         self._kernel = kernel
         self._cell = cell
         self._messages = aiter(messages)
-        self._reading: Generator[Any, None, Any] | None = None  # the `anext` that has begun
+        self._reading: Generator[object, None, object] | None = None  # the `anext` that has begun
         self._wait: Wait | None = None  # what that `anext` waits for
 
     def read(self) -> None:
@@ -337,7 +337,7 @@ class _HandlerInput:
                 return
             self._advance(self._reading)
 
-    def _advance(self, reading: Generator[Any, None, Any]) -> None:
+    def _advance(self, reading: Generator[object, None, object]) -> None:
         self._wait = None
         try:
             try:
@@ -397,7 +397,7 @@ class _ActorTransport:
     def now_ns(self) -> int:
         return self._kernel.now_ns
 
-    def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Wait:
+    def ask(self, message: Message[object], timeout_ns: int, ended: Ended) -> Wait:
         wait = self._kernel.ask(self._cell, self._target, message, timeout_ns, None, PATIENT)
         wait.notify = ended
         wait.mail = self._mail

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.errors import (
     ActorStopped,
@@ -30,7 +30,7 @@ from zactor.kernel.addresses import (
 )
 from zactor.kernel.asking.routed import IN_SESSION, RoutedMessage
 from zactor.kernel.asking.shard_route import LOOK_NS_MIN, LOOK_NS_SOON, SILENT_NS, ShardRoute
-from zactor.kernel.cell import NOTHING, Wait
+from zactor.kernel.cell import NOTHING, Wait, WaitingSender
 from zactor.message import Ref
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class NodeRoutes:
         self.name = name
         self.count = 0
         self._counts: dict[str, int] = {}  # by place
-        self.waiters: deque[Any] = deque()
+        self.waiters: deque[WaitingSender] = deque()
         self._routes: list[ShardRoute] = []  # empty until a process has said how many shards there are
         self._early: list[RoutedMessage] = []
         self._asked: set[str] = set()  # the processes whose answer to `WhoLeads` is awaited
@@ -93,7 +93,7 @@ class NodeRoutes:
         return [routed for routed in waiting if not routed.is_over]
 
     # --- outcomes
-    def finish(self, routed: RoutedMessage, value: Any, error: BaseException | None) -> None:
+    def finish(self, routed: RoutedMessage, value: object, error: BaseException | None) -> None:
         """Give a message its outcome."""
         if routed.is_over:
             return

@@ -69,7 +69,7 @@ def routed_numbering(ask: Wait | RemoteAsk) -> Numbering | None:
     return Numbering(sort, source, number, lowest, sender, place, previous, idempotency)
 
 
-def ask_numbered(cell: Cell, target: Ref[Any], message: Message[Any], numbers: Chain, timeout_ns: int) -> Wait:
+def ask_numbered(cell: Cell, target: Ref[Any], message: Message[object], numbers: Chain, timeout_ns: int) -> Wait:
     """Make one attempt of a numbered ask."""
     kernel: Kernel = cell.kernel
     mail = kernel.current

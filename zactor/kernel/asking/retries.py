@@ -28,7 +28,7 @@ PAUSE_NS_MAX = 250_000_000
 PAUSES_NS = Backoff(PAUSE_NS_MIN, PAUSE_NS_MAX)
 
 
-def check_repeatable(message: Message[Any]) -> None:
+def check_repeatable(message: Message[object]) -> None:
     """Raise TypeError for a message that must not be handled twice."""
     if not is_idempotent(message):
         name = type(message).__name__
@@ -50,7 +50,7 @@ def pauses_ns() -> Iterator[int]:
 
 
 def ask_again(
-    kernel: Kernel, cell: Cell, later: Later[Any] | None, target: Ref[Any], message: Message[Any], timeout_ns: int
+    kernel: Kernel, cell: Cell, later: Later[Any] | None, target: Ref[Any], message: Message[object], timeout_ns: int
 ) -> Wait:
     """Make the first attempt, and return one `Wait` for the result of all attempts, which share one deadline."""
     check_repeatable(message)

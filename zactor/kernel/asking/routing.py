@@ -34,12 +34,13 @@ from zactor.kernel.addresses import (
 from zactor.kernel.asking.node_routes import NodeRoutes
 from zactor.kernel.asking.routed import RoutedMessage
 from zactor.kernel.asking.shard_route import ShardRoute
-from zactor.kernel.cell import Cell, Mail, Wait
+from zactor.kernel.cell import Cell, Mail, Wait, WaitingSender
 from zactor.kernel.formats.wire import AGAIN, TOLD, Chain, IsDurable
 from zactor.message import BUILT_IN, Opaque, Ref, is_idempotent, is_stream
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+    from zactor.message import Message
 
 _OWN_MESSAGES = BUILT_IN, "$"
 """The beginnings of the wire names of the messages of tools and kernels."""
@@ -73,7 +74,7 @@ class Routing:
             return node in self._nodes or bool(self.instances(node))
         return "/" not in name and (first in self._kernel.peers.nodes or first in self._kernel.cells)
 
-    def ask(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> Wait:
+    def ask(self, cell: Cell, target: Ref[Any], message: Message[object], timeout_ns: int) -> Wait:
         """Do a `Kernel.ask` for a client, which has checked the address, and has its own `target` and message.
 
         A gateway does little else. The way through the mailroom to `take` costs a fifth of its call.
@@ -146,7 +147,7 @@ class Routing:
         for route in routes:
             route.send()
 
-    def waiters(self, target: Ref[Any]) -> deque[Any]:
+    def waiters(self, target: Ref[Any]) -> deque[WaitingSender]:
         """Return the queue of the senders that wait for capacity, after `take` has found none."""
         return self._nodes[parse_address(target.name)[0]].waiters
 
@@ -185,7 +186,7 @@ class Routing:
                 self._kernel.settle(wait, None, ConnectionLost(f"{target.name}: {because}", "not sent"))
 
 
-def _sort_of(message: Any, wait: Wait | None) -> tuple[str, Chain]:
+def _sort_of(message: Message[object], wait: Wait | None) -> tuple[str, Chain]:
     """Return how a message travels, and the numbers that its sender has given it."""
     if wait is None:
         return SENT, ()

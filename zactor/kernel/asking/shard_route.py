@@ -340,7 +340,7 @@ class ShardRoute:
         return (self._session, routed.number), (sort, lowest), (routed.place, previous), *routed.given
 
     # --- answers
-    def succeed(self, routed: RoutedMessage, value: Any, heard_ns: int) -> None:
+    def succeed(self, routed: RoutedMessage, value: object, heard_ns: int) -> None:
         """Take the answer to the last attempt of a message, straight from a bundle of answers."""
         self.heard_ns = heard_ns
         self._node.finish(routed, value, None)

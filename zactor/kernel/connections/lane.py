@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec import Raw, Struct
 
@@ -103,7 +103,7 @@ class FrameBuilder:
         self.size = 0
         self.count = 0  # of messages and other letters
         self.next = 0  # the id that a message needs to share the last letter
-        self.like: tuple[Any, ...] = ()  # the rest of the envelope that such a message needs
+        self.like: tuple[object, ...] = ()  # the rest of the envelope that such a message needs
         self.bodies: list[bytes] = []  # bodies of further messages in the last letter
 
     def add(
@@ -115,7 +115,7 @@ class FrameBuilder:
         cause: int,
         root: int,
         hlc: int,
-        body: Any,
+        body: object,
         ask: Asking | None = None,
         blobs: tuple[bytes, ...] = (),
         size_max: int = MESSAGE_SIZE_MAX,
@@ -220,7 +220,7 @@ def frame(
     return b"\x96" + header[1:] + rest  # an array of four becomes one of six: msgpack's fixarray 0x9X
 
 
-def greeting(session: int, kind: str, body: Any, protocol: int = PROTOCOL_VERSION) -> bytes:
+def greeting(session: int, kind: str, body: object, protocol: int = PROTOCOL_VERSION) -> bytes:
     """Return a frame that opens or refuses a session. Kernels of all protocol versions can read such a frame."""
     batch = FrameBuilder()
     batch.add(kind, "", "", 0, 0, 0, 0, body)
@@ -321,7 +321,7 @@ class Lane:
         target: str,
         sender: str,
         numbers: tuple[int, int, int, int],
-        body: Any,
+        body: object,
         ask: Asking | None = None,
         blobs: tuple[bytes, ...] = (),
         *,

@@ -433,7 +433,7 @@ class PeerLink:
         """Messages that were not sent yet."""
         return sum(lane.messages for lane in self.lanes)
 
-    def control(self, kind: str, target: str, sender: str, stamp: int, body: Any, number: int = 0) -> None:
+    def control(self, kind: str, target: str, sender: str, stamp: int, body: object, number: int = 0) -> None:
         """Post a letter between kernels, unless this side has said goodbye."""
         if self.ours != PARTING:
             self.lanes[CONTROL].post(kind, target, sender, (number, 0, 0, stamp), body)
@@ -443,7 +443,7 @@ class PeerLink:
         kind: str,
         sender: str,
         numbers: tuple[int, int, int, int],
-        body: Any,
+        body: object,
         blobs: tuple[bytes, ...] = (),
         load: Load | None = None,
         layout: Layout | None = None,
@@ -514,7 +514,7 @@ class PeerLink:
 
     def tell(
         self,
-        message: Message[Any],
+        message: Message[object],
         target: str,
         sender: str,
         id: int,  # noqa: A002 - the envelope's own word
@@ -569,7 +569,7 @@ class PeerLink:
             lane.close()
         return count + 1
 
-    def _tell_packed(self, message: Message[Any], id: int, like: tuple[Any, ...]) -> int:  # noqa: A002
+    def _tell_packed(self, message: Message[object], id: int, like: tuple[Any, ...]) -> int:  # noqa: A002
         """The fast path for a class whose values have to be packed for the encoder."""
         lane = self.mail
         (wire, pack) = signed_and_packer(message.__class__)
@@ -590,7 +590,7 @@ class PeerLink:
             batch.like = like
         return count
 
-    def _tell_alike(self, message: Any, id: int, is_ask: bool) -> int:  # noqa: A002
+    def _tell_alike(self, message: object, id: int, is_ask: bool) -> int:  # noqa: A002
         """Add only the body of a message to the last letter, whose envelope is the same but for the id."""
         lane = self.mail
         batch = lane.batch
@@ -713,7 +713,7 @@ class PeerLink:
             lane.acknowledge(self._acknowledged[lane.number])
         return self.lanes
 
-    def about(self, now_ns: int) -> dict[str, Any]:
+    def about(self, now_ns: int) -> dict[str, object]:
         """Return the state of the link, for `ps --json`."""
         shown = {PARTING: OPEN, GONE: CLOSED}  # `ps --json` has no names of their own for these
         return {

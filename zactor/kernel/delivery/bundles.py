@@ -31,7 +31,7 @@ from zactor.kernel.formats.wire import (
     letter_of_call,
 )
 from zactor.kernel.versions import read_answer
-from zactor.message import Opaque, encode
+from zactor.message import Message, Opaque, encode
 from zactor.values.codec import SCALARS
 
 if TYPE_CHECKING:
@@ -124,7 +124,7 @@ class AnswerBundles:
         self._link: PeerLink | None = None  # for which the answers are
         self._answers: list[tuple[str, int, int, Raw]] = []  # kind, id, root and body: see `wire.Answer`
         self._size = 0
-        self._asked: Any = None  # the class of the last message that was answered
+        self._asked: type[Message[object]] | None = None  # the class of the last message that was answered
 
     def release(self, effects: list[Effect], answer: Callable[..., None]) -> None:
         """Carry out committed effects. Those that call `answer` leave in their order, and together if they can."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor.kernel.addresses import ROUTED, WhoLeads, sort_in
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, sender_name
@@ -91,7 +91,7 @@ class DeadLetterCounts:
         return self.has_topics or self._kernel.hooks.on_losses is not None
 
     # --- for durable runtimes, which send and take messages past the mailboxes, and must keep `Kernel.books` right
-    def lose(self, sender: Cell, reason: str, target: str, message: Message[Any]) -> None:
+    def lose(self, sender: Cell, reason: str, target: str, message: Message[object]) -> None:
         """Make a dead letter of a message that a handler has told or published, and that never leaves."""
         kernel = self._kernel
         cause = kernel.current

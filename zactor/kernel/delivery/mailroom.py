@@ -191,13 +191,13 @@ class Mailroom:
         link: PeerLink | None = target.peer
         return link
 
-    def control(self, target: str, kind: str, sender: str, body: Any, number: int = 0) -> None:
+    def control(self, target: str, kind: str, sender: str, body: object, number: int = 0) -> None:
         """Send a control letter to the kernel of the actor `target`, unless that process is gone."""
         link = self._kernel.peers.link_to(target)
         if link is not None and not link.is_over:
             self.post_control(link, kind, target, sender, body, number)
 
-    def post_control(self, link: PeerLink, kind: str, target: str, sender: str, body: Any, number: int = 0) -> None:
+    def post_control(self, link: PeerLink, kind: str, target: str, sender: str, body: object, number: int = 0) -> None:
         """Send a control letter to the kernel at the other end of a link."""
         link.control(kind, target, sender, self._kernel.hlc, body, number)
         self._kernel.peers.touch(link)

@@ -91,7 +91,7 @@ def layout_of(kind: Any) -> Layout:
 
 
 @functools.lru_cache(maxsize=4096)
-def answer_layout(kind: type[Message[Any]]) -> Layout | None:
+def answer_layout(kind: type[Message[object]]) -> Layout | None:
     """Return the layout of the answers to a message, or None if the answer contains no struct."""
     return layout_of(kind.answer) if _has_fields(_node(kind.answer, ())) else None
 
@@ -102,7 +102,7 @@ def unreadable_layout(because: str) -> Layout:
     return Layout(f"{MARK}{crc32c.crc32c(text):08x}", text)
 
 
-def signed(kind: type[Message[Any]], wire: str = "") -> str:
+def signed(kind: type[Message[object]], wire: str = "") -> str:
     """Return a message's wire name, or the other name `wire`, with the mark. Also set `kind.signed`."""
     # `kind.signed` opens the fast path of a message, on which nothing is packed.
     if kind.signed is UNSIGNED and packer(kind) is None:
@@ -116,7 +116,7 @@ def signed_and_packer(kind: Any) -> tuple[str, Pack | None]:
     return signed(kind), packer(kind)
 
 
-def _sort(node: Node) -> Any:
+def _sort(node: Node) -> object:
     """Return the sort of a compound type, such as "tuple", or None for a plain name."""
     return node[0] if isinstance(node, list) else None
 
@@ -269,7 +269,7 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
     return places
 
 
-def _plan(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper | None:
+def _plan(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper | None:
     """Return a function that rearranges a decoded value of the writer's type for `kind`; None if none is needed."""
     while typing.get_origin(kind) is typing.Annotated:
         kind = typing.get_args(kind)[0]
@@ -301,7 +301,7 @@ def _each(plans: list[Mapper | None]) -> Mapper:
     return lambda value: [each if plan is None else plan(each) for plan, each in zip(plans, value, strict=False)]
 
 
-def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -> Mapper | None:
+def _plan_union(writer: Node, kinds: tuple[object, ...], within: tuple[object, ...]) -> Mapper | None:
     """Plan a union. A value does not name its arm, so at most one arm of a changed union may contain structs."""
     arms = _parts(writer) if _sort(writer) == "union" else [writer]
     theirs = [arm for arm in arms if _has_fields(arm)]
@@ -318,7 +318,7 @@ def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -
     return lambda value: plan(value) if isinstance(value, list | dict) else value
 
 
-def _plan_struct(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper:
+def _plan_struct(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper:
     is_array = _sort(writer) == "array"
     if is_array != _is_array(kind):
         raise LayoutMismatch(f"{_class_name(writer)} was written as an {_sort(writer)}, and is none here")
@@ -359,7 +359,7 @@ def _needed(kind: Any) -> set[str]:
 
 
 @functools.lru_cache(maxsize=4096)
-def _defaults(kind: Any) -> dict[str, Callable[[], Any]]:
+def _defaults(kind: Any) -> dict[str, Callable[[], object]]:
     """Return the functions that make the defaults of a struct, by the wire names of the fields."""
     defaults = defaults_of(kind)
     return {name: functools.partial(defaults[own], {}) for own, name in names_of(kind) if own in defaults}

@@ -6,6 +6,7 @@ class, at once, even while the mailbox is full. The worker notices nothing.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -67,7 +68,7 @@ QUERIES = (GetCapacity, EndIfStuck)
 
 def capacity_of(kind: type[Actor]) -> tuple[HandlerCapacity, ...]:
     """Return the handlers of a kind that work on several messages at a time."""
-    by_function: dict[Any, dict[str, Handler]] = {}
+    by_function: dict[Callable[..., object], dict[str, Handler]] = {}
     for wire, handler in kind._wires.items():  # a message has a second name, for those who import its file otherwise
         if MARK not in wire and (handler.batch or handler.mode & INTERLEAVED):
             by_function.setdefault(handler.function, {})[wire] = handler

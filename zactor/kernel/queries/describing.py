@@ -90,7 +90,7 @@ class Show(Message[ShownAnswer], wire="$show"):
 Question = Describe | Write | Show
 
 
-def _message(kind: type[Actor], name: str) -> type[Message[Any]]:
+def _message(kind: type[Actor], name: str) -> type[Message[object]]:
     found = describe(kind).messages.get(name)
     if found is None or found is Opaque:
         raise UserError(f"{kind.__name__} handles no {name!r}")
@@ -144,7 +144,7 @@ def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender
     kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
 
 
-def _for_gateway(cell: Cell, query: Any) -> Any:
+def _for_gateway(cell: Cell, query: Any) -> object:
     from zactor.contracts import describe as contracts
     from zactor.contracts.inputs import WrongField, accepted
     from zactor.contracts.model import Acceptance, AcceptFields, GetContract, WireValue
@@ -178,6 +178,6 @@ def _decoded(output: Any, body: bytes, blobs: tuple[bytes, ...], layout: Layout 
 
 
 @cache
-def _answered_by(output: Any) -> Any:
+def _answered_by(output: object) -> Any:
     # `read_answer` takes a class of messages, and reads only this attribute.
     return type("Output", (), {"answer": output})

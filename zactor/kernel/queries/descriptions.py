@@ -143,7 +143,7 @@ def _described_field(field: msgspec.structs.FieldInfo) -> FieldDescription:
     return FieldDescription(field.name, words.type_name(field.type), default, takes, holds_secret(field.type))
 
 
-def _takes(annotation: Any) -> Takes:
+def _takes(annotation: object) -> Takes:
     kinds = [bare(arm) for arm in arms_of(annotation)]
     if bytes in kinds:
         return "bytes"
@@ -152,10 +152,10 @@ def _takes(annotation: Any) -> Takes:
     return "text" if str in kinds else "word"
 
 
-def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: Any = None) -> Message[Any]:
+def built(message: type[Message[object]], given: tuple[FieldArgument, ...], start: object = None) -> Message[object]:
     """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`."""
     known = _fields(message)
-    written: dict[str, Any] = {}
+    written: dict[str, object] = {}
     for word in given:
         if not word.field:
             written |= _object(word.text())
@@ -181,21 +181,21 @@ def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: 
         raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
 
 
-def shown(answer: Any, *, is_exact: bool = False) -> ShownAnswer:
+def shown(answer: object, *, is_exact: bool = False) -> ShownAnswer:
     """Return an answer for people. `is_exact` chooses the form of JSON that names the types."""
     if is_exact:
         return ShownAnswer(exact_json(answer).decode(), None)
     return ShownAnswer(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
 
 
-def _fields(message: type[Message[Any]]) -> dict[str, msgspec.structs.FieldInfo]:
+def _fields(message: type[Message[object]]) -> dict[str, msgspec.structs.FieldInfo]:
     return {field.name: field for field in msgspec.structs.fields(message)}  # type: ignore[arg-type]
 
 
 _decode_body = words.decoder(dict[str, Any])
 
 
-def _object(text: str) -> dict[str, Any]:
+def _object(text: str) -> dict[str, object]:
     try:
         found: dict[str, Any] = _decode_body(text)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as problem:
@@ -205,7 +205,7 @@ def _object(text: str) -> dict[str, Any]:
     return found
 
 
-def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
+def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[Message[object]]) -> object:
     """Return the plain value of an argument for a field."""
     if word.is_content:
         return word.text().encode("utf-8", "surrogateescape") if _takes(field.type) == "bytes" else word.text()
@@ -216,7 +216,7 @@ def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[M
         raise UserError(f"{message.__name__}.{field.name}: {text}") from None
 
 
-def _convert(value: Any, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
+def _convert(value: object, field: msgspec.structs.FieldInfo, message: type[Message[object]]) -> object:
     """Check a value from `--body` or from an argument as strictly as a value from the wire."""
     if has_rules_within(field.type):
         from zactor.contracts.inputs import WrongField, converted  # few messages need it

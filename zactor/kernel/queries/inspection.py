@@ -67,7 +67,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
     }
 
 
-def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
+def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, object]:
     """Return the part of `inspect` that a client's rights allow: the actors that the client may watch."""
     shown = [
         _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
@@ -104,7 +104,7 @@ def _about(cell: Cell) -> dict[str, Any]:
     warnings |= {
         name: text for name, text in cell.kernel.hooks.warnings_of(cell.name).items() if name not in WITHOUT_STATE
     }
-    about: dict[str, Any] = {
+    about: dict[str, object] = {
         "name": cell.name,
         "kind": cell.kind.__name__,
         "state": state,
@@ -242,7 +242,7 @@ class SlowHandlers:
         if last_ns is not None and now_ns - last_ns < SLOW_EVERY_NS:
             return
         self._logged_ns[cell.kind, handler] = now_ns
-        fields: dict[str, Any] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
+        fields: dict[str, object] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
         if mail.id:
             fields["message_id"] = format_id(mail.id)
         self._kernel.world.log("warning", cell.name, "slow_handler", fields)

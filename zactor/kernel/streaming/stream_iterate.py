@@ -8,7 +8,7 @@ iterator, or when the streaming handler ends.
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Iterable
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from zactor.errors import Cancelled
 from zactor.kernel.cell import Cell, Wait
@@ -23,7 +23,7 @@ A = TypeVar("A")
 class IterationHandle:
     """The kernel's side of one generator in the world. Raises TypeError for a source that cannot give items."""
 
-    def __init__(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> None:
+    def __init__(self, cell: Cell, source: object, values: tuple[object, ...], named: dict[str, object]) -> None:
         if isinstance(source, Iterable | AsyncIterable) and not callable(source) and not (values or named):
             source = Given(source)
         elif not callable(source):

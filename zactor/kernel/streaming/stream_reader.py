@@ -197,7 +197,7 @@ class StreamInflow:
         self.on_news()
 
 
-def _count_in(answer: Any) -> Any:
+def _count_in(answer: Any) -> object:
     if answer.__class__ is not Opaque:
         return answer
     try:

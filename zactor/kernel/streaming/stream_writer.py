@@ -49,7 +49,7 @@ _END = object()
 class StreamWriter:
     """Runs one handler that yields. `run` is the coroutine that the kernel sees."""
 
-    def __init__(self, cell: Cell, mail: Mail, generator: AsyncGenerator[Any, None]) -> None:
+    def __init__(self, cell: Cell, mail: Mail, generator: AsyncGenerator[object, None]) -> None:
         self._kernel: Kernel = cell.kernel
         self._cell = cell
         self._mail = mail
@@ -134,7 +134,7 @@ class StreamWriter:
         if self._stop is not None:  # a generator that returns after that has not given all its items
             raise self._stop
 
-    def _suspended(self, advance: Any, wait: Wait) -> Generator[Wait, None, Any]:
+    def _suspended(self, advance: Any, wait: Wait) -> Generator[Wait, None, object]:
         """Pass the generator's waits to the kernel until the next `yield`. Return the item, or `_END`."""
         while True:
             self._send_part()
@@ -177,7 +177,7 @@ class StreamWriter:
             await self._granted()
 
     # --- items and parts
-    def _add(self, item: Any) -> None:
+    def _add(self, item: object) -> None:
         """Add an item to the next part. Raises `TooLarge`, and TypeError for a value that cannot be sent."""
         blobs: tuple[bytes, ...] = ()
         if item.__class__ not in SCALARS:

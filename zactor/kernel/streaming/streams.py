@@ -108,11 +108,13 @@ class Streams:
             raise TypeError(f"{cell.kind.__name__} is durable, so it reads no stream: let a plain actor read it")
         return ActorStream(self.open(cell, target, message, timeout_ns))
 
-    def write(self, cell: Cell, generator: AsyncGenerator[Any, None]) -> Coroutine[Any, Any, int]:
+    def write(self, cell: Cell, generator: AsyncGenerator[object, None]) -> Coroutine[Any, Any, int]:
         """Return the coroutine that sends the items of a handler to the asker of the current message."""
         return StreamWriter(cell, self._kernel.current, generator).run()
 
-    def iterate(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> LibraryItems[Any]:
+    def iterate(
+        self, cell: Cell, source: object, values: tuple[object, ...], named: dict[str, object]
+    ) -> LibraryItems[Any]:
         """Return the items of a library's generator.
 
         Within a streaming handler, the generator ends with the handler.
@@ -171,7 +173,7 @@ class Streams:
                 self._kernel.settle(wait, None, _too_old(wait.target, link))
 
     # --- all effects; a replay replaces these methods
-    def settle(self, wait: Wait, value: Any, error: BaseException | None) -> None:
+    def settle(self, wait: Wait, value: object, error: BaseException | None) -> None:
         """Give a result to a waiting reader or writer."""
         self._kernel.settle(wait, value, error)
 

@@ -152,7 +152,7 @@ class Publishing:
         return {"$subscribe": self._on_subscribe, "$progress": self._on_progress}
 
     # --- publishing
-    def publish(self, cell: Cell, topic: Topic[Any], message: Message[Any]) -> None:
+    def publish(self, cell: Cell, topic: Topic[Any], message: Message[object]) -> None:
         """Encode, count, keep and send a message. Errors depend on the message alone, and never on the subscribers."""
         kernel = self._kernel
         if topic.__class__ is not Topic:
@@ -277,7 +277,7 @@ class Publishing:
         return self._states.setdefault(cell.name, _PublisherState())
 
     def _find_fan(
-        self, cell: Cell, state: _PublisherState, subject: tuple[str, type, str], message: Message[Any]
+        self, cell: Cell, state: _PublisherState, subject: tuple[str, type, str], message: Message[object]
     ) -> _FanOut:
         """Find and cache the receivers of a subject."""
         topic, kind, key = subject
@@ -291,7 +291,7 @@ class Publishing:
             state.fans[subject] = fan
         return fan
 
-    def _fan(self, publisher: str, state: _PublisherState, names: Iterable[str], message: Message[Any]) -> _FanOut:
+    def _fan(self, publisher: str, state: _PublisherState, names: Iterable[str], message: Message[object]) -> _FanOut:
         """Group subscribers into local cells and routes to other processes."""
         kernel = self._kernel
         kind = message.__class__

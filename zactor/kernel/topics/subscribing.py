@@ -300,7 +300,7 @@ def _decode_further(handler: Handler | None, kind: str, layout: Layout | None, l
 
 def _decode_one(
     handler: Handler | None, kind: str, layout: Layout | None, body: msgspec.Raw, bulk: tuple[bytes, ...]
-) -> Any:
+) -> object:
     if handler is None:
         return Opaque(name=kind.partition(MARK)[0], body=body, blobs=bulk, layout=layout)
     try:

@@ -34,7 +34,7 @@ def install_backports() -> None:
 
 def _exit_of_group(original: _Exit) -> _Exit:
     @functools.wraps(original)
-    def leave(group: Any, kind: type | None, *rest: Any) -> Awaitable[Any]:
+    def leave(group: Any, kind: type | None, *rest: object) -> Awaitable[Any]:
         if not isinstance(group._parent_task, LoopTask):
             return original(group, kind, *rest)
         leaving = original(group, asyncio.CancelledError if kind is TaskCancelled else kind, *rest)
@@ -43,7 +43,7 @@ def _exit_of_group(original: _Exit) -> _Exit:
     return leave
 
 
-async def _keep_cancellation(task: Any, leaving: Awaitable[Any]) -> Any:
+async def _keep_cancellation(task: Any, leaving: Awaitable[object]) -> object:
     """Raise a `CancelRun` again at the next await, if the errors of a group have replaced the cancellation."""
     was_cancelled = task.get_loop().is_cancelled
     try:
@@ -57,7 +57,7 @@ async def _keep_cancellation(task: Any, leaving: Awaitable[Any]) -> Any:
 
 def _exit_of_timeout(original: _Exit) -> _Exit:
     @functools.wraps(original)
-    def leave(timeout: Any, kind: type | None, *rest: Any) -> Awaitable[Any]:
+    def leave(timeout: Any, kind: type | None, *rest: object) -> Awaitable[Any]:
         if kind is not TaskCancelled:
             return original(timeout, kind, *rest)
         if earlier := getattr(timeout, "_earlier_cancellations", 0):

@@ -171,7 +171,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             self._generators_max = 2 * len(self.generators) + DrivenLoop._generators_max
         self.generators.append(generator)
 
-    def unload(self, attributes: dict[str, Any] | None = None) -> None:
+    def unload(self, attributes: dict[str, object] | None = None) -> None:
         """End all tasks at once. `finally` blocks run, but each await raises, and no callback is called."""
         self.is_unloaded = True
         if not (self.tasks or self.generators):
@@ -262,7 +262,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             _register_task(task)
 
     def create_task(
-        self, coro: Any, *, name: object = None, context: Context | None = None, eager_start: bool | None = None
+        self, coro: object, *, name: object = None, context: Context | None = None, eager_start: bool | None = None
     ) -> LoopTask:
         """Make a task for a coroutine, or for a step or the like."""
         self.check_caller()
@@ -298,7 +298,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             self._leave(outer)
             self.task = parent
 
-    def _next_given(self, maker: FrameType, asked: Any) -> Any:
+    def _next_given(self, maker: FrameType, asked: Any) -> object:
         """Return the coroutine for the next task of an `as_completed`."""
         if self._given_order is None or not self._given_order.left:
             self._given_order = GivenOrder(maker)
@@ -374,7 +374,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         return self.is_unloaded
 
 
-def _shield_gathered(future: Any) -> None:
+def _shield_gathered(future: object) -> None:
     """Let the coroutines in `shield(gather(...))` count as given to `shield`."""
     if isinstance(future, Gathering):
         for child in future._children:
@@ -383,7 +383,7 @@ def _shield_gathered(future: Any) -> None:
         future.is_shielded = True
 
 
-def _throw_until_end(coroutine: Coroutine[Any, Any, Any], *, has_to_begin: bool = False) -> None:
+def _throw_until_end(coroutine: Coroutine[object, None, object], *, has_to_begin: bool = False) -> None:
     is_muted.set(True)
     try:
         if has_to_begin:
@@ -396,7 +396,7 @@ def _throw_until_end(coroutine: Coroutine[Any, Any, Any], *, has_to_begin: bool 
         return
 
 
-def _refuse(loop: DrivenLoop, what: str, /, *_values: Any, **_named: Any) -> Future[Any]:
+def _refuse(loop: DrivenLoop, what: str, /, *_values: object, **_named: object) -> Future[Any]:
     if loop.failure is not None or loop.is_unloaded:  # code that swallows all exceptions in a loop stays at this await
         return loop.create_future()
     raise loop.refusal(what)

@@ -22,7 +22,7 @@ _HOLDERS = frozenset((CoroutineType, AsyncGeneratorType, CellType, list, tuple, 
 _MAKERS_OF_TASKS = frozenset(("ensure_future", "_ensure_future", "<setcomp>"))
 
 
-async def _wrap_awaitable(awaitable: Awaitable[Any]) -> Any:
+async def _wrap_awaitable(awaitable: Awaitable[object]) -> object:
     return await awaitable
 
 

@@ -68,7 +68,7 @@ class LoopCallback:
 
     __slots__ = ("_function", "_values", "context")
 
-    def __init__(self, function: Callable[..., object], values: tuple[Any, ...], context: Context | None) -> None:
+    def __init__(self, function: Callable[..., object], values: tuple[object, ...], context: Context | None) -> None:
         self._function: Callable[..., object] | None = function
         self._values = values
         self.context = copy_context() if context is None else context
@@ -147,7 +147,9 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
 
     _loop: DrivenLoop
 
-    def __init__(self, loop: DrivenLoop, coroutine: Coroutine[Any, Any, Any], context: Context | None = None) -> None:
+    def __init__(
+        self, loop: DrivenLoop, coroutine: Coroutine[object, None, object], context: Context | None = None
+    ) -> None:
         Future.__init__(self, loop=loop)
         self._coro = coroutine
         self._name = ""
@@ -208,7 +210,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
             return False
         return not (getattr(coroutine, "cr_suspended", False) or getattr(coroutine, "gi_suspended", False))
 
-    def _wait_for(self, awaited: Any) -> None:
+    def _wait_for(self, awaited: object) -> None:
         loop = self._loop
         if awaited is None:  # `asyncio.sleep(0)`
             loop.ready.append(self)
@@ -233,7 +235,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
             self._thrown = error
         self.advance()
 
-    def _end(self, value: Any, error: BaseException | None) -> None:
+    def _end(self, value: object, error: BaseException | None) -> None:
         loop = self._loop
         del loop.tasks[self.number]
         self._must_cancel = False
@@ -271,7 +273,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         self._thrown = None
 
     # --- cancellation
-    def cancel(self, msg: Any = None) -> bool:
+    def cancel(self, msg: object = None) -> bool:
         """Cancel the task, by cancelling the awaited future or command."""
         loop = self._loop
         if self.done() or loop.is_unloaded:
@@ -285,13 +287,13 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         loop.note_cancel(self, sys._getframe(1), queued_before)
         return True
 
-    def _cancel_await(self, message: Any) -> bool:
+    def _cancel_await(self, message: object) -> bool:
         if self.awaited is not None:
             self.interrupt(self._cancellation(message))
             return True
         return self._fut_waiter is not None and self._fut_waiter.cancel(msg=message)
 
-    def _cancellation(self, message: Any) -> CancelledError:
+    def _cancellation(self, message: object) -> CancelledError:
         return self._loop.cancellation() if message is None else self._loop.cancellation(message)
 
     def cancelling(self) -> int:
