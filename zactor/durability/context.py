@@ -144,10 +144,6 @@ class DurableContext:
         """Return whether the step with an idempotency key may still give its result."""
         return key in getattr(self._actor, STEPS, ())
 
-    def erased_offset(self) -> int:
-        """Return an offset above those of all erased feeds that had this address."""
-        return 0
-
     def feed_owner(self, _read: ReadFeed, /) -> FeedOwner:
         """Describe the object for a reader of its feed. Raises a `Failure` if the reader's feed is gone."""
         return FeedOwner()

@@ -90,6 +90,10 @@ class JournalState:
         """Store the items that an attempt has emitted."""
         take_batch(self._actor, job, bodies)
 
+    def erased_offset(self, _address: str, /) -> int:
+        """Return 0: an actor without keys is never erased."""
+        return 0
+
     # --- commits
     def keep(self) -> None:
         """Close the turn, and give the record to the journal. Take no more mail while too many turns wait."""

@@ -69,6 +69,9 @@ class StateStore(Protocol):
     def take_items(self, job: StepJob, bodies: list[bytes]) -> None:
         """Store the items that an attempt has emitted, before any message that is posted later."""
 
+    def erased_offset(self, address: str, /) -> int:
+        """Return an offset that no erased feed of an address has exceeded."""
+
     # --- commits
     def keep(self) -> None:
         """Close the turn in the commit queue, and write the turn's record."""

@@ -328,7 +328,7 @@ class Entity(DurableContext):
         """Replace attributes and timers from an export, or else change nothing and raise `Refused`."""
         self.close()
         export.values.pop(RNG, None)
-        floor = feed_of(self).floor or self.erased_offset()
+        floor = feed_of(self).floor or self.shard.erased_offset(self.name)
         has_feed = FEED in self.entries.values or FEED in export.values
         last = max(export.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
         for name in list(self.entries.values):
@@ -445,7 +445,7 @@ class Entity(DurableContext):
             if self.timers.changes:
                 size += sum(map(_size_of, self.timers.changes.values()))
             size_max = runtime.entity_size_max or ENTITY_SIZE_MAX
-            if size > size_max and size > self.size and (size := size - self.feed_size()) > size_max:
+            if size > size_max and size > self.size and (size := size - feed_size(entries)) > size_max:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
                 most = f"an entity may have {size_max >> 20} MiB"
@@ -506,10 +506,6 @@ class Entity(DurableContext):
         kind: Any = self.cell.kind
         return bool(kind._has_step(self, key)) if self.shard.runtime.has_runs else super().has_step(key)
 
-    def erased_offset(self) -> int:
-        """Return the highest offset of the erased feeds in the entity's slot."""
-        return int(self.common.values.get(f"{rows.ERASED_OFFSET}{self.slot:02}", 0))
-
     def feed_owner(self, read: ReadFeed, /) -> FeedOwner:
         """Describe the entity for a reader of its feed. Raises `NoSuchEntity`."""
         kind: Any = self.cell.kind
@@ -519,10 +515,6 @@ class Entity(DurableContext):
         if read.after and not self._shared:
             raise NoSuchEntity(f"nothing is stored for {self.name}, so its feed has no offset {read.after}")
         return FeedOwner()
-
-    def feed_size(self) -> int:
-        """Return the part of `size` that the feed has. A feed has its own bounds."""
-        return sum(_size_of(value) for _, value in self.entries.of(FEED))
 
     # --- the rows
     def save(self) -> None:
@@ -626,6 +618,11 @@ class Entity(DurableContext):
         """Add bytes to the size of the entity, and to the total by which the runtime bounds memory."""
         self.size += size
         self.shard.runtime.size += size
+
+
+def feed_size(entries: Entries) -> int:
+    """Return the part of an entity's size that its feed has. A feed has its own bounds."""
+    return sum(_size_of(value) for _, value in entries.of(FEED))
 
 
 def _begins_step(values: tuple[object, ...]) -> bool:

@@ -14,6 +14,7 @@ from zactor.durability.step_jobs import StepJob
 from zactor.entities import rows
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, Unhandled
+from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import NOTHING
 
 if TYPE_CHECKING:
@@ -74,11 +75,16 @@ class ShardFeeds:
         """End the feed of an entity that is about to be erased. Its slot remembers how far offsets have come."""
         shard = self._shard
         floor = feed_of(entity).floor
-        if floor > entity.erased_offset():
+        if floor > self.erased_offset(entity.name):
             shard.entries.put(f"{rows.ERASED_OFFSET}{entity.slot:02}", floor)
         if (readers := shard.shell.readers) is not None:
             readers.answer_now(entity.name)
             readers.fail(entity.name, NoSuchEntity(f"{entity.name} was erased with its feed"))
+
+    def erased_offset(self, address: str, /) -> int:
+        """Return the highest offset of the erased feeds in the slot of an address."""
+        _, _, slot = parse_address(address)
+        return int(self._shard.entries.values.get(f"{rows.ERASED_OFFSET}{slot:02}", 0))
 
     def _opened(self, key: str) -> Entity:
         """Return an entity whose items fit the present classes. Raises a `Failure`."""

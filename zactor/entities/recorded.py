@@ -18,6 +18,7 @@ from zactor.durability.feeds.writing import append_items
 from zactor.durability.step_jobs import StepJob
 from zactor.durability.timers import CANCELLED
 from zactor.entities import rows
+from zactor.entities.entity import feed_size
 from zactor.errors import Failure
 from zactor.kernel.addresses import WAITING, run_mark_in
 from zactor.kernel.cell import chain_of, sender_name
@@ -178,7 +179,7 @@ class EntityRecorder(EntityTap):
         if is_new or entity.segment != recorder.segment:
             goes_on = not is_new and entity.segment >= 0
             entity.segment = recorder.segment
-            size = entity.size - entity.feed_size() if FEED in entity.entries.values else entity.size
+            size = entity.size - feed_size(entity.entries) if FEED in entity.entries.values else entity.size
             if recorder.has_room_for(size):
                 self._write_state(entity, (is_new, goes_on))
             elif not goes_on:

@@ -109,6 +109,7 @@ class Shard:
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.page = ShardScans(self).pieces
         self.feeds: ShardFeeds = ShardFeeds(self)
+        self.erased_offset = self.feeds.erased_offset
         self.take_items = self.feeds.queue
         self.may_try = runtime.strikes.may_try
         self.is_running: bool = True

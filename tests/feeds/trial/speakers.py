@@ -35,6 +35,9 @@ from zactor.workflows.messages import RetryRun
 WORDS = 3
 PARALLEL = 2
 
+ROUND_S = 0.45
+"""The time for one read, with the pause after it. Readers are then now waiting, and now behind."""
+
 
 @dataclass(frozen=True)
 class Word:
@@ -250,13 +253,13 @@ class Listener(Workload):
         address = message.address
         screen = _Screen()
         while True:
-            try:
+            next_ns = self.now_ns() + ROUND_S * 1e9
+            with contextlib.suppress(Failure):
                 if not screen.open_steps:
-                    order = Speak(failures=self.rng.choice((0, 0, 1, 2)), pause_s=self.rng.choice((0.3, 0.6)))
+                    order = Speak(failures=self.rng.choice((0, 0, 1, 2)), pause_s=self.rng.choice((0.6, 1.1)))
                     await self._do(address, start_of(order, again=screen.is_over) if "talks" in address else order)
                 screen = await self._read(address, screen, waits=True)
-            except Failure:
-                await self.sleep(0.1)
+            await self.sleep(max(0, next_ns - self.now_ns()) / 1e9)
 
     async def _read(self, address: str, screen: _Screen, *, waits: bool) -> _Screen:
         try:
@@ -276,7 +279,7 @@ class Listener(Workload):
     async def _do(self, address: str, message: Message[Any]) -> Any:
         operation = self.invoke("read" if isinstance(message, ReadFeed) else "write", key=address)
         try:
-            answer = await self.ask(Ref(address), message, 1.0)
+            answer = await self.ask(Ref(address), message, ROUND_S)
         except Failure as failure:
             self.unknown(operation, failure)
             raise

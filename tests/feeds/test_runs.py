@@ -1,0 +1,102 @@
+"""How a feed ends: with its run, by a new run, or by an erasure."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.feeds.kinds import Begin, End, KeyedSpeaker, Rude, Say, Speak, Speech, Token, read, shown
+from zactor import CancelRun, NoSuchEntity, RunCancelled, RunParked, WrongOffset
+from zactor.durability.feeds.messages import ReadFeed
+from zactor.testing import Stage
+
+RUN = "talks:1"
+
+
+@pytest.fixture
+def stage(virtual: Stage) -> Stage:
+    virtual.add("talks", Speech, shards=1, retention="1m")
+    virtual.start(RUN, Begin())
+    virtual.ask(RUN, Say(items=["first"]))
+    return virtual
+
+
+def test_a_feed_goes_on_through_replays_and_new_histories_and_ends_with_its_run(stage):
+    for message in (Say(items=["second"]), End(how="anew"), Say(items=["third"]), End()):
+        stage.ask(RUN, message)
+
+    assert [item for _, item in stage.follow(RUN)] == ["first", "second", "third"]
+    stage.run(61)
+    with pytest.raises(NoSuchEntity, match="retention"):
+        next(stage.follow(RUN))
+
+
+@pytest.mark.parametrize(
+    ("message", "error"),
+    [(End(how="refused"), Rude), (CancelRun(), RunCancelled), (Say(items=[], fails=True), RunParked)],
+)
+def test_after_the_last_item_a_reader_gets_the_error_of_result(stage, message, error):
+    (offset,) = read(stage, RUN)
+    waiting = stage.start_ask(RUN, ReadFeed(after=offset, waits=True))
+    stage.ask(RUN, message)
+    late = stage.follow(RUN)
+
+    assert next(late) == (offset, "first")
+    texts = set()
+    for wait in (waiting.result, late.__next__, lambda: stage.result(RUN)):
+        with pytest.raises(error) as raised:
+            wait()
+        texts.add(str(raised.value))
+    assert len(texts) == 1
+
+
+@pytest.mark.parametrize(("message", "text"), [(CancelRun(), "ab"), (End(), ""), (End(how="anew"), "")])
+def test_a_step_that_is_left_is_taken_back_unless_the_run_is_cancelled(stage, message, text):
+    stage.ask(RUN, Speak(text="abcdef"))
+    stage.run(0.15)
+
+    stage.ask(RUN, message)
+    stage.run(2)
+
+    items = [(each.offset, each.value()) for each in stage.ask(RUN, ReadFeed()).items]
+    assert [item for _, item in items if isinstance(item, Token)] == [Token("a"), Token("b")]
+    assert shown(items) == text
+
+
+def test_no_reader_of_a_run_gets_the_items_of_the_next_run(stage):
+    reader = stage.follow(RUN)
+    offset, _ = next(reader)
+    stage.ask(RUN, End())
+
+    stage.start(RUN, Begin(), again=True)
+    stage.ask(RUN, Say(items=["new"]))
+
+    with pytest.raises(NoSuchEntity, match="a new run"):
+        next(reader)
+    with pytest.raises(WrongOffset, match="a new run"):
+        read(stage, RUN, offset)
+    ((new_offset, item),) = read(stage, RUN, 0).items()
+    assert (item, new_offset > offset) == ("new", True)
+
+
+def test_an_erasure_ends_readers_and_steps_and_offsets_grow_even_ahead_of_the_clock(virtual):
+    virtual.add("talks", KeyedSpeaker, shards=1)
+    virtual.ask(RUN, Speak(text="abc", pause_s=1))
+    virtual.ask(RUN, Say(items=[0] * 20_000))
+    offset = virtual.ask(RUN, ReadFeed()).after
+    waiting = virtual.start_ask(RUN, ReadFeed(after=offset, waits=True))
+
+    virtual.erase(RUN)
+
+    with pytest.raises(NoSuchEntity, match="erased"):
+        waiting.result()
+    assert virtual.keys("talks") == []
+    virtual.ask(RUN, Say(items=["new"]))
+    ((new_offset, item),) = read(virtual, RUN).items()
+    assert (item, new_offset > offset) == ("new", True)
+
+
+def test_a_reader_that_waits_for_long_stores_no_entity(virtual):
+    virtual.add("talks", KeyedSpeaker, shards=1)
+
+    assert read(virtual, RUN, timeout_s=700) == {}
+    assert virtual.keys("talks") == []
