@@ -17,6 +17,7 @@ from zactor.contracts.outputs import rendered
 from zactor.durability.feeds.messages import FeedItem, FeedPage, WrongOffset
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Corrupt, Forbidden, Refused
+from zactor.values.plain import PLAIN
 from zactor.workflows.messages import RunParked
 
 from ..errors import invalid
@@ -100,9 +101,15 @@ def _events_of(page: FeedPage) -> bytes:
     return events
 
 
+def _is_flat(fields: dict[object, object]) -> bool:
+    return PLAIN.issuperset(map(type, fields.values())) and set(map(type, fields)) == {str}
+
+
 def _event_of(item: FeedItem) -> bytes:
     """Return one event. JSON has no line break, so no text of a user can begin another event."""
-    value = rendered(item.plain())
+    value = item.plain()
+    if value.__class__ is not dict or not _is_flat(value):  # `rendered` would be a sixth of the gateway's work
+        value = rendered(value)
     if item.sort == "item":
         return b"id: %d\ndata: %b\n\n" % (item.offset, to_json({"type": item.class_name(), "item": value}))
     return b"id: %d\nevent: %b\ndata: %b\n\n" % (item.offset, item.sort.encode(), to_json(value))

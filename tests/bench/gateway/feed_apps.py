@@ -9,6 +9,7 @@ from zactor import Actor, Attempt, Message, Workflow, on
 class Generate(Message[None]):
     count: int
     pause_s: float
+    phase_s: float
 
 
 class Token(Message[None]):
@@ -17,9 +18,10 @@ class Token(Message[None]):
     at_ns: int
 
 
-async def generate(count: int, pause_s: float, attempt: Attempt) -> None:
-    for number in range(count):
-        await asyncio.sleep(pause_s)
+async def generate(order: Generate, attempt: Attempt) -> None:
+    began_s = time.monotonic() + order.phase_s
+    for number in range(order.count):
+        await asyncio.sleep(began_s + (number + 1) * order.pause_s - time.monotonic())
         await attempt.emit(Token(number=number, text="token", at_ns=time.time_ns()))
 
 
@@ -30,7 +32,7 @@ class Open(Message[None]):
 class Chat(Workflow):
     async def run(self, _: Open) -> None:
         order = await self.receive(Generate)
-        await self.step(generate, order.count, order.pause_s)
+        await self.step(generate, order)
 
 
 class Add(Message[int]):

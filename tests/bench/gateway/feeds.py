@@ -109,8 +109,11 @@ class FeedServers:
         return addresses
 
     async def _generate(self, addresses: list[str], readers: list[_Reader], count: int, pause_s: float) -> None:
-        for address in addresses:  # one after the other: the answers of real models are not in step
-            await self._post(f"{address}/Generate", count=count, pause_s=pause_s)
+        orders = (
+            self._post(f"{address}/Generate", count=count, pause_s=pause_s, phase_s=pause_s * index / len(addresses))
+            for index, address in enumerate(addresses)  # the answers of real models are not in step
+        )
+        await asyncio.gather(*orders)
         async with asyncio.timeout(PATIENCE_S):
             for reader in readers:
                 await reader.has_ended.wait()

@@ -21,6 +21,7 @@ from pydantic import BaseModel
 class Generate(BaseModel):
     count: int
     pause_s: float
+    phase_s: float
 
 
 def serve(handle, url):
@@ -35,8 +36,9 @@ def serve(handle, url):
     app = FastAPI(lifespan=lifespan, openapi_url=None)
 
     async def generate(key, order):
+        began_s = time.monotonic() + order.phase_s
         for number in range(order.count):
-            await asyncio.sleep(order.pause_s)
+            await asyncio.sleep(began_s + (number + 1) * order.pause_s - time.monotonic())
             token = {"number": number, "text": "token", "at_ns": time.time_ns()}
             await client.xadd(key, {"json": json.dumps({"type": "Token", "item": token})}, maxlen=10_000)
         await client.xadd(key, {"end": ""})
