@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import ClassVar
+
 import pytest
 
 from tests.feeds.kinds import Begin, End, KeyedSpeaker, Rude, Say, Speak, Speech, Token, read, shown
-from zactor import CancelRun, NoSuchEntity, RunCancelled, RunParked, WrongOffset
+from zactor import Attempt, CancelRun, NoSuchEntity, RunCancelled, RunParked, Workflow, WrongOffset
+from zactor.durability.export import pieces_of
 from zactor.durability.feeds.messages import ReadFeed
+from zactor.durability.messages import GetCopy
+from zactor.entities import shard
 from zactor.testing import Stage
 
 RUN = "talks:1"
@@ -100,3 +106,45 @@ def test_a_reader_that_waits_for_long_stores_no_entity(virtual):
 
     assert read(virtual, RUN, timeout_s=700) == {}
     assert virtual.keys("talks") == []
+
+
+class Hesitant(Workflow):
+    is_broken: ClassVar[bool] = True
+
+    async def run(self, _message: Begin) -> None:
+        step = self.step(stubborn)
+        await self.first(step, self.sleep(0.1))
+        await self.receive(End)
+        assert not self.is_broken
+        await step
+
+
+async def stubborn(attempt: Attempt) -> None:
+    for letter in "ab":
+        await attempt.emit(Token(letter))
+        await asyncio.sleep(0.3)
+
+
+def test_the_items_stay_of_a_result_that_came_while_the_run_was_parked(virtual, monkeypatch):
+    virtual.add("talks", Hesitant, shards=1)
+    virtual.start(RUN, Begin())
+    virtual.ask(RUN, End())
+    virtual.run(1)
+
+    monkeypatch.setattr(Hesitant, "is_broken", False)
+    virtual.retry(RUN)
+
+    assert [item for _, item in virtual.follow(RUN)] == [Token("a"), Token("b")]
+
+
+def test_a_result_that_waits_behind_a_restore_does_not_count_without_its_items(stage, monkeypatch):
+    stage.ask(RUN, Speak(text="abcd"))
+    stage.run(0.15)
+    export, _ = stage.ask(RUN, GetCopy(offset=0))
+
+    with monkeypatch.context() as busy:
+        busy.setattr(shard, "RECORDS_MAX", 0)
+        stage.start_ask(RUN, next(pieces_of(export)))
+        stage.run(0.5)
+
+    assert shown(read(stage, RUN).items()) == "abcd"

@@ -68,6 +68,7 @@ class StepRunner:
         self._kernel: RuntimeKernel = cell.kernel
         self._hold = hold
         self._take_items = take_items
+        self.void_ends: dict[str, Message[None]] = {}  # of replaced attempts; a shard may have these in its queue
         self._jobs: dict[str, StepJob] = {}
         self._running: dict[StepJob, None] = {}
         self._limited_count = 0  # among `_running`; their limits bound these attempts, and not `RUNNING_MAX`
@@ -234,6 +235,8 @@ class StepRunner:
         """End an attempt whose items the feed cannot take. If the step is still wanted, its watchdog repeats it."""
         if self._jobs.get(job.key) is job:
             _interrupt(job, is_cancelled=True)
+            if job.ended is not None:
+                self.void_ends[job.key] = job.ended
             self._uncommitted.discard(job.key)
             self._drop(job)
 

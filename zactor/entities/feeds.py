@@ -54,6 +54,14 @@ class ShardFeeds:
         else:
             take_batch(entity, request.job, request.bodies)
 
+    def is_void(self, request: DurableRequest) -> bool:
+        """Return whether a posted message is the end of a replaced attempt, whose result would lack items."""
+        void_ends = self._shard.shell.step_runner().void_ends
+        keys = [key for key, message in void_ends.items() if message is request.message]
+        for key in keys:
+            del void_ends[key]
+        return bool(keys)
+
     def read(self, request: DurableRequest, message: ReadFeed) -> None:
         """Answer a reader, or let the reader wait."""
         shard = self._shard

@@ -253,6 +253,8 @@ class Shard:
         if request.__class__ is BatchRequest:
             self.feeds.store(request)
             return
+        if self.shell.steps is not None and self.shell.steps.void_ends and self.feeds.is_void(request):
+            return
         try:
             entity = self.entity(request.key)
         except Corrupt:

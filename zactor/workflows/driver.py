@@ -403,6 +403,9 @@ class RunDriver:
         if execution.emitted:
             run.context.effect(append_items, run.context, execution.emitted)
             execution.emitted = None
+        if self._arrivals and FEED in run.context.entries.values:
+            # A step that is awaited again may have its result here. A new attempt would take back that result's items.
+            execution.outputs = [each for each in execution.outputs if not self._has_arrived(each)]
         if execution.outputs:
             self._effects.send(execution, encoded)
         if execution.abandoned:
