@@ -1,3 +1,3 @@
 name: bench-runs
 nodes:
-  waiters: {kind: "../../view/parcels.py:Waiter"}
+  waiters: {kind: "../../view/parcels.py:Waiter", replicas: 2}

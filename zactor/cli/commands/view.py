@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 import signal
 import sys
@@ -80,6 +81,8 @@ async def _serve(shown: _Shown, port: int) -> int:
             server.reading()
         elif not shown.is_live():
             threading.Thread(target=server.read_ahead, daemon=True).start()
+        if shown.has_runs():
+            importlib.import_module("zactor.view.run_reader")  # not while the first list is awaited
         catch_signals(ended.put_nowait)
         server.timeout = 0
         loop.add_reader(server, server.handle_request)
@@ -137,7 +140,10 @@ class _Shown:
             return False
         from zactor.upgrades.run_folders import workflows_in
 
-        return bool(workflows_in(self._home.read_run(self._where.name)))
+        try:
+            return bool(workflows_in(self._home.read_run(self._where.name)))
+        except FileNotFoundError:  # it has just been started
+            return False
 
     async def ask_runs(self, question: str, given: dict[str, str]) -> object:
         """Answer a question of the page about the runs of workflows. Raises `ZactorError`."""
