@@ -196,6 +196,7 @@ def test_a_stage_does_what_a_client_does(stage: Stage) -> None:
     assert stage.keys("carts", after="a") == ["b"]
     assert list(stage.map("tally", (Add() for _ in range(3)), window=2)) == [1, 2, 3]
     assert list(stage.map("tally", iter([Add()]), input_in_thread=True)) == [4]
+    assert len(list(stage.query("select key from carts"))) == 2
     assert stage.run(add) == 5
     assert stage.inspect("tally")["process"] == "tally"
     stage.add("crier", Crier)

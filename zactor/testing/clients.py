@@ -17,6 +17,7 @@ from zactor.clients.aio import AsyncClient
 from zactor.clients.blocking import Client
 from zactor.clients.connection import RunConnection
 from zactor.errors import UserError
+from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell
 from zactor.live.book import Book, BookEntry
 from zactor.testing.loop import LOOK_S, StageLoop
@@ -140,6 +141,7 @@ class _StageConnection(RunConnection):
     def __init__(self, cell: Cell, book: Book) -> None:
         self.cell = cell
         self.kernel = cell.kernel
+        self.caller = Caller(cell)
         self.is_over = False
         self.now_ns = cell.kernel.world.now_ns
         self.wall_ns = cell.kernel.world.wall_ns

@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import Any
 
+import msgspec
+
 from zactor.message import Message
 from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
@@ -173,7 +175,7 @@ class Simulated(Stage):
             ValueError: There is no such fault, or it would have done nothing.
         """
         self.begin()
-        fault = self._fault(kind, nodes, others, for_s, more)
+        fault = self._with_apps(self._fault(kind, nodes, others, for_s, more))
         news: list[str] = []
         self._backend.nemesis.did = lambda _fault, what: news.append(what)
         try:
@@ -199,7 +201,7 @@ class Simulated(Stage):
         chosen = list(kinds) or [kind for kind in FAULTS if kind not in spared]
         nodes = [each.name for process in self._processes for each in process.instances]
         stream = self.sim.stream(f"trouble/{self.now_ns}")
-        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE, *self._clients_of_apps(nodes)], to_ns(seconds), chosen)
+        drawn = list(map(self._with_apps, swarm.draw_faults(stream, nodes, [OUTSIDE], to_ns(seconds), chosen)))
         self._drawn = [*(self._drawn or ()), *drawn]
         self._backend.nemesis.schedule(drawn)
 
@@ -218,9 +220,6 @@ class Simulated(Stage):
             hint = "name others=(...)" if not others else "leave others out"
             raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {hint}")
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
-        if others:  # an app talks by a client of its own, which is on the side of the app's node
-            nodes += self._clients_of_apps(map(self._node, nodes))
-            others += self._clients_of_apps(map(self._node, others))
         return Fault(
             at_ns=0,
             do=kind,
@@ -229,6 +228,14 @@ class Simulated(Stage):
             for_ns=for_ns if "for" in about.needs else 0,
             **more,
         )
+
+    def _with_apps(self, fault: Fault) -> Fault:
+        """Widen a fault of the network: an app talks by a client of its own, which is on the side of the app's node."""
+        if not fault.others:
+            return fault
+        nodes = (*fault.nodes, *self._clients_of_apps(fault.nodes))
+        others = (*fault.others, *self._clients_of_apps(fault.others))
+        return msgspec.structs.replace(fault, nodes=nodes, others=others)
 
     def _clients_of_apps(self, nodes: Iterable[str]) -> tuple[str, ...]:
         apps = {} if self._clients is None else self._clients.apps
