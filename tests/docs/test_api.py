@@ -112,7 +112,7 @@ def test_a_docstring_becomes_paragraphs_examples_and_lists():
         "queue": "Background jobs: limits and web applications",
         "GDPR": "Erasing personal data (GDPR)",
         "plugin": "Plugins",
-        "reload": "Deploy new code",
+        "reload": "Reload on save (new-code)",
         "recipes": "Recipes",
         "troubleshooting": "Troubleshooting",
         "webhooks": "A webhook that comes twice (recipes)",

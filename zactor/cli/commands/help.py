@@ -52,7 +52,7 @@ SYNONYMS = {
     "gdpr": "erasing",
     "queue": "jobs",
     "rate-limit": "recipes a rate limit",
-    "reload": "new-code",
+    "reload": "new-code reload on save",
     "saga": "recipes a saga",
     "src": "recipes a project with src",
     "upgrade": "upgrading",

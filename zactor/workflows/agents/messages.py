@@ -41,7 +41,7 @@ class ToolEnded(Message[None]):
 
 
 class Approval(Message[None]):
-    """The signal that decides on a call of a tool. The model hears the `reason` of a denial.
+    """The signal that decides on a call of a tool. The model gets the `reason` of a denial.
 
     The first signal with a `token` counts. Any other is dropped, with the warning `token_not_awaited`.
     """
