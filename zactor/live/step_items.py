@@ -17,7 +17,7 @@ from typing import TypeAlias
 Deliver: TypeAlias = Callable[[list[bytes]], None]
 
 PAUSE_S_EACH = 0.001
-PAUSE_S_MAX = 0.012
+PAUSE_S_MAX = 0.025
 """The pause after a delivery: for each step that had items, and at most."""
 
 
