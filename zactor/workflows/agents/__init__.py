@@ -1,6 +1,6 @@
 """Agents of pydantic-ai in workflows: requests and tools are steps, approvals are signals, and text goes to the feed.
 
-Install `zactor[pydantic-ai]`, and see `zactor help agents`. The items and signals need no pydantic-ai.
+Install the extra `pydantic-ai`, and see `zactor help agents`. The items and signals need no pydantic-ai.
 """
 
 from typing import TYPE_CHECKING

@@ -21,7 +21,7 @@ try:
     )
     from pydantic_ai.models import Model
 except ImportError as problem:
-    raise ImportError(f"ZactorDurability needs: pip install 'zactor[pydantic-ai]' ({problem})") from problem
+    raise ImportError(f"ZactorDurability needs: pip install 'pydantic-ai-slim>=2.82,<3' ({problem})") from problem
 
 from zactor.workflows.agents.messages import Approval, TextDelta, TextRejected, ToolEnded
 from zactor.workflows.agents.options import note_tools, running_attempt
