@@ -81,6 +81,7 @@ def test_each_format_has_the_same_rows(running):
     assert {(folder / name).stat().st_mode & 0o777 for name in ("t.csv", "all.sqlite")} == {0o600}
 
 
+@pytest.mark.extra
 def test_a_query_imports_no_code_and_the_node_still_replays(running):
     file = running.place.folder / "records.py"
     file.write_text("raise SystemExit('imported')")

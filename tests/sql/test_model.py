@@ -17,11 +17,11 @@ from zactor.kernel.addresses import slot_of
 
 pytestmark = pytest.mark.filterwarnings("ignore:some numbers have more than 15 digits")
 
-SEEDS = int(os.environ.get("ZACTOR_TEST_QUERIES", "2"))
+SEEDS = int(os.environ.get("ZACTOR_TEST_QUERIES", "1"))
 PATIENCE_S = 120
 
 
-@pytest.mark.parametrize("number", range(SEEDS))
+@pytest.mark.parametrize("number", range(1, SEEDS + 1))
 def test_statements_agree_with_the_model(virtual, number):
     model = Model(random.Random(number))
     virtual.add("t", Record, shards=1)

@@ -70,7 +70,8 @@ def _store(home: Home, node: str, count: int) -> None:
 def _command(file: Path, *words: str) -> tuple[str, int]:
     """Return the output of `state query`, and its peak of memory."""
     line = sys.executable, "-m", "zactor.cli.main", "state", "query", "-t", file, f"--timeout={PATIENCE_S}s", *words
-    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as command:
+    # Linux shares the CPU by sessions, and an operator's command is not in that of the callers.
+    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True, start_new_session=True) as command:
         output = command.stdout.read()
         _, status, usage = os.wait4(command.pid, 0)
     assert status == 0
@@ -80,6 +81,7 @@ def _command(file: Path, *words: str) -> tuple[str, int]:
 async def query_rows(running: Running, size: int) -> list[Row]:
     few = 100_000 if size > 1 else 5000
     counts = {"few": few, "many": 10 * few}
+    scanned = "few" if size > 1 else "many"  # beside calls: the scan has to outlast the start of the command
     file = running._file
     file.write_text("name: bench-query\n")
     for node, count in counts.items():
@@ -121,12 +123,14 @@ async def query_rows(running: Running, size: int) -> list[Row]:
     async def rate(callers: int, during: Callable[[], Awaitable[object]]) -> float:
         task = asyncio.ensure_future(during())
         began_s = time.perf_counter()
-        count = await ask("few", itertools.takewhile(lambda _: not task.done(), itertools.cycle(range(1000))), callers)
+        count = await ask(
+            scanned, itertools.takewhile(lambda _: not task.done(), itertools.cycle(range(1000))), callers
+        )
         await task
         return count / (time.perf_counter() - began_s)
 
     def beside_a_scan(callers: int) -> Row:
-        ours = partial(rate, callers, partial(asyncio.to_thread, _command, file, REPORT.format("few")))
+        ours = partial(rate, callers, partial(asyncio.to_thread, _command, file, REPORT.format(scanned)))
         alone = Peer("no scan", partial(rate, callers, partial(asyncio.sleep, size)))
         return Row(f"query: calls of {callers} during a scan", "1/s", ours, alone, Bar(ratio=0.5))
 
