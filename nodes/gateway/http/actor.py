@@ -38,4 +38,5 @@ def needing_http() -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as problem:
-        raise UserError(f"this gateway needs the package {problem.name}: pip install httptools uvicorn") from None
+        fix = "pip install httptools uvicorn websockets"
+        raise UserError(f"this gateway needs the package {problem.name}: {fix}") from None
