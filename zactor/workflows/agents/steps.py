@@ -83,12 +83,12 @@ class _BoundOperation:
         self.operation = operation
         self._agent = agent
 
-    async def __call__(self, parameters: Any, **_config: object) -> object:
+    async def __call__(self, params: Any, **_config: object) -> Any:
         operation = self.operation
         workflow = running_workflow()
-        field = "ctx" if hasattr(parameters, "ctx") else "run_context"
-        context = getattr(parameters, field)
-        tool = parameters.name if isinstance(operation.operation_id, ToolsetCallToolId) else ""
+        field = "ctx" if hasattr(params, "ctx") else "run_context"
+        context = getattr(params, field)
+        tool = params.name if isinstance(operation.operation_id, ToolsetCallToolId) else ""
         name = self._step_name(tool)
         usage_before = copy.deepcopy(context.usage)
         kept_deps = StepCall(workflow, _attempt, (context.deps,), {}, step_options(0, 1, 1))
@@ -104,7 +104,7 @@ class _BoundOperation:
                 messages=list(context.messages),
                 metadata=copy.copy(context.metadata),
             )
-            result = await operation.handler(dataclasses.replace(parameters, **{field: own}))
+            result = await operation.handler(dataclasses.replace(params, **{field: own}))
             if was_equal and not _is_equal(deps, deps_before):
                 fix = "a step gets a copy of deps, so its changes are lost: return what the run has to know"
                 structlog.get_logger().warning("deps_changed", step=name, fix=fix)
