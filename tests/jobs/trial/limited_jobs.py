@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from nodes.entities.limit.actor import StepLimiter
+from nodes.entities.limit.actor import SKEW_NS, StepLimiter
 from nodes.entities.limit.ledger import LedgerHolder
 from zactor import (
     Actor,
@@ -205,30 +205,48 @@ class AttemptsKeepTheLimit:
 
     def __init__(self) -> None:
         self._calls: list[_Call] = []
+        self._clock_offset_ns: int | None = None
+        self._world: Any = None  # in which the limit last worked
+        self._ahead_ns = 0  # of the wall clock of that world
+        self._counted_from_ns = 0
         begun.clear()
 
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Judge the functions that the last pass of a process has begun."""
+        for actor in actors.values():
+            if isinstance(actor, StepLimiter) and (limit := actor._cell.durable.shown_actor()) is not None:
+                self._note_move(limit.clock_offset_ns, actor._cell.kernel.world)
         while begun:
             tenant, takes_s = begun.pop(0)
             world: Any = next(iter(actors.values()))._cell.kernel.world
             now_ns = world.sim.now_ns
             self._calls.append(_Call(tenant, now_ns, now_ns + int(takes_s * SECOND_NS), world))
-            if found := _excess(self._calls, AT_ONCE, INTERVAL_NS):
+            if found := _excess(self._calls, AT_ONCE, INTERVAL_NS, self._counted_from_ns):
                 return found
-            if found := _excess(
-                [each for each in self._calls if each.tenant == tenant], AT_ONCE_EACH, INTERVAL_EACH_NS
-            ):
+            own = [each for each in self._calls if each.tenant == tenant]
+            if found := _excess(own, AT_ONCE_EACH, INTERVAL_EACH_NS, self._counted_from_ns):
                 return f"{found}, for the key {tenant}"
         return None
 
+    def _note_move(self, clock_offset_ns: int, world: Any) -> None:
+        """Allow the manual's exception: a limit has moved to a computer whose clock is over 5 s ahead."""
+        ahead_ns = world.wall_ns() - world.sim.now_ns
+        if self._clock_offset_ns not in (None, clock_offset_ns) and ahead_ns > self._ahead_ns + SKEW_NS:
+            self._counted_from_ns = world.sim.now_ns + SECOND_NS  # the permits from before the move still begin
+        if clock_offset_ns != self._clock_offset_ns or world is self._world:
+            self._clock_offset_ns = clock_offset_ns
+            self._ahead_ns = ahead_ns
+            self._world = world
 
-def _excess(calls: list[_Call], at_once: int, interval_ns: int) -> str:
+
+def _excess(calls: list[_Call], at_once: int, interval_ns: int, counted_from_ns: int) -> str:
     now_ns = calls[-1].began_ns
     running = [each for each in calls if each.world.up and each.ends_ns > now_ns]
     if len(running) > at_once:
         return f"{len(running)} attempts run at once, in {', '.join(each.world.process for each in running)}"
     for gaps, earlier in enumerate(reversed(calls)):
+        if earlier.began_ns < counted_from_ns:
+            break
         if now_ns - earlier.began_ns < gaps * interval_ns - LATE_NS:
             return f"{gaps + 1} attempts began within {(now_ns - earlier.began_ns) / 1e6:.0f} ms"
     return ""
