@@ -20,7 +20,7 @@ from zactor.errors import UserError
 from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell
 from zactor.live.book import Book, BookEntry
-from zactor.testing.loop import LOOK_S, StageLoop
+from zactor.testing.loop import END_S, LOOK_S, StageLoop
 from zactor.testing.probe import Listener
 from zactor.units import to_ns
 
@@ -29,9 +29,6 @@ if TYPE_CHECKING:
     from zactor.testing.stage import Stage
 
 A = TypeVar("A")
-
-END_S = 10.0
-"""Virtual seconds for the tasks that are left at the end of a test."""
 
 
 class StageClients:

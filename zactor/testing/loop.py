@@ -29,6 +29,9 @@ from zactor.sim.heap import Heap
 THREAD_PATIENCE_S = 5.0
 """Real seconds for which time waits for a thread. A thread that takes longer counts as a service in the background."""
 
+END_S = 10.0
+"""Virtual seconds for the tasks that are left at the end of a test."""
+
 LOOK_S = 0.005
 """Real seconds between two looks at threads and sockets."""
 

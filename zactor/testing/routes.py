@@ -16,9 +16,10 @@ import httpx
 from zactor.clients import sidecar
 from zactor.kernel.cell import GATEWAY
 from zactor.kernel.formats.wire import SHIELDED
-from zactor.testing.clients import END_S, StageClients
+from zactor.testing.loop import END_S
 
 if TYPE_CHECKING:
+    from zactor.testing.clients import StageClients
     from zactor.testing.stage import Stage
 
 TIMEOUT_S = 120.0
