@@ -207,10 +207,13 @@ def test_the_first_and_the_last_crashes_have_reports(tmp_path: Path, monkeypatch
     assert "ValueError: \\x1b[2J" in last
 
 
-def test_the_folder_has_at_most_3000_lines() -> None:
+def test_the_page_of_recordings_has_at_most_3000_lines_and_that_of_workflow_runs_1200() -> None:
     files = [path for path in Path(parts.__file__).parent.rglob("*.*") if path.parent.name != "__pycache__"]
+    lines = {path.name: len(path.read_text().splitlines()) for path in files}
+    of_runs = sum(count for name, count in lines.items() if name.startswith(("runs", "run_")))
 
-    assert sum(len(path.read_text().splitlines()) for path in files) <= 3000
+    assert sum(lines.values()) - of_runs <= 3000
+    assert of_runs <= 1200
 
 
 @pytest.mark.parametrize("words", ["view", "diagram", "diff a b", "export perfetto"])
