@@ -55,8 +55,8 @@ MUTANTS = (
     Mutant(
         "on_start tells again",
         "zactor/durability/context.py",
-        "self._forget_transaction()\n        if version",
-        "self._forget_transaction()\n        self._actor.on_start()\n        if version",
+        "self._forget_transaction()\n        if not has_current",
+        "self._forget_transaction()\n        self._actor.on_start()\n        if not has_current",
     ),
     Mutant("older journals go with the first piece", JOURNALS, "if self._older and not piece:", "if self._older:"),
     Mutant(

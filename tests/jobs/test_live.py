@@ -61,7 +61,7 @@ def test_one_sees_the_queue_up_changes_the_numbers_and_all_replays(tmp_path):
         ]
         assert "runs:b: running, waits for `limit crm: hold`" in run("workflow", "list", "--status", "running")
         assert client.status("runs:b").waits_for == "limit crm: hold"
-        (timer,) = json.loads(run("state", "get", "worker"))["$timers"]
+        (timer,) = (each for each in json.loads(run("state", "get", "worker"))["$timers"] if "zone" in each)
         assert (timer["zone"], timer["due"][-6:-4]) == ("Europe/Berlin", "+0")
 
         launched.file.write_text(TOPOLOGY.replace("at_once: 1", "at_once: 2, rate: 2/s"))

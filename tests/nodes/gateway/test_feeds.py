@@ -181,9 +181,13 @@ def test_a_feed_needs_its_name_in_expose_and_the_right_watch(topology):
         with http.stream("GET", "/v1/diaries:bo/feed", params=watcher) as response:
             topology.zactor("key revoke watcher")
             assert [each["data"]["status"] for each in events_in(response)] == [401]
-    shown = topology.place.run("zactor ps")
-    assert (shown.out + shown.err).count("serves nothing") == 1
-    assert "only durable actors" in shown.out + shown.err
+
+    def shown():
+        done = topology.place.run("zactor ps")
+        return done.out + done.err
+
+    eventually(lambda: "only durable actors" in shown())  # a warning is shown when it has lasted
+    assert shown().count("serves nothing") == 1
 
 
 @pytest.mark.extra
