@@ -1,4 +1,4 @@
-"""Runs the tour and the shop under load and kills, and checks that memory, files and disk stay level.
+"""Runs the tour, the shop and jobs with limits and feeds under kills. Checks that memory, files and disk stay level.
 
     python -m tests.live.soak [MINUTES]        # an hour
 
@@ -28,12 +28,18 @@ import httpx
 
 from nodes.files import AsyncFiles
 from tests.docs.pages import ROOT
+from tests.live import soak_jobs
 from tests.live.running import Launched, private_runtime, tried
+from tests.live.soak_jobs import JOURNAL_BYTES, PATIENCE_S
 from tests.support.ports import free_port
 
 MIB = 1 << 20
-CUSTOMERS, ORDERS_OF_EACH, PAUSE_S, KILL_EVERY_S, PATIENCE_S = 4, 100, 1.0, 20.0, 120.0
+CUSTOMERS = 4
+ORDERS_OF_EACH = 100
+PAUSE_S = 1.0
+KILL_EVERY_S = 15.0
 KILLED = {
+    "jobs": ("jobs/0", "crm"),
     "shop": ("carts/0", "stock/0", "checkouts/0", "orders/0", "checkouts/1"),
     "tour": ("store/0", "kv/0", "acceptor/0", "proposer/0", "tally"),
 }
@@ -45,9 +51,6 @@ recording holds an open file for each of its 16 segments.
 
 RING_BYTES = 64 * MIB
 """The limit of the log and of the recording of a process. They grow until they reach it."""
-
-JOURNAL_BYTES = 64 << 10
-"""The limit of the journal of a shard in the shop. Under this load the usual one would take hours to fill."""
 
 Figures = Counter[tuple[str, str]]
 
@@ -122,11 +125,12 @@ async def killer(topologies: list[Launched], done: Counter[str]) -> None:
         done["kills"] += killed.returncode == 0
 
 
-async def measure(shop: Launched, tour: Launched, ports: list[int], minutes: float) -> list[Figures]:
+async def measure(shop: Launched, tour: Launched, jobs: Launched, ports: list[int], minutes: float) -> list[Figures]:
     """Return the highest figures of each quarter of the time."""
     done: Counter[str] = Counter()
     quarters: list[Figures] = []
-    work = [reporter(tour, ports[1], done), killer([shop, tour], done)]
+    work = [reporter(tour, ports[1], done), killer([jobs, shop, tour], done), soak_jobs.board_reader(jobs.file, done)]
+    work += [soak_jobs.author(jobs.file, name, done) for name in range(CUSTOMERS)]
     work += [customer(ports[0], name, done) for name in range(CUSTOMERS)]
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(each) for each in work]
@@ -134,7 +138,7 @@ async def measure(shop: Launched, tour: Launched, ports: list[int], minutes: flo
             highest, until_s = Counter(), time.monotonic() + minutes * 15
             while time.monotonic() < until_s:
                 await asyncio.sleep(min(15, minutes))
-                highest |= figures_of(shop) + figures_of(tour)
+                highest |= figures_of(shop) + figures_of(tour) + figures_of(jobs)
             quarters.append(highest)
             print(", ".join(f"{count} {what}" for what, count in sorted(done.items())), flush=True)
         for task in tasks:
@@ -170,8 +174,9 @@ def soak(folder: Path, minutes: float) -> bool:
             folder / "shop/shop.yaml", f"port={ports[0]}", "replicas=3", "copies=3", "checkouts.retention=20s"
         ) as shop,
         launched(folder / "tour.yaml", f"http_port={ports[1]}", f"zeromq_port={ports[2]}") as tour,
+        Launched(folder / "jobs", soak_jobs.TOPOLOGY) as jobs,
     ):
-        return stays_level(asyncio.run(measure(shop.ready(), tour.ready(), ports, minutes)))
+        return stays_level(asyncio.run(measure(shop.ready(), tour.ready(), jobs.ready(), ports, minutes)))
 
 
 if __name__ == "__main__":
