@@ -163,7 +163,7 @@ async def _run_group(bench: Bench, scale: Scale, rounds: int | None, look: Calla
             for row in rows:
                 if not (row.once and row.ours):
                     await _measure(row, peer_first=bool(number % 2))
-                    if bench.groups:  # it takes minutes, and a later failure would lose all figures
+                    if bench.groups or not scale.quick:  # it takes minutes, and a later failure would lose all figures
                         figures = " : ".join(_short(each[-1]) for each in (row.ours, row.theirs) if each)
                         sys.stderr.write(f"bench: [{time.monotonic() - started_s:.0f} s] {row.case}: {figures}\n")
             round_s = time.monotonic() - round_started_s

@@ -16,7 +16,7 @@ class Folder(context.Disk):
     """Files below a path, written as the live world does."""
 
     def __init__(self, path: Path) -> None:
-        super().__init__(SimpleNamespace(folder=""))
+        super().__init__(SimpleNamespace(folder="", kernel=SimpleNamespace(world=None)))
         self._files = disk.LiveFolder(path, lambda: None)
         self._dirty: dict[str, None] = {}
 
