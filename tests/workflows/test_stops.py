@@ -161,6 +161,29 @@ def test_a_handover_waits_for_a_step_within_the_stop_timeout(seconds, attempts):
         assert len(stage.logged("step_cut_off")) == attempts - 2
 
 
+@pytest.mark.parametrize("node", ["run with copies", "actor with copies"], indirect=True)
+@pytest.mark.parametrize("way", ["handover", "stop"])
+def test_a_result_that_waits_for_its_commit_is_kept(node, way):
+    stage = node.stage
+    stage.tell(node.address, Go(number=1))
+    stage.until(lambda: calls)
+    leader = stage.leader(node.address)
+    stage.run(0.5)
+    for name in node.names:
+        stage.do("stall_disk", name, for_s=0.8)
+    stage.start_ask(node.address, Go(number=1) if node.kind is Job else Count(), idempotency_key="a record ahead")
+    stage.run(0.55)  # the owner has taken the result
+
+    if way == "stop":
+        assert node.stop() == {"stopped"}
+    else:
+        while stage.ask(leader, StepAside()).word != "yes":
+            stage.run(0.2)
+    stage.run(12)
+
+    assert (node.done(), len(calls)) == (2, 2)
+
+
 def test_a_shard_that_is_not_handed_over_after_all_begins_its_steps_again(virtual, runs):
     runs.begin(lambda self, go: self.step(kinds.charge, 1))
     runtime = virtual.kernel("runs").cells["runs"].durable

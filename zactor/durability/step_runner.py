@@ -169,10 +169,7 @@ class StepRunner:
         job = self._jobs.get(key)
         if job is not None and job.attempt == attempt:
             del self._jobs[key]
-            if self._is_draining:
-                self._hold(self._uncommitted.discard, key)
-            else:
-                self._uncommitted.discard(key)
+            self._hold(self._uncommitted.discard, key)  # a drain may begin before the commit, and has to wait for it
 
     def withdraw(self, key: str) -> None:
         """Cancel a step. A function that runs hears of that through its `Attempt`, and goes on with its permit."""
