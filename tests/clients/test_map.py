@@ -238,10 +238,11 @@ def test_the_async_client_yields_answers_while_its_input_waits_and_then_its_erro
 
 
 def test_the_async_client_sends_while_it_reads_a_slow_plain_input(launched):
+    count = 20_000  # the input lasts a minute
     read = []
 
     def tasks():
-        for number in range(200):
+        for number in range(count):
             time.sleep(0.003)
             read.append(threading.get_ident())  # which ties it to the thread of the loop
             yield Lookup(number=number)
@@ -249,10 +250,10 @@ def test_the_async_client_sends_while_it_reads_a_slow_plain_input(launched):
     async def main():
         async with AsyncClient(launched.run_folder()) as client:
             await client.ask("pool", Status())
-            return await anext(client.map("pool", tasks()))
+            return await anext(client.map("pool", tasks(), window=count))
 
     assert asyncio.run(main()) == 0
-    assert len(read) < 200
+    assert len(read) < count
 
 
 def test_an_unknown_node_is_refused_at_the_call(client):

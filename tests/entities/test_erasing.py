@@ -13,6 +13,7 @@ from zactor.world import RESERVE_FILE
 
 ADA, ADDRESS = "people:lovelace", "Quokkaweg"
 NAMES = ["people/0", "people/1", "people/2"]
+COPIES = [f"{name}/shards/{shard}" for name in NAMES for shard in range(2)]
 
 
 class Once(Message[str]):
@@ -89,6 +90,21 @@ def test_by_default_a_small_shard_merges_long_before_its_answers_go(simulated):
 
     assert len(simulated.logged("snapshot_taken")) == 1
     assert once(simulated, "first", ADDRESS) == ADDRESS
+
+
+def test_a_purge_of_a_thousand_keys_rewrites_each_shard_once(virtual):
+    addresses = [f"{ADA}{number}" for number in range(1000)]
+    virtual.add("people", Customer, shards=2, copies=3)
+    for address in addresses:
+        virtual.start_ask(address, Register(address=ADDRESS))
+    virtual.run(5)
+    before = [len(virtual.logged("snapshot_taken", copy)) for copy in COPIES]
+
+    assert virtual.erase(*addresses, purge=True).erased == tuple(addresses)
+
+    for seconds in (0, 60):  # the erasures leave no merge for later, either
+        virtual.run(seconds)
+        assert [len(virtual.logged("snapshot_taken", copy)) - 1 for copy in COPIES] == before
 
 
 def test_idempotency_keys_of_an_erased_entity_expire_as_others_do(virtual):

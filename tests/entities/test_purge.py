@@ -62,7 +62,8 @@ def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Serve
     client.start("runs:Quokka-2", Deliver(address="Quokka Street", seconds=3600))
     client.ask("post", Pass(to="people:Quokka", address="Quokka Street!"), PATIENCE_S)
     eventually(lambda: "Register" in shop.zactor("lost -n people"))
-    assert {".rec", ".1"} <= {Path(path).suffix for path in grep(shop, "Quokka")}
+    for part in (".rec", "/state/people/", "/state/runs/"):
+        eventually(lambda part=part: any(part in path for path in grep(shop, "Quokka")))
 
     said = shop.zactor("state erase people:Quokka runs:Quokka-1 runs:Quokka-2 --purge --yes")
     shop.zactor("save saved")
@@ -80,10 +81,13 @@ def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Serve
 
 
 def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, client: Client) -> None:
+    def purges() -> Counter[str]:
+        return Counter(each["process"] for each in shop.events("recordings_purged"))
+
     register(client, "Numbat")
     eventually(lambda: any("people/2/" in path for path in grep(shop, "Numbat")))
-    purges = len(shop.events("recordings_purged"))
     shop.zactor("stop people/2")
+    before = purges()
     client.ask("people:Numbat", Register(address="Numbat Lane"), PATIENCE_S)  # it must never get this entry
 
     done = shop.place.run("zactor state erase people:Numbat --purge --yes")
@@ -93,7 +97,7 @@ def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, c
     assert {"people/2/" in path for path in grep(shop, "Numbat")} == {True}
     shop.zactor("start people/2")
     eventually(lambda: not grep(shop, "Numbat"))
-    eventually(lambda: len(shop.events("recordings_purged")) == purges + 3)
+    eventually(lambda: set(purges() - before) == {"shared", "people/1", "people/2"})
     assert client.erase("people:Numbat", purge=True).erased == ()
 
 
@@ -160,22 +164,17 @@ def test_a_client_with_a_key_needs_the_right_erase(shop: Served, client: Client)
     assert "no gateway erases" in shop.place.run("zactor key new web --token --may ask,erase").err
 
 
-def test_a_purge_of_a_thousand_keys_rewrites_each_shard_once(shop: Served) -> None:
+def test_a_purge_of_a_thousand_keys_leaves_none(shop: Served) -> None:
+    """`test_erasing.py` counts the merges. Here a restart or a failover may add a merge at any time."""
     addresses = [f"people:Emu{number}" for number in range(1000)]
 
-    def merges() -> Counter[Path]:
-        files = shop.place.folder.glob(".zactor/**/people/**/snapshot.[0-9]*")
-        return Counter({file.parent: int(file.suffix[1:]) for file in files})
-
-    async def work() -> Counter[Path]:
+    async def work() -> None:
         async with AsyncClient("served") as client:
-            await client.erase(*addresses[:20], purge=True)  # no merge is pending after that
             await asyncio.gather(*(client.ask(each, Register(address="Emu Park"), PATIENCE_S) for each in addresses))
-            before = merges()
             assert (await client.erase(*addresses, purge=True)).erased == tuple(addresses)
-            return merges() - before
 
-    assert list(asyncio.run(work()).values()) == [1] * 6
+    asyncio.run(work())
+
     assert grep(shop, "'Emu Park'") == []
 
 

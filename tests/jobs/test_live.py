@@ -50,7 +50,7 @@ def test_one_sees_the_queue_up_changes_the_numbers_and_all_replays(tmp_path):
             run("ask", target, "Hold", f"path={tmp_path / name}")
         eventually(lambda: '"limit": "crm"' in run("state", "get", "workers:d"))
 
-        assert counts(tmp_path) == {"permits": 1, "waiting": 3, "keys": 2}
+        eventually(lambda: counts(tmp_path) == {"permits": 1, "waiting": 3, "keys": 2})
         assert "LIMIT PERMITS WAITING KEYS crm 1 3 2" in " ".join(run("ps").split())
         assert "1 of 1 permits, 3 waiting" in run("top", "-n", "crm", "--interval", "100ms")
         metrics = exposition("limited", [json.loads(run("ps", "-n", "crm", "--json"))], [])
@@ -67,7 +67,7 @@ def test_one_sees_the_queue_up_changes_the_numbers_and_all_replays(tmp_path):
         launched.file.write_text(TOPOLOGY.replace("at_once: 1", "at_once: 2, rate: 2/s"))
         run("up", "-d", str(launched.file))
         eventually((tmp_path / "b.began").exists)
-        assert counts(tmp_path) == {"permits": 2, "waiting": 2, "keys": 2}
+        eventually(lambda: counts(tmp_path) == {"permits": 2, "waiting": 2, "keys": 2})
         for name in "abcd":
             (tmp_path / f"{name}.go").touch()
         assert client.result("runs:b", 60)

@@ -8,7 +8,8 @@ import os
 
 import pytest
 
-from zactor.live.listeners import Listeners, borrowed, listen
+from tests.support.ports import free_port
+from zactor.live.listeners import Listeners, borrowed
 
 pytestmark = pytest.mark.live
 
@@ -22,8 +23,7 @@ def test_replicas_share_a_port_and_other_nodes_do_not():
             async def borrow(node, port):
                 return await stack.enter_async_context(borrowed(lender.address, "127.0.0.1", port, node))
 
-            with listen("127.0.0.1", 0) as probe:
-                port = probe.getsockname()[1]
+            port = free_port()
             shared = [await borrow(node, port) for node in ("api/0", "api/1")]
             assert len({os.fstat(each.fileno()).st_ino for each in shared}) == 1
             for other in ("other/0", "api"):

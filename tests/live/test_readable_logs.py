@@ -63,7 +63,10 @@ def launched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launched]:
     folder = tmp_path_factory.mktemp("readable")
     (folder / "jobs.py").write_text(CODE)
     with private_runtime(), Launched(folder, TOPOLOGY) as launched:
-        yield launched.ready()
+        launched.ready()
+        eventually(lambda: len(events(launched, "--event", "shards_ready")) == 2)
+        launched.events_of_the_start = events(launched)  # each test adds further ones
+        yield launched
 
 
 def say(launched: Launched, *words: str) -> str:
@@ -77,7 +80,7 @@ def events(launched: Launched, *flags: str) -> list[dict[str, Any]]:
 
 
 def test_a_start_has_one_line_for_a_keyed_node_unless_debug_is_asked_for(launched: Launched) -> None:
-    quiet = eventually(lambda: [each for each in events(launched) if each["process"] == "jobs"])
+    quiet = [each for each in launched.events_of_the_start if each["process"] == "jobs"]
 
     assert [(each["event"], each["shards"]) for each in quiet] == [("shards_ready", 4)]
     assert [each["level"] for each in events(launched, "--event", "became_leader")] == ["debug"]
