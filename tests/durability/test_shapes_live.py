@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.cli.transcript import Place
+from tests.cli.transcript import TIMEOUT_S, Place
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
@@ -115,10 +115,11 @@ def test_a_counter_gets_copies_and_keeps_its_state_its_watchers_and_its_subscrip
         started = place.shell("zactor up -d --timeout 120s")
         assert started.code == 0, started.err
 
-        done = place.shell(f"{sys.executable} driver.py")
+        # The driver runs three commands, and each of them may take as long as any single command of a test.
+        out, err = place.start(f"exec {sys.executable} driver.py").communicate(timeout=4 * TIMEOUT_S)
 
-        assert [json.loads(line) for line in done.out.splitlines()] == [[n, n] for n in (1, 2, 3, 4)], done.err
-        assert "parked if its handler blocks" in place.shell("zactor check").out
+        assert [json.loads(line) for line in out.splitlines()] == [[n, n] for n in (1, 2, 3, 4)], err.decode()
+        assert "the second time, its message is parked" in place.shell("zactor check").out
 
         (place.folder / "shapes.py").write_text(CODE.replace("durable=True", "durable=True, keyed=True"))
         (place.folder / "topology.yaml").write_text(

@@ -43,7 +43,9 @@ def test_a_seed_counts_and_finds_nothing_wrong(seed: int) -> None:
 @pytest.mark.extra
 @pytest.mark.parametrize("seed", range(2, 7))
 def test_one_damaged_disk_costs_three_copies_nothing(seed: int) -> None:
-    faults = [f"{{at: {at}s, do: rot, host: b, times: 20}}" for at in (4, 9, 14)]
+    # A seed counts only if a fault meets a call in flight. So each burst of damage is spread over 20 moments.
+    moments_ms = [first_ms + 37 * number for first_ms in (4000, 9000, 14000) for number in range(20)]
+    faults = [f"{{at: {at_ms}ms, do: rot, host: b}}" for at_ms in moments_ms]
     faults += ["{at: 10s, do: kill, host: b}", "{at: 17s, do: power, host: a}"]
     topology = changed("sim:\n", f"nemesis: [{', '.join(faults)}]\nsim:\n  damage: 1\n")
 

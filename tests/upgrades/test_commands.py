@@ -1,8 +1,9 @@
-"""`restart --changed`, `state upgrade` and retries on real processes. The tests share one topology, in their order."""
+"""`restart --changed`, `state upgrade` and retries on real processes."""
 
 from __future__ import annotations
 
 import json
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -39,17 +40,38 @@ NODES = {
     "door": {"kind": "./door.py:Door"},
     "web": {"kind": "gateway.asgi", "settings": {"app": "./web.py:app", "listen": "127.0.0.1:0"}},
 }
+BOXES_AND_CLERK = {name: NODES[name] for name in ("boxes", "clerk", "door")}
 
 
-@pytest.fixture(scope="module")
-def depot():
+@contextmanager
+def started(nodes):
     with served(None, FILE) as running:
         folder = running.place.folder
         (folder / "door.py").write_text(DOOR)
         (folder / "words.py").write_text("HELLO = 'hello'\n")
         (folder / "web.py").write_text(WEB)
-        running.up(NODES)
+        running.up(nodes)
         yield running
+
+
+@pytest.fixture(scope="module")
+def depot():
+    """The topology of the tests that leave `depot.py` as it was."""
+    with started(NODES) as running:
+        yield running
+
+
+@pytest.fixture
+def own_depot():
+    with started(BOXES_AND_CLERK) as running:
+        yield running
+
+
+@pytest.fixture
+def full_depot(own_depot):
+    own_depot.zactor(f"ask clerk Fill boxes={BOXES}")
+    eventually(lambda: len(own_depot.zactor("state list boxes").split()) == BOXES)
+    return own_depot
 
 
 def change(depot, name, old, new):
@@ -119,50 +141,48 @@ def test_code_that_does_not_fit_what_runs_is_refused(depot, name, old, new, line
     assert pids(depot) == before
 
 
-def test_an_old_name_can_go_after_state_upgrade_and_not_before(depot):
-    depot.zactor(f"ask clerk Fill boxes={BOXES}")
-    eventually(lambda: len(depot.zactor("state list boxes").split()) == BOXES)
-    change(depot, "depot.py", "qty: int", 'quantity: int = field(was="qty")')
-    change(depot, "depot.py", "line.qty", "line.quantity")
-    depot.zactor("restart boxes")
-    assert depot.zactor("ask boxes:7 Get") == "7"
-    change(depot, "depot.py", ' = field(was="qty")', "")
+def test_an_old_name_can_go_after_state_upgrade_and_not_before(full_depot):
+    change(full_depot, "depot.py", "qty: int", 'quantity: int = field(was="qty")')
+    change(full_depot, "depot.py", "line.qty", "line.quantity")
+    full_depot.zactor("restart boxes")
+    assert full_depot.zactor("ask boxes:7 Get") == "7"
+    change(full_depot, "depot.py", ' = field(was="qty")', "")
 
-    said = refusal(depot, "restart --changed")
+    said = refusal(full_depot, "restart --changed")
     assert "(1,199 of its 1,200 entities fail): " in said
     assert "Line.qty is stored" in said
     assert "`zactor state upgrade boxes`" in said
 
-    assert depot.zactor("state upgrade boxes") == "boxes: 1,200 stored, 1,199 rewritten"
-    depot.zactor("restart boxes")
-    assert depot.zactor("ask boxes:1100 Get") == "1100"
+    assert full_depot.zactor("state upgrade boxes") == "boxes: 1,200 stored, 1,199 rewritten"
+    full_depot.zactor("restart boxes")
+    assert full_depot.zactor("ask boxes:1100 Get") == "1100"
 
 
 @pytest.mark.extra
-def test_one_entity_among_many_decides_whether_a_type_may_change(depot):
-    change(depot, "depot.py", "quantity: int", "quantity: int | None")
-    change(depot, "depot.py", "Line(message.count)", "Line(message.count or None)")
-    depot.zactor("restart boxes")
-    depot.zactor("ask boxes:1200 Put count=0")
-    change(depot, "depot.py", "quantity: int | None", "quantity: int")
+def test_one_entity_among_many_decides_whether_a_type_may_change(full_depot):
+    change(full_depot, "depot.py", "qty: int", "qty: int | None")
+    change(full_depot, "depot.py", "Line(message.count)", "Line(message.count or None)")
+    full_depot.zactor("restart boxes")
+    full_depot.zactor("ask boxes:1200 Put count=0")
+    change(full_depot, "depot.py", "qty: int | None", "qty: int")
 
-    assert "boxes:1200 (1 of its 1,200 entities fail)" in refusal(depot, "restart boxes")
-    depot.zactor("ask boxes:1200 Put count=1200")
-    depot.zactor("restart boxes")
+    assert "boxes:1200 (1 of its 1,200 entities fail)" in refusal(full_depot, "restart boxes")
+    full_depot.zactor("ask boxes:1200 Put count=1200")
+    full_depot.zactor("restart boxes")
 
 
 @pytest.mark.extra
-def test_the_entities_of_a_node_that_does_not_run_are_counted_too(depot):
-    change(depot, "depot.py", "quantity", "amount")
-    depot.zactor("stop boxes")
-    assert "1,200 of its 1,200 entities" in refusal(depot, "start boxes")
-    assert "is stopped" in refusal(depot, "state upgrade boxes")
-    depot.zactor("down")
-    said = refusal(depot, "up -d served.yaml")
+def test_the_entities_of_a_node_that_does_not_run_are_counted_too(full_depot):
+    change(full_depot, "depot.py", "qty", "amount")
+    full_depot.zactor("stop boxes")
+    assert "1,200 of its 1,200 entities" in refusal(full_depot, "start boxes")
+    assert "is stopped" in refusal(full_depot, "state upgrade boxes")
+    full_depot.zactor("down")
+    said = refusal(full_depot, "up -d served.yaml")
     assert "1,200 of its 1,200 entities" in said
-    assert "Line.quantity is stored" in said
-    change(depot, "depot.py", "amount", "quantity")
-    depot.up(NODES)
+    assert "Line.qty is stored" in said
+    change(full_depot, "depot.py", "amount", "qty")
+    full_depot.up(BOXES_AND_CLERK)
 
 
 @pytest.mark.extra
@@ -191,13 +211,13 @@ def test_parked_runs_are_listed_and_retried(depot):
     eventually(lambda: json.loads(depot.zactor("workflow list --prefix b --json"))["status"] == "done")
 
 
-def test_a_retry_of_all_finds_the_message_that_its_sender_has_parked(depot):
-    assert "nothing is parked" in depot.zactor("lost retry boxes --all")
-    depot.zactor("ask clerk Note")
-    eventually(lambda: "1 parked" in depot.zactor("lost"))
+def test_a_retry_of_all_finds_the_message_that_its_sender_has_parked(own_depot):
+    assert "nothing is parked" in own_depot.zactor("lost retry boxes --all")
+    own_depot.zactor("ask clerk Note")
+    eventually(lambda: "1 parked" in own_depot.zactor("lost"))
     handler = "    @on\n    def note(self, _message: Note) -> None:\n        self.line = Line(99)\n\n"
-    change(depot, "depot.py", "    @on\n    def put(", handler + "    @on\n    def put(")
-    depot.zactor("restart boxes")
+    change(own_depot, "depot.py", "    @on\n    def put(", handler + "    @on\n    def put(")
+    own_depot.zactor("restart boxes")
 
-    assert depot.zactor("lost retry boxes --all") == "clerk:1: given back"
-    eventually(lambda: depot.zactor("ask boxes:1 Get") == "99")
+    assert own_depot.zactor("lost retry boxes --all") == "clerk:1: given back"
+    eventually(lambda: own_depot.zactor("ask boxes:1 Get") == "99")
