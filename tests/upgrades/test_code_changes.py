@@ -100,6 +100,9 @@ class Spot:
 
 hotels, flights, CITIES = Api("h"), Api("f"), ["rome"]
 
+def quote() -> int:
+    return 1990
+
 def decline():
     raise Declined
 
@@ -158,6 +161,11 @@ def other_arguments(old: str, new: str, what: str = "another value as argument 1
     return Case(
         made(old), (made(old), made(new)), refusal, (made(new), made(f"new_arguments({function}){comma}{rest}"))
     )
+
+
+def other_result(call: str) -> Case:
+    refusal = r"is stored as int, and is Decimal now: let its type be int \| Decimal"
+    return Case(made(call), ("-> int", "-> Decimal"), refusal, ("-> Decimal", "-> int | Decimal"), (1990,))
 
 
 def free(old: str, new: str) -> Case:
@@ -311,6 +319,10 @@ ROWS = {
             ("quantity: int = 1", 'quantity: int = field(was="qty", default=1)'),
         ),
     ],
+    ("A step or an ask declares another type for its result.", "a union"): [
+        other_result(call)
+        for call in ("quote", "functools.partial(quote)", "lambda: quote()", "bare(quote)", "careful(quote)")
+    ],
     ("The code does not receive a signal any more that waits in a run.", "`signals`"): [
         Case(
             f"{BOOK}\nif not plan.dry_run: await self.receive(Paid)",
@@ -445,7 +457,7 @@ def test_a_change_is_free_or_is_refused_until_it_has_what_the_manual_says(trips:
         each
         for (_, needs), cases in ROWS.items()
         for each in cases[::3]
-        if needs not in ("free", "`patched`", "`signals`")
+        if needs not in ("free", "`patched`", "`signals`", "a union")
     ],
 )
 def test_after_a_run_is_rewritten_the_old_names_can_go(trips: Trips, case: Case) -> None:
@@ -516,6 +528,75 @@ def test_without_a_check_other_arguments_park_no_run(trips: Trips) -> None:
     trips.begin(source := source_of(BOOK))
 
     assert trips.result(edited(source, ("rome", "oslo"))) == ["things"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_refused"),
+    [
+        ("-> str", "-> str", False),
+        ("-> str", "-> 'str'", False),
+        ("-> str", "-> int", False),
+        ("-> int", "-> float", False),
+        ("-> int", "", False),
+        ("-> int", "-> 'Unknown'", False),
+        ("-> int", "-> 'Line'", True),
+        ("", "-> Line", True),
+    ],
+)
+def test_a_result_has_to_fit_only_a_type_that_has_changed(trips: Trips, old: str, new: str, is_refused: bool) -> None:
+    source = source_of(made("quote"))
+    trips.begin(edited(source, ("-> int", old)))
+
+    assert bool(trips.objection(edited(source, ("-> int", new)))) == is_refused
+
+
+PRICES = """
+class Price(Message[int]):
+    pass
+
+class Prices(Workflow):
+    async def run(self, message: Price):
+        await self.sleep(1)
+        return 1990
+
+async def slow_quote() -> int:
+    import asyncio
+    await asyncio.sleep(1)
+    return 1990
+
+class Trip("""
+
+
+@pytest.mark.parametrize("status", ["running", "parked"])
+@pytest.mark.parametrize("call", ["self.ask(Ref('prices:1'), Price())", "self.step(slow_quote)"])
+def test_the_type_of_an_answer_and_of_a_waiting_result_is_checked(trips: Trips, call: str, status: str) -> None:
+    body = f"price = {call}\nawait self.sleep(0.1)\nassert {status == 'running'}\nawait price"
+    source = edited(source_of(body), ("class Trip(", PRICES))
+    app = load(source)
+    with trips.deployment.started({"trips": app.Trip, "prices": app.Prices}) as stage:
+        stage.start("trips:1", app.Plan())
+        stage.run(3)
+        assert stage.status("trips:1").status == status
+
+    assert "stored as int, and is str now" in trips.objection(edited(source, ("[int]", "[str]", "-> int", "-> str")))
+    assert trips.objection(edited(source, ("[int]", "[int | str]", "-> int", "-> int | str"))) == ""
+
+
+ASKS_PATCHED = "seen.append(self.patched('vat'))"
+
+
+@pytest.mark.parametrize("rest", ["pass", ASKS_PATCHED])
+def test_an_earlier_call_of_patched_cannot_turn_its_answer(trips: Trips, rest: str) -> None:
+    trips.begin(source_of(f"{BOOK}\n{ASKS_PATCHED}"))
+
+    assert "asks earlier, and gets False" in trips.objection(source_of(f"{ASKS_PATCHED}\n{BOOK}\n{rest}"))
+    assert trips.result(source_of(f"self.patched('other')\n{BOOK}\n{ASKS_PATCHED}")) == ["things", True]
+
+
+def test_patched_keeps_its_answer_when_its_first_call_goes(trips: Trips) -> None:
+    trips.begin(source_of(f"self.patched('vat')\n{BOOK}\n{ASKS_PATCHED}"))
+
+    assert trips.result(source_of(f"{BOOK}\n{ASKS_PATCHED}")) == ["things", True]
 
 
 # --- keys

@@ -96,17 +96,20 @@ class RealCall:
     """The `functions` that a callable leads to, with the arguments of the call. Only a lambda leads to several.
 
     `captured` are the values that closures, lambdas and bound methods bring along. `path` has the paths of all
-    functions, joined by `+`, and `last_name` is the last part of `path`.
+    functions, joined by `+`, and `last_name` is the last part of `path`. `outermost` is the first `def` behind the
+    wrappers, whose annotation describes the result.
     """
 
-    __slots__ = ("captured", "functions", "last_name", "named", "path", "values")
+    __slots__ = ("captured", "functions", "last_name", "named", "outermost", "path", "values")
 
     def __init__(self, function: Any, values: tuple[object, ...], named: dict[str, object]) -> None:
         self.values = values
         self.named = named
         self.captured: list[Any] = []
+        self.outermost: FunctionType | None = None
         if function.__class__ is FunctionType and not function.__dict__ and "<" not in function.__qualname__:
             self.functions, self.path, self.last_name = _plain_function(function)
+            self.outermost = function
             return
         self.functions = self._behind(function, (), 0)
         if len(self.functions) == 1:
@@ -149,6 +152,7 @@ class RealCall:
         code = function.__code__
         is_lambda = code.co_name == LAMBDA
         if not is_lambda and "<locals>" not in code.co_qualname:
+            self.outermost = self.outermost or function
             return [_described(function, former)] if former else _plain_function(function).functions
         called = []
         used = []
@@ -167,6 +171,7 @@ class RealCall:
             if is_lambda and not inner:
                 self.captured += _usage_of(code).other_attributes
             return inner or [_described(function, former)]
+        self.outermost = self.outermost or function
         inner = [found for each in called for found in self._behind(each, (), depth + 4)]
         return [_described(function, former), *inner]
 

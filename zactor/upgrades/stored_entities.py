@@ -28,6 +28,7 @@ from zactor.topology.model import Instance
 from zactor.upgrades import stored_state
 from zactor.upgrades.entity_shapes import entities_in, is_feed_in_doubt, is_in_doubt, version_in
 from zactor.upgrades.kept_messages import KeptRows
+from zactor.upgrades.renamed_attributes import has_defaults, objection_to_rename
 from zactor.upgrades.stored_state import SAMPLE_COUNT, NoStart, refusals_of
 from zactor.values.codec import decode_any
 from zactor.values.text import one_line
@@ -35,6 +36,9 @@ from zactor.values.text import one_line
 BATCH_COUNT = 1000
 BATCH_SIZE = 16 << 20
 """Entities that are opened in one virtual world, and their bytes. That world keeps all of them in memory."""
+
+RENAME_ROWS = 200
+"""Rows of a node that does not run, in which each start looks for a renamed attribute."""
 
 UNKNOWN = ""
 """Stands for the name of the shared entries of an entity that was too large for a page."""
@@ -151,7 +155,8 @@ async def objection_of_running(client: TopologyClient, instance: Instance, timeo
 def objection_of_folders(instance: Instance, folders: list[Path]) -> str:
     """Do as `objection_of_running` for the folders of a node that does not run. Raises `Corrupt` and OSError.
 
-    It also tries the outboxes and kept answers. Of a node without keys it tries only those, and the unfinished steps.
+    It also tries the outboxes and kept answers. Of a node without keys it tries only those, renamed attributes, and
+    the unfinished steps.
     """
     from zactor.launchers.state.files import shard_files  # slow to import
 
@@ -174,6 +179,8 @@ def objection_of_folders(instance: Instance, folders: list[Path]) -> str:
         deque(kept.passed(every_row()), 0)
     if objection := kept.objection(time.time_ns()):
         return objection
+    if objection := _objection_to_renames(instance, every_row(), shared):
+        return objection
     if not is_keyed:
         return _objection_to_steps(instance, _rows_of_entities(every_row()), shared)
     trial = EntityTrial(instance, shared, None)
@@ -189,6 +196,18 @@ def objection_of_folders(instance: Instance, folders: list[Path]) -> str:
 
 def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     return itertools.takewhile(lambda each: each[0].startswith(ENTITY), found)
+
+
+def _objection_to_renames(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> str:
+    """Look for a renamed attribute in the first entities. No shape shows one."""
+    kind = registry.find(instance.kind, Path(instance.folder))
+    if not has_defaults(kind):  # then no shard has to be opened again
+        return ""
+    for key, _, copy in entities_in(itertools.islice(_rows_of_entities(found), RENAME_ROWS), shared):
+        if because := objection_to_rename(kind, read_copy(copy)):
+            address = one_line(f"{instance.node}:{key}") if key else instance.node
+            return f"the code of {instance.node} cannot take the state of {address}: {because}"
+    return ""
 
 
 def _objection_to_steps(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> str:

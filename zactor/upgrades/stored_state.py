@@ -24,6 +24,7 @@ from zactor.kernel.cell import Cell
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
+from zactor.upgrades.renamed_attributes import objection_to_rename
 from zactor.values.text import one_line
 
 SAMPLE_COUNT, SAMPLE_SIZE_MAX = 1000, 128 << 20
@@ -112,6 +113,8 @@ def _is_loaded(cell: Cell) -> bool:
 
 def _restore(cell: Cell, key: str, entries: Entries) -> None:
     """Give a node, or one of its entities, the state of a copy, and check its steps. Raises `Refused`."""
+    if because := objection_to_rename(cell.kind, entries):
+        raise Refused(because)
     if isinstance(cell.durable, JournaledActor):
         cell.durable.restore(entries)
         check_steps(cell.actor)

@@ -28,6 +28,7 @@ from zactor.values.plain import PLAIN, encode
 from zactor.values.renames import aliases_of
 from zactor.values.secret import MARK, texts_of_secrets
 from zactor.workflows.history import ASK, KEYS_BY_CALL, RECEIVE, STARTED, STEP, RunCommand, RunTurn, spell_out_functions
+from zactor.workflows.result_types import ResultType, answer_type_of, plain_result_type, result_type_of
 from zactor.workflows.surroundings import RunSurroundings
 
 T = TypeVar("T")
@@ -109,6 +110,13 @@ class ChangedArguments(NamedTuple):
     digests: dict[int, int | None]
 
 
+class ChangedResult(NamedTuple):
+    """A step or an ask that declares another type of result than in the history."""
+
+    command: RunCommand
+    annotation: Any
+
+
 Purpose = Literal["run", "check", "rewrite"]
 """Why a history is replayed: to go on with the run, to compare arguments, or to rewrite the fingerprints."""
 
@@ -116,8 +124,8 @@ Purpose = Literal["run", "check", "rewrite"]
 class RunCalls:
     """The calls of one execution.
 
-    A check leaves `changed_arguments`, by the numbers of the commands. The second replay gets the first replay's
-    findings as `changed_before`. A replay with the purpose "rewrite" leaves the turns in `rewritten`.
+    A check leaves `changed_arguments` and `changed_results`, by the numbers of the commands. The second replay gets
+    the first replay's arguments as `changed_before`. The purpose "rewrite" leaves the turns in `rewritten`.
     """
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
@@ -130,6 +138,7 @@ class RunCalls:
         self.purpose: Purpose = "run"
         self.changed_arguments: dict[int, ChangedArguments] = {}
         self.changed_before: dict[int, ChangedArguments] = {}
+        self.changed_results: dict[int, ChangedResult] = {}
         self.rewritten: list[RunTurn] = []
 
     def begin_turn(self, turn: RunTurn, *, is_live: bool) -> None:
@@ -174,11 +183,15 @@ class RunCalls:
             command.arguments = self._digests(arguments)
             if real is not None:
                 command.key_mark = self._new_key_mark(real, arguments, command.arguments)
+            if sort <= ASK:
+                command.result_type = _result_type(call, real).checksum
             recorded = command
         else:
             is_same = recorded.name == command.name and recorded.function == command.function
             if (is_same or _take_as_renamed(command, call, real, recorded)) and self.purpose != "run":
                 self._look_at_arguments(command, call, real, number, recorded)
+                if sort <= ASK:
+                    self._look_at_result_type(_result_type(call, real), number, recorded)
         if sort > ASK:
             return ""
         mark = crc32c(recorded.name.encode()) if recorded.key_mark is None else recorded.key_mark
@@ -203,6 +216,7 @@ class RunCalls:
             fingerprint += digest.to_bytes(4, "little")
         command.function = f"{function.__module__ or 'builtins'}."
         command.arguments = fingerprint
+        command.result_type = plain_result_type(function).checksum
         command.key_mark = crc32c(f"{self._address} {command.function}{command.name}".encode() + fingerprint)
         return True
 
@@ -241,6 +255,12 @@ class RunCalls:
                 if differing := self._differing(_arguments_of(call, real), old, new, number):
                     self.changed_arguments[number] = ChangedArguments(recorded, command, differing)
 
+    def _look_at_result_type(self, declared: ResultType, number: int, recorded: RunCommand) -> None:
+        if recorded.result_type is None:  # an older entry, which a rewrite stores with the type of today
+            recorded.result_type = declared.checksum
+        elif recorded.result_type != declared.checksum:
+            self.changed_results[number] = ChangedResult(recorded, declared.annotation)
+
     def _differing(
         self, arguments: list[tuple[int, Any]], old: list[int], new: list[int], number: int
     ) -> dict[int, int | None]:
@@ -276,6 +296,10 @@ class RunCalls:
             return True
         now_s = self._now_ns // 10**9
         return bool(value > YEAR_S and (abs(value - now_s) < YEAR_S or abs(value - self._now_ns) < YEAR_S * 10**9))
+
+
+def _result_type(call: Call, real: RealCall | None) -> ResultType:
+    return answer_type_of(call.subject.__class__) if real is None else result_type_of(real.outermost)
 
 
 def _take_as_renamed(command: RunCommand, call: Call, real: RealCall | None, recorded: RunCommand) -> bool:

@@ -206,6 +206,10 @@ class Execution:
             for mark in self._marks:
                 if mark.startswith(PYTHON_MARK):
                     self._python = mark
+                elif not self._patches.setdefault(mark, True):  # the mark also answers a call that comes later now
+                    differs = RunDiffers(f'got True from `patched("{mark}")`', "", "asks earlier, and gets False", "")
+                    differs.advice = "leave that call of `patched` in its place, and give the earlier one another name"
+                    raise differs
             try:
                 self._take(turn)
                 self._compare(turn, is_end=is_end)
@@ -547,9 +551,9 @@ class Execution:
         return self._is_long
 
     def patched(self, name: str, place: str) -> bool:
-        """Return whether the run takes a new branch: in a replay only if the turn has the mark of that name."""
+        """Return whether the run takes a new branch: in a replay only if a turn so far has the mark of that name."""
         if name not in self._patches:
-            self._patches[name] = self.is_live or name in self._marks
+            self._patches[name] = self.is_live
             if self.is_live:
                 self._commands.append(RunCommand(PATCH, name, "", place))
         return self._patches[name]

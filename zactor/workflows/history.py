@@ -74,7 +74,8 @@ class RunCommand(msgspec.Struct, array_like=True, gc=False):
 
     `function` is the path of the function that a step really calls, and `arguments` the fingerprint of the arguments,
     or of a message. An ask whose answer may have objects has the message's class as `function`. `key_mark` is the
-    middle of the key of a step or an ask, if that is not the checksum of `name`. Older entries have none of the three.
+    middle of the key of a step or an ask, if that is not the checksum of `name`. `result_type` is the checksum of
+    their declared result. Older entries have none of the four.
     """
 
     sort: int
@@ -85,6 +86,7 @@ class RunCommand(msgspec.Struct, array_like=True, gc=False):
     arguments: bytes | None = None
     function: str = ""
     key_mark: int | None = None
+    result_type: int | None = None
 
     @property
     def path(self) -> str:

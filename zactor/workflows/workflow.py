@@ -354,7 +354,9 @@ class Workflow(Actor):
             if self.patched("fee"):
                 await self.step(fee, order)
 
-        A run gets the same answer for a name in all its calls. Remove the call when no old run is left.
+        A run gets the same answer for a name in all its calls. Give each change a name of its own, and keep that name.
+        Remove the call when no run from before the change is left. If you remove or rename it sooner, the check of new
+        code notices that only where a run has made other calls in its branch.
         """
         return self._execution.patched(str(name), _caller(self))
 
