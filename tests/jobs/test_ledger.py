@@ -14,7 +14,9 @@ from nodes.entities.limit.rates import interval_ns
 from nodes.entities.limit.rows import read_row
 from zactor import UserError
 from zactor.durability.permits.limit_clock import LimitClock
+from zactor.durability.permits.lines import PLACES_MAX, PermitWaiter, WaitingLines
 from zactor.durability.permits.messages import ExchangePermits, HolderOrigin, PermitTicket
+from zactor.jobs.limit import StepLimit
 
 SECOND_NS = 10**9
 MS_NS = 10**6
@@ -159,3 +161,34 @@ def test_a_slow_disk_moves_no_start_on_the_computer_of_the_limit():
         clock.observe(ahead_ns, asked_ns, asked_ns + MS_NS + ahead_ns, asked_ns + sync_ms * MS_NS)
         assert clock.offset_ns == -ahead_ns
         assert clock.is_known_within(0)
+
+
+def test_a_change_wakes_all_sleepers_and_none_sleeps_while_a_permit_is_not_fetched():
+    ledger = PermitLedger(LimitNumbers(1), LimitNumbers())
+    for ticket, name in enumerate("abc", 1):
+        ledger.exchange(exchange(name, 1, added=tickets(ticket)), 0, 0)
+
+    def heartbeat(name, second):
+        return ledger.exchange(exchange(name, 1, may_sleep=True), 0, second * SECOND_NS).grants
+
+    assert [heartbeat(name, 0).again_ns // SECOND_NS for name in "abc"] == [1, 10, 10]
+    assert ledger.exchange(exchange("a", 2, ended=(1,)), 0, 0).actors_to_call == ["b", "c"]
+    assert heartbeat("c", 1).again_ns == SECOND_NS
+    assert list(heartbeat("c", 3).starts_ns) == [3]
+
+
+@pytest.mark.parametrize("order", ["oldest first", "youngest first", "random"])
+def test_the_limit_hears_only_of_the_front_of_a_backlog_that_comes_after_a_young_step(order):
+    lines = WaitingLines()
+    times = sorted(range(1000), reverse=order == "youngest first")
+    if order == "random":
+        random.Random(1).shuffle(times)
+    lines.add(PermitWaiter("a", "young", StepLimit("crm"), 1000, is_async=False))
+    offered = {each.since_ns: each for each in lines.offer(1)}
+    for since_ns in times:
+        lines.add(PermitWaiter("a", str(since_ns), StepLimit("crm"), since_ns, is_async=False))
+
+    for oldest_ns in range(1001):
+        offered |= {each.since_ns: each for each in lines.offer(2000)}
+        assert set(offered) == {*range(oldest_ns, min(oldest_ns + PLACES_MAX, 1000)), 1000}
+        lines.remove(offered.pop(oldest_ns))

@@ -11,6 +11,8 @@ from zactor import Limit, Message, RunParked, Workflow, start_of
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy
 from zactor.durability.permits import lines
+from zactor.durability.permits.holder import PermitHolder
+from zactor.entities import queued_steps
 from zactor.entities.messages import EraseEntity
 from zactor.workflows.messages import EraseRun
 
@@ -368,3 +370,103 @@ def test_the_rate_holds_and_is_used_while_the_disk_of_the_limit_is_slow_and_afte
     site.finish(40)
 
     assert min(outside.gaps_s()) > 0.18
+
+
+@pytest.fixture
+def exchanges(monkeypatch):
+    """The messages of the holder `a` to its limit."""
+    sent = []
+    next_message = PermitHolder._next_message
+
+    def noted(holder):
+        message = next_message(holder)
+        if message.holder == "a":
+            sent.append(message)
+        return message
+
+    monkeypatch.setattr(PermitHolder, "_next_message", noted)
+    return sent
+
+
+def put_to_sleep(site, exchanges, takes_s, **numbers):
+    """Let a job of `a` wait for a job of `b`, until `a` has just begun a whole sleep."""
+    site.begin(**numbers)
+    site.submit("blocker", "b", takes_s=takes_s)
+    site.finish(1)
+    site.submit("patient")
+    site.stage.until(lambda: exchanges and exchanges[-1].may_sleep)
+    site.stage.run(0.5)
+    exchanges.clear()
+
+
+only_durable = pytest.mark.parametrize("site", ["durable"], indirect=True)
+
+
+@only_durable
+@pytest.mark.parametrize("numbers", [{"at_once": 1}, {"rate": "1/47s"}, {"each_key": EachKey(rate="1/47s")}])
+def test_a_worker_whose_jobs_only_wait_asks_once_in_ten_seconds_and_is_not_late(site, exchanges, numbers):
+    put_to_sleep(site, exchanges, 47, **numbers)
+    site.stage.run(40)
+
+    assert len(exchanges) == 4
+    site.finish(2)
+    assert 46.9 < outside.gaps_s()[0] < 47.2
+
+
+@only_durable
+@pytest.mark.parametrize("news", ["dead worker", "silent worker", "new numbers"])
+def test_a_sleeping_worker_gets_a_permit_that_no_exchange_has_freed(site, exchanges, news):
+    put_to_sleep(site, exchanges, 500, at_once=1)
+    if news == "dead worker":
+        site.stage.kill("b", stay=True)
+    elif news == "silent worker":
+        site.stage.pause("b")
+        site.stage.until(lambda: site.stage.logged("permits_expired"))
+    else:
+        _, settings, _ = site.stage._kinds["crm"]
+        settings["at_once"] = 2
+        site.stage.kill("crm")
+
+    site.finish(2, within=2)
+
+
+@only_durable
+def test_a_sleeping_worker_reports_new_waiters_and_a_limit_that_is_down(site, exchanges, monkeypatch):
+    monkeypatch.setattr(lines, "PLACES_MAX", 1)
+    put_to_sleep(site, exchanges, 500, at_once=1)
+    site.submit("without a ticket")
+    site.stage.run(1.1)
+    assert site.counts()["waiting"] == 2
+
+    site.stage.until(lambda: exchanges[-1].may_sleep)
+    site.stage.run(1)
+    site.stage.kill("crm", stay=True)
+    site.stage.until(lambda: "limit_unreachable" in site.cell().durable.warnings(), 3)
+
+
+@pytest.mark.parametrize("site", ["workflow", "entity"], indirect=True)
+def test_a_restart_reads_the_queue_in_many_turns_and_serves_meanwhile_and_keeps_the_order(site, monkeypatch):
+    site.begin(at_once=1)
+    site.stage.kill("crm", stay=True)
+    names = [f"{index:02}" for index in reversed(range(12))]
+    for name in names:
+        site.submit(name)
+    site.submit("urgent", priority=1)
+    site.submit("void")
+    site.stage.run(3)
+    site.stage.kill("a", stay=True)
+    site.stage.start("crm")
+    monkeypatch.setattr(queued_steps, "PAGE_ROWS", 2)
+
+    with monkeypatch.context() as slow:
+        slow.setattr(queued_steps.ShardQueuedSteps, "resume_next_page", lambda _self: None)
+        site.stage.start("a")
+        site.submit("young")
+        site.stage.ask("a:void", EraseRun() if site.sort == "workflow" else EraseEntity())
+        site.stage.run(3)
+        assert (outside.names(), site.counts()["waiting"]) == ([], 2 * 2 + 1)
+    site.cell().durable.wake_all()
+    site.finish(14)
+    site.stage.run(1)
+
+    assert outside.names() == ["urgent", *names, "young"]

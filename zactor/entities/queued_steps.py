@@ -3,19 +3,25 @@
 A new term has to bring all queued steps back into their lines. To activate 100,000 entities for that would take a
 minute. So the timer rows of queued steps lie together, before all other timer rows, and each has the step's message.
 A permit moves its row among the due rows, and the timer then fires as any other.
+
+To read a million such rows in one turn would make the process count as hung. So the shard reads one page in a turn, and
+serves its entities meanwhile. The rows are sorted by key and not by urgency, so no step asks for a permit until then.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from zactor.durability.permits.messages import StepDueByPermit
+from zactor.durability.permits.process import linked_limits, permits_of
 from zactor.durability.timers import BY_PERMIT_NS, Timer
 from zactor.entities import rows
+from zactor.entities.store import NotCached
+from zactor.errors import Corrupt
 from zactor.message import encode
 
 if TYPE_CHECKING:
@@ -26,17 +32,13 @@ PERMITTED_NS = BY_PERMIT_NS + 1
 
 FIRST_TIMED_ROW = rows.DUE + PERMITTED_NS.to_bytes(8)
 
-PAGE_ROWS = 4096
+PAGE_ROWS = 256
+"""Rows that a shard reads in one turn, in about 3 ms."""
 
 
 class _QueuedValue(msgspec.Struct, array_like=True, gc=False):
     root: int
     step: StepDueByPermit
-
-
-class _QueuedRow(NamedTuple):
-    row: bytes
-    value: _QueuedValue
 
 
 _read_value = msgspec.msgpack.Decoder(_QueuedValue | int).decode
@@ -49,27 +51,49 @@ class ShardQueuedSteps:
         self._shard = shard
         self._add_timed = add_timed
         self._cursor = rows.DUE
+        self._next_cursor = rows.DUE
         self._found: list[tuple[bytes, bytes]] = []
+        self.has_unread = False
+        self._note_loading(is_loading=True)
 
     def read(self) -> None:
-        """Read all rows. Raises `NotCached`, and goes on from there at the next call."""
-        while page := self._shard.store.scan(self._cursor, FIRST_TIMED_ROW, PAGE_ROWS):
-            self._found += page
-            last_row, _ = page[-1]
-            self._cursor = last_row + b"\0"
+        """Read the next page of rows. Raises `NotCached` and `Corrupt`."""
+        self._found, self._next_cursor = self._shard.scan(self._cursor, FIRST_TIMED_ROW, PAGE_ROWS)
 
     def resume(self) -> None:
-        """Give the gate the steps that `read` has found, the oldest first."""
-        queued = []
+        """Give the gate the steps that `read` has found in this turn."""
         for row, content in self._found:
             value = _read_value(content)
             if isinstance(value, int):  # the actor has just got `copies`; its handler queues the step again
                 self._fire(row, value)
             else:
-                queued.append(_QueuedRow(row, value))
+                self._queue(row, value)
         self._found = []
-        for row, value in sorted(queued, key=lambda each: each.value.step.since_ns):
-            self._queue(row, value)
+        self._cursor = self._next_cursor
+        self.has_unread = self._cursor != FIRST_TIMED_ROW
+        if self.has_unread:
+            self._shard.wake()
+        else:
+            self._note_loading(is_loading=False)
+
+    def resume_next_page(self) -> None:
+        """Do `read` and `resume` in a shard that already serves."""
+        try:
+            self.read()
+        except NotCached as miss:
+            self._shard.fetch(miss, None)
+        except Corrupt as error:
+            self._shard.runtime.refuse(self._shard, str(error))
+        else:
+            self.resume()
+
+    def close(self) -> None:
+        """Let the other shards go on without the unread steps, since the term has ended."""
+        self._note_loading(is_loading=False)
+
+    def _note_loading(self, *, is_loading: bool) -> None:
+        if linked_limits(self._shard.cell):
+            permits_of(self._shard.cell).note_loading(self, is_loading=is_loading)
 
     def add(self, key: str, number: int, timer: Timer) -> None:
         """Note the new timer of a queued step."""

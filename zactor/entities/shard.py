@@ -167,6 +167,7 @@ class Shard:
         self.is_running = False
         text = f"shard {self.store.shard} of {self.node}: {because}"
         self.shell.close(lambda: NotServed(text, "deposed"))
+        self.timers.queued.close()
         for request in (*self._waiting, *self.askers.take_all()):
             self.shell.answer(request.mail.ask, None, NotServed(text))
         self._waiting = deque()
@@ -476,6 +477,8 @@ class Shard:
             self._work_off()
         if self.timers.is_due and not self.cell.is_closed:
             self.timers.fire()
+        if self.timers.queued.has_unread and not self.cell.is_closed:
+            self.timers.queued.resume_next_page()
         if not self._fetches:
             self.store.release()
 

@@ -14,7 +14,7 @@ from zactor.durability.permits.process import LimitProcess
 from zactor.message import BUILT_IN, Message
 from zactor.table import Table
 
-from .ledger import PermitLedger
+from .ledger import LedgerHolder, PermitLedger
 from .order import LimitNumbers
 from .rates import Rate, interval_ns
 from .rows import read_row
@@ -121,7 +121,7 @@ class StepLimiter(Actor, durable=True):
                 if holder.permits:
                     because = f"it was silent for {TICK_S * SILENT_TICKS_MAX} s; its attempts may still run"
                     self.log.warning("permits_expired", holder=name, count=len(holder.permits), because=because)
-                ledger.drop(holder)
+                _drop(ledger, process, holder)
         ledger.order.forget_idle(now_ns)
         self.is_ticking = False
         self._store(ledger, now_ns)
@@ -148,7 +148,7 @@ class StepLimiter(Actor, durable=True):
             if name != but and process.has_ended(holder.row.origin):
                 if holder.permits:
                     self.log.info("permits_freed", holder=name, count=len(holder.permits), because="process_ended")
-                ledger.drop(holder)
+                _drop(ledger, process, holder)
 
     def _limit_now_ns(self, process: LimitProcess) -> int:
         """Return the time of the limit, which goes on through reboots and failovers, and may only be slow."""
@@ -185,3 +185,10 @@ class StepLimiter(Actor, durable=True):
             self.is_ticking = True
             self.after(TICK_S, LimitTick())
         _ledgers[self] = _CachedLedger((self.changes, self.changed_ns), ledger)
+
+
+def _drop(ledger: PermitLedger, process: LimitProcess, holder: LedgerHolder) -> None:
+    """Forget a holder, and have the others ask for its permits."""
+    ledger.drop(holder)
+    for actor in ledger.wake_sleepers():
+        process.call(actor)

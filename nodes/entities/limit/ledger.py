@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.durability.permits.messages import HEARTBEAT_NS, UNUSED_NS, ExchangePermits, PermitGrants
+from zactor.durability.permits.messages import HEARTBEAT_NS, SLEEP_NS, UNUSED_NS, ExchangePermits, PermitGrants
 
 from .order import LimitNumbers, WaiterOrder
 from .rows import LONG_AGO_NS, HolderRow, KeyRow, LimitChanges, LimitRow, TicketRow, TotalsRow
@@ -80,7 +80,8 @@ class PermitLedger:
             return ExchangeOutcome(PermitGrants(is_session_known=False), [])
         ended_count = 0
         unused_count = 0
-        if message.number > holder.row.number:
+        has_news = message.number > holder.row.number
+        if has_news:
             ended_count = len(message.ended)
             unused_count = self._apply(holder, message)
         self._update(
@@ -100,8 +101,21 @@ class PermitLedger:
         if again_ns < HEARTBEAT_NS and not holder.waiters and (message.ended or message.unused):
             granted_to.update(other.row.holder for other in others if other.waiters)  # this holder may not ask again
         actors = [other.row.origin.actor for other in others if other.row.holder in granted_to]
-        grants = PermitGrants(True, self._tell(holder), clock, now_ns, self._tolerance_ns, again_ns, self._has_at_once)
+        starts_ns = self._tell(holder)
+        is_asleep = message.may_sleep and again_ns > HEARTBEAT_NS and not holder.permits and not self._has_untold()
+        self._update(holder, is_asleep=is_asleep)
+        if has_news or granted_to:
+            actors += [actor for actor in self.wake_sleepers(but=message.holder) if actor not in actors]
+        again_ns = min(again_ns, SLEEP_NS if is_asleep else HEARTBEAT_NS)
+        grants = PermitGrants(True, starts_ns, clock, now_ns, self._tolerance_ns, again_ns, self._has_at_once)
         return ExchangeOutcome(grants, actors, ended_count, unused_count)
+
+    def wake_sleepers(self, but: str = "") -> list[str]:
+        """Return the actors to call after a change. Only exchanges grant, and the holders that are awake may fail."""
+        sleepers = [holder for name, holder in sorted(self.holders.items()) if holder.row.is_asleep and name != but]
+        for holder in sleepers:
+            self._update(holder, is_asleep=False)
+        return [holder.row.origin.actor for holder in sleepers]
 
     def count_silence(self, holder: LedgerHolder) -> int:
         """Count a tick for a holder, and return the ticks since its last exchange."""
@@ -180,6 +194,10 @@ class PermitLedger:
                 self._totals.start_ns -= self._total.interval_ns
                 self.changes.put(self._totals)
 
+    def _has_untold(self) -> bool:
+        """Return whether a permit has not been fetched. Only the heartbeat of another holder would take it back."""
+        return any(not ticket.told_in for holder in self.holders.values() for ticket in holder.permits.values())
+
     def _take_back_untold(self, holder: LedgerHolder, now_ns: int) -> None:
         """Take back the permits that a silent holder has not fetched, and grant it none until it asks again."""
         untold = [each for each in holder.permits.values() if not each.told_in]
@@ -217,7 +235,7 @@ class PermitLedger:
                 return rest_end_ns - horizon_ns + AHEAD_NS // 2
             else:
                 self.order.end_rests(rest_end_ns)
-        return HEARTBEAT_NS
+        return SLEEP_NS
 
     def _grant(self, holder: LedgerHolder, ticket_id: int, now_ns: int, next_ns: int) -> None:
         ticket = holder.waiters.pop(ticket_id)

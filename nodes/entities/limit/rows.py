@@ -29,7 +29,10 @@ class TotalsRow(msgspec.Struct, array_like=True, tag="totals"):
 
 
 class HolderRow(msgspec.Struct, array_like=True, tag="holder"):
-    """A holder as its last exchange described it. `silent_ticks` counts the ticks since that exchange."""
+    """A holder as its last exchange described it. `silent_ticks` counts the ticks since that exchange.
+
+    A holder that `is_asleep` leaves out its heartbeats, so the limit has to call it at the next change.
+    """
 
     holder: str
     origin: HolderOrigin
@@ -39,6 +42,7 @@ class HolderRow(msgspec.Struct, array_like=True, tag="holder"):
     waiting: int = 0
     lead_ns: int = 0
     silent_ticks: int = 0
+    is_asleep: bool = False
 
     @property
     def name(self) -> str:

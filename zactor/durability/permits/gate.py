@@ -132,7 +132,8 @@ class StepGate:
         self._is_paused = True
         for key in list(self._thread_waiters):
             self._leave_threads(key)
-        for waiter in self._all():
+        enlisted = [waiter for waiter in self._all() if waiter.ticket]
+        for waiter in sorted(enlisted, key=lambda each: each.stage != "behind"):  # so none moves up just to leave
             self._holder(waiter).remove(waiter)
 
     def resume(self) -> None:

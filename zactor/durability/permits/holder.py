@@ -4,6 +4,9 @@ A message "release" for each permit would get lost, and the permit with it. So a
 repeats that exchange until it is answered. Each exchange carries all changes since the last. A limit that does not
 know the session gets a new session, which names the attempts that still run.
 
+A holder whose steps only wait *sleeps*: it leaves out its heartbeats. The limit wakes it at each change there, and its
+own process wakes it when another process has begun, has ended or was lost.
+
 Invariant: a function is called only with a permit, between its `start_ns` and its `void_ns`. Read `_go_on`.
 """
 
@@ -41,6 +44,9 @@ RETRY_PAUSES_NS = Backoff(20_000_000, 500_000_000)
 LEADS_NS = Backoff(10_000_000, UNUSED_NS)
 """The `lead_ns` doubles when permits come too late, and shrinks by a tenth with each exchange in which none does."""
 
+CALM_HEARTBEATS = 2
+"""Heartbeats without news before a holder asks to sleep. The limit may hear of a dead process after the holder."""
+
 SPARE_NS = 100_000_000
 """A spare thread waits so long for a permit, and the holder then waits as long before it wants another thread."""
 
@@ -70,10 +76,12 @@ class PermitHolder:
         self._last: ExchangePermits | None = None  # None: the next exchange begins a session
         self._is_asking = False
         self._is_called = False  # the limit has sent `PermitsWait`
+        self._calm_count = 0  # the exchanges in a row in which the steps only waited
+        self._heartbeat_ns = 0  # the time of the next heartbeat, also if the holder sleeps through it
         self._unanswered_since_ns: int | None = None
         self._trouble = ""
         self._pause_ns = 0
-        self._ask_ns = 0  # the time of the next heartbeat, or of the next repetition
+        self._ask_ns = 0  # the time of the next exchange, or of the next repetition
         self._alarms_ns: list[int] = []  # the earliest last
 
     # --- for gates, from any turn
@@ -102,6 +110,16 @@ class PermitHolder:
     def ask_soon(self) -> None:
         """Fetch the permits that the limit has granted during the exchange of another holder."""
         self._is_called = True
+        self.end_sleep()
+
+    def end_sleep(self) -> None:
+        """Go back to heartbeats, since the limit may have new numbers or free permits, or may be down."""
+        self._calm_count = 0
+        self.go_on_soon()
+
+    def hold_offers(self, *, is_held: bool) -> None:
+        """Give the limit no new tickets for a while, or go on with that."""
+        self._lines.is_held = is_held
         self.go_on_soon()
 
     def warning(self) -> str:
@@ -194,6 +212,8 @@ class PermitHolder:
         """Send the changes, a heartbeat or a repetition, if the time for that has come."""
         now_ns = self._world.now_ns()
         last = self._last
+        if self._unanswered_since_ns is None and not (self._calm_count and self._only_waits()):
+            self._ask_ns = min(self._ask_ns, self._heartbeat_ns)
         if self._unanswered_since_ns is not None:
             is_due = now_ns >= self._ask_ns
         elif (self._ended and not self._may_delay_ends()) or self._unused or self._lines.has_unoffered:
@@ -219,12 +239,20 @@ class PermitHolder:
         self._is_called = False
         self._background.ask(self._limit, last, ANSWER_NS, partial(self._answered, now_ns))
 
+    def _only_waits(self) -> bool:
+        """Return whether this holder has no permit, could use one, and has told the limit of all its waiters."""
+        if self._last is None or self._granted or self._running or self._ended or self._unused:
+            return False
+        lines = self._lines
+        return self._places() > 0 and not lines.has_unoffered and lines.unoffered_count == self._last.waiting
+
     def _may_delay_ends(self) -> bool:
         """Return whether the ends of attempts may wait for the next exchange, which saves the limit a sync for each."""
         taken = len(self._granted) + len(self._running) + len(self._ended)
         return not self._has_at_once and bool(self._granted) and 2 * taken < self._places()
 
     def _next_message(self) -> ExchangePermits:
+        self._calm_count = self._calm_count + 1 if self._only_waits() else 0
         added = tuple(map(_ticket_of, self._lines.offer(TICKETS_MAX)))
         running: tuple[PermitTicket, ...] = ()
         if self._last is None:
@@ -252,6 +280,7 @@ class PermitHolder:
             ended=tuple(self._ended),
             unused=tuple(self._unused),
             is_first=self._last is None,
+            may_sleep=self._calm_count > CALM_HEARTBEATS,
         )
         self._was_late = False
         self._ended.clear()
@@ -269,7 +298,8 @@ class PermitHolder:
         self._trouble = ""
         self._pause_ns = 0
         self._has_at_once = grants.has_at_once
-        self._ask_ns = asked_ns + min(grants.again_ns, HEARTBEAT_NS)
+        self._heartbeat_ns = asked_ns + HEARTBEAT_NS
+        self._ask_ns = asked_ns + grants.again_ns
         if not grants.is_session_known:
             self._end_session()
         elif grants.tolerance_ns:
@@ -288,6 +318,7 @@ class PermitHolder:
 
     def _repeat_later(self, trouble: str) -> None:
         self._trouble = trouble
+        self._calm_count = 0
         self._pause_ns = RETRY_PAUSES_NS.after(self._pause_ns)
         self._ask_ns = self._world.now_ns() + self._pause_ns
         self._wake_at(self._ask_ns)

@@ -7,6 +7,7 @@ not keep a limit key first in, first out over several workers. So the limit gets
 
 from __future__ import annotations
 
+import bisect
 import heapq
 from collections.abc import Callable
 from typing import Literal, TypeAlias
@@ -46,17 +47,25 @@ class PermitWaiter(msgspec.Struct, eq=False):
     void_ns: int = 0
 
 
+_Place: TypeAlias = tuple[int, int]
+"""The `since_ns` and the ticket of a waiter. The collector need not visit a million plain tuples."""
+
+
 class _Line(msgspec.Struct):
-    behind: list[tuple[int, int]] = []  # a heap of times with tickets; some of the tickets have left
-    front_count: int = 0
-    front_since_ns: int = 0  # of the youngest waiter that has come to the front
+    front: list[_Place] = []  # sorted; beyond `PLACES_MAX` are waiters that were offered before older ones came
+    behind: list[_Place] = []  # a heap; some of the tickets have left
+    behind_count: int = 0  # without those that have left
+
+    def belongs_in_front(self, place: _Place) -> bool:
+        return len(self.front) < PLACES_MAX or place < self.front[PLACES_MAX - 1]
 
 
 class WaitingLines:
-    """The `waiters` without a permit, by their tickets."""
+    """The `waiters` without a permit, by their tickets. While the lines are held, they offer no waiter."""
 
     def __init__(self) -> None:
         self.waiters: dict[int, PermitWaiter] = {}
+        self.is_held = False
         self._lines: dict[StepLimit, _Line] = {}
         self._unoffered: list[tuple[int, int, int]] = []  # a heap of the fronts, the most urgent waiter first
         self._last_ticket = 0
@@ -71,32 +80,45 @@ class WaitingLines:
         if line is None:
             line = _Line()
             self._lines[waiter.limit] = line
-        if line.front_count < PLACES_MAX or waiter.since_ns < line.front_since_ns:
+        if line.belongs_in_front((waiter.since_ns, waiter.ticket)):
             self._to_front(line, waiter)
         else:
-            waiter.stage = "behind"
-            heapq.heappush(line.behind, (waiter.since_ns, waiter.ticket))
+            self._to_behind(line, waiter)
 
     def remove(self, waiter: PermitWaiter) -> None:
         """Take a waiter out of its line, and let the next waiter move up."""
         del self.waiters[waiter.ticket]
+        line = self._lines[waiter.limit]
         if waiter.stage == "behind":
+            line.behind_count -= 1
+            if not line.behind_count:
+                line.behind.clear()
             return
         if waiter.stage == "offered":
             self._offered_count -= 1
-        line = self._lines[waiter.limit]
-        line.front_count -= 1
-        while line.behind and line.front_count < PLACES_MAX:
+        del line.front[bisect.bisect_left(line.front, (waiter.since_ns, waiter.ticket))]
+        while line.behind and line.belongs_in_front(line.behind[0]):
             _, ticket = heapq.heappop(line.behind)
             if ticket in self.waiters:
+                line.behind_count -= 1
                 self._to_front(line, self.waiters[ticket])
-        if not line.front_count:
+        if not line.front:
             del self._lines[waiter.limit]
 
     def _to_front(self, line: _Line, waiter: PermitWaiter) -> None:
-        line.front_count += 1
-        line.front_since_ns = max(line.front_since_ns, waiter.since_ns)
+        bisect.insort(line.front, (waiter.since_ns, waiter.ticket))
         self._offer_later(waiter)
+        if len(line.front) > PLACES_MAX:
+            _, ticket = line.front[PLACES_MAX]
+            displaced = self.waiters[ticket]
+            if displaced.stage == "front":
+                del line.front[PLACES_MAX]
+                self._to_behind(line, displaced)
+
+    def _to_behind(self, line: _Line, waiter: PermitWaiter) -> None:
+        waiter.stage = "behind"
+        line.behind_count += 1
+        heapq.heappush(line.behind, (waiter.since_ns, waiter.ticket))
 
     def _offer_later(self, waiter: PermitWaiter) -> None:
         waiter.stage = "front"
@@ -105,7 +127,7 @@ class WaitingLines:
     @property
     def has_unoffered(self) -> bool:
         """Whether `offer` may return a waiter."""
-        return bool(self._unoffered)
+        return bool(self._unoffered) and not self.is_held
 
     @property
     def unoffered_count(self) -> int:
@@ -115,9 +137,9 @@ class WaitingLines:
     def offer(self, count: int) -> list[PermitWaiter]:
         """Return the most urgent waiters at the fronts of which the limit has not heard."""
         offered: list[PermitWaiter] = []
-        while self._unoffered and len(offered) < count:
+        while self.has_unoffered and len(offered) < count:
             _, _, ticket = heapq.heappop(self._unoffered)
-            if (waiter := self.waiters.get(ticket)) is not None:
+            if (waiter := self.waiters.get(ticket)) is not None and waiter.stage == "front":
                 waiter.stage = "offered"
                 offered.append(waiter)
         self._offered_count += len(offered)

@@ -7,7 +7,10 @@ import msgspec
 from zactor.message import BUILT_IN, Message
 
 HEARTBEAT_NS = 1_000_000_000
-"""The longest time between two exchanges of a holder that has waiters or permits."""
+"""The longest time between two exchanges of a holder that has waiters or permits, unless the holder sleeps."""
+
+SLEEP_NS = 10_000_000_000
+"""The longest sleep of a holder. Only a limit that was stopped or restored within its process wakes nobody."""
 
 UNUSED_NS = 2_000_000_000
 """A permit is void when its attempt has not begun within this time. A rate shortens the time."""
@@ -58,7 +61,8 @@ class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
     `number` counts the changes of a `session`, so a repeated message changes nothing. The first message replaces all
     that the limit knows of the holder, and names the attempts that are `running`. `places` is the most permits that
     the holder can use at once, `waiting` the number of its waiters without a ticket at the limit, and `lead_ns` the
-    time that the holder needs between a grant and a start.
+    time that the holder needs between a grant and a start. A holder that `may_sleep` accepts an `again_ns` beyond its
+    heartbeat.
     """
 
     holder: str
@@ -73,10 +77,11 @@ class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
     ended: tuple[int, ...] = ()
     unused: tuple[int, ...] = ()
     is_first: bool = False
+    may_sleep: bool = False
 
 
 class PermitsWait(Message[None], wire=f"{BUILT_IN}PermitsWait"):
-    """Has the holders of an actor ask a limit now. If this message is lost, their next heartbeat does the same."""
+    """Has the holders of an actor ask a limit now. A broken connection that loses this message wakes them, too."""
 
     limit: str
 

@@ -40,14 +40,27 @@ class NodePermits:
         self.holders: dict[_HolderName, PermitHolder] = {}
         self.last_since_ns = 0
         self.left_calls: dict[int, str] = {}  # the names of the functions that nobody waits for, by token
+        self._loading: set[object] = set()
 
     def holder(self, limit: str, *, is_async: bool) -> PermitHolder:
         """Return the holder for a step. An `async def` needs no thread, so it does not wait behind a `def`."""
         threads = None if is_async else self.threads
         name = _HolderName(limit, threads is not None)
         if name not in self.holders:
-            self.holders[name] = PermitHolder(self.background, self._name, limit, threads)
+            holder = PermitHolder(self.background, self._name, limit, threads)
+            holder.hold_offers(is_held=bool(self._loading))
+            self.background.kernel.peers.on_change.append(holder.end_sleep)
+            self.holders[name] = holder
         return self.holders[name]
+
+    def note_loading(self, shard: object, *, is_loading: bool) -> None:
+        """Ask for no further permit while a shard reads its queued steps: the most urgent step may be the last."""
+        if is_loading:
+            self._loading.add(shard)
+        else:
+            self._loading.discard(shard)
+        for holder in self.holders.values():
+            holder.hold_offers(is_held=bool(self._loading))
 
 
 def pool_size_of(cell: Cell) -> int:
