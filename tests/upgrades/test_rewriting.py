@@ -13,7 +13,7 @@ from tests.entities.test_shards import world  # noqa: F401 - a fixture
 from zactor import Actor, Message, Table, Workflow, field, on
 from zactor.durability.entries import CLASS, SHAPES
 from zactor.entities import rows
-from zactor.entities.messages import CountShard
+from zactor.entities.messages import CountShard, RewriteEntities
 from zactor.entities.store import DamagedRows
 from zactor.message import encode
 from zactor.upgrades import rewriting
@@ -226,3 +226,12 @@ def test_only_a_change_that_takes_every_value_is_beyond_doubt(old, new, is_doubt
     assert is_in_doubt(shared, "Box", 1) == is_doubted
     assert is_in_doubt(shared, "Box", 2)
     assert is_in_doubt(shared, "Crate", 1)
+
+
+def test_a_shard_rewrites_64_entities_in_one_turn(virtual, deploy, monkeypatch):
+    deploy(RENAMED)
+    store = virtual.kernel("carts").cells["carts"].durable.shards[0].store
+    monkeypatch.setattr(store._rng, "random", lambda: 1)  # no read misses, which would end the turn sooner
+
+    assert virtual.ask("carts#0", CountShard()).stored > 64
+    assert virtual.ask("carts#0", RewriteEntities(start=b"")).rewritten == 64

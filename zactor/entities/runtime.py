@@ -183,7 +183,7 @@ class EntityRuntime:
         """Start the copies. The only process of a node also waits until all shards are served."""
         kernel = self._kernel
         cell = self.cell
-        kernel.routing.on_book[self.name] = self._on_book
+        kernel.routing.on_change[self.name] = self._on_book
         if self.sharding.copies > 1 and may_have_steps(cell.kind):
             steps_of(cell).others = lambda: [name for name in self._instances if name != self.name]
         await self.strikes.start()
@@ -204,7 +204,7 @@ class EntityRuntime:
 
     def stop(self, because: str) -> None:
         """End all shards."""
-        self._kernel.routing.on_book.pop(self.name, None)
+        self._kernel.routing.on_change.pop(self.name, None)
         for shard in list(self.shards.values()):
             self.end(shard.store, because)
 

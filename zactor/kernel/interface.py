@@ -208,7 +208,7 @@ class PeersInterface(Protocol):
 class RoutingInterface(Protocol):
     """Brings messages to entities: `asking/routing.py`."""
 
-    on_book: dict[str, Callable[[], None]]
+    on_change: dict[str, Callable[[], None]]
 
     @property
     def is_searching(self) -> bool: ...

@@ -49,7 +49,7 @@ class NodePermits:
         if name not in self.holders:
             holder = PermitHolder(self.background, self._name, limit, threads)
             holder.hold_offers(is_held=bool(self._loading))
-            self.background.kernel.peers.on_change.append(holder.end_sleep)
+            self.background.kernel.routing.on_change[f"{self._name} {name}"] = holder.end_sleep
             self.holders[name] = holder
         return self.holders[name]
 

@@ -56,7 +56,7 @@ class Routing:
         self.cell = Cell(kernel, name, Actor, {})  # it owns the attempts; nobody can address it
         self.cell.recorded = False
         self.waiting = 0
-        self.on_book: dict[str, Callable[[], None]] = {}  # of the nodes here that have shards
+        self.on_change: dict[str, Callable[[], None]] = {}  # called for each new book, and for each lost process
         self.ended_because = ""  # why the topology run of a client is over, once it is
         self.due: dict[ShardRoute, None] = {}  # the routes that send at the end of this pass
         self._nodes: dict[str, NodeRoutes] = {}

@@ -15,7 +15,7 @@ world and the actors. Begin with `flush` and `receive`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -94,7 +94,6 @@ class Peers:
         self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
         self.leaving = False  # this process is saying goodbye
         self.lost_messages: Counter[str] = Counter()  # the most that may be lost, by process
-        self.on_change: list[Callable[[], None]] = []  # called for each new book, and for each loss of a process
         self.warned_of: set[str] = set()
         """The processes whose loss was logged as a warning, and that have not come back since."""
         self.rejections: Counter[str] = Counter()  # refused frames, by reason
@@ -128,15 +127,13 @@ class Peers:
         self._kernel.publishing.on_book()
         self._kernel.subscribing.renew()
         self._kernel.watching.on_book()
-        for function in list(self._kernel.routing.on_book.values()):
-            function()
+        self._report_change()
         if links:
             self._kernel.following.on_book(links)
         self.greetings.on_book()
-        self._report_change()
 
     def _report_change(self) -> None:
-        for function in self.on_change:
+        for function in list(self._kernel.routing.on_change.values()):
             function()
 
     def _read_entry(self, process: str, entry: ProcessEntry, was: ProcessEntry | None) -> None:
