@@ -13,6 +13,7 @@ import ast
 import functools
 import inspect
 import sys
+from collections.abc import Callable
 
 from zactor.actor import Actor
 from zactor.durability.entries import ATTRIBUTES, CLASS, DELETED, Entries
@@ -53,8 +54,7 @@ def _listed(names: list[str]) -> str:
     return ", ".join(f"self.{name}" for name in names)
 
 
-@functools.lru_cache(maxsize=256)
-def _used_attributes(kind: type[Actor]) -> set[str] | None:
+def _find_used_attributes(kind: type[Actor]) -> set[str] | None:
     """Return the attributes that the source of a class names. None: it may use any."""
     used: set[str] = set()
     for base in kind.__mro__:
@@ -74,6 +74,9 @@ def _used_attributes(kind: type[Actor]) -> set[str] | None:
                 return None
             used |= names
     return used
+
+
+_used_attributes: Callable[..., set[str] | None] = functools.lru_cache(maxsize=256)(_find_used_attributes)
 
 
 def _attributes_of_self(method: ast.FunctionDef) -> set[str] | None:
