@@ -27,7 +27,7 @@ from zactor import (
 )
 from zactor.durability.entries import Entries
 from zactor.durability.feeds import emitter
-from zactor.durability.feeds.feed import DROPPED_RANGES_MAX, HANDLER, Feed
+from zactor.durability.feeds.feed import DROPPED_RANGES_MAX, HANDLER, RESET, Feed
 from zactor.durability.feeds.messages import FeedItem, stored_item
 from zactor.entities import entity
 
@@ -121,7 +121,7 @@ def test_a_reader_without_the_class_gets_plain_values():
 
 
 @pytest.mark.parametrize("count", [100, 2000])
-def test_a_reset_names_dropped_items_too_or_says_that_it_cannot(count):
+def test_a_reset_names_dropped_items_too_and_says_if_it_names_others(count):
     rng = random.Random(count)
     entries = Entries({})
     feed = Feed(entries)
@@ -140,7 +140,46 @@ def test_a_reset_names_dropped_items_too_or_says_that_it_cannot(count):
 
     assert reset.is_complete == (count < DROPPED_RANGES_MAX)
     assert reset.is_complete == ({offset: reset.takes_back(offset) for offset in is_own} == is_own)
+    assert all(reset.takes_back(offset) for offset in is_own if is_own[offset])
+    assert all(reset.takes_back(each.offset) == is_own[each.offset] for each in feed.page(None).items)
     assert feed.page(min(is_own)).items[0].value() == Missed(count - 11)
+
+
+@pytest.mark.parametrize("bound", [{}, {"OLD_RESETS_MAX": 3}, {"OLD_RESETS_SIZE_MAX": 200}], ids=str)
+def test_no_reader_keeps_an_item_that_was_taken_back_however_far_behind_it_is(bound, monkeypatch):
+    for name, value in bound.items():
+        monkeypatch.setattr(f"{Feed.__module__}.{name}", value)
+    rng = random.Random(1)
+    entries = Entries({})
+    feed = Feed(entries)
+    feed.head.begin_span(range(1, 1), 0, 10**9, 0)
+    feed.save_head()
+    whole = []
+    for key in rng.choices("abc", k=100):
+        if key in feed.attempts and rng.random() < 0.4:
+            source, body = rng.choice([(RESET, feed.reset_for(key)), (HANDLER, stored_item("done"))])
+            feed.close_attempt(key)
+        else:
+            if key not in feed.attempts:
+                feed.open_attempt(key, "step")
+            source = feed.attempts[key].source
+            body = stored_item(key)
+        feed.append([body], source, 5)
+        feed = Feed(entries)
+        whole.append(feed.page(None).items[-1])
+
+    def taken_back(offsets: list[int], items: list[FeedItem]) -> set[int]:
+        resets = [each.value() for each in items if each.sort == "reset"]
+        return {offset for offset in offsets if any(reset.takes_back(offset) for reset in resets)}
+
+    assert bool(feed.head.forgotten_reset) == bool(bound)
+    for count in range(1, len(whole)):
+        offsets = [each.offset for each in whole[:count]]
+        first = feed.page(offsets[-1]).items[0]
+        rest = [first, *feed.page(first.offset).items]  # the reader's connection ends after one item
+        expected = set(offsets) if count < feed.head.forgotten_reset else taken_back(offsets, whole[count:])
+        assert taken_back(offsets, rest) == expected
+        assert count + sum(each.value().count if each.sort == "missed" else 1 for each in rest) == len(whole)
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])

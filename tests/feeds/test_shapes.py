@@ -53,6 +53,20 @@ def test_a_reader_behind_a_full_feed_gets_the_count_of_what_it_missed(virtual: S
     assert next(virtual.follow(feed, after=0)) == (min(behind), Missed(8))
 
 
+def test_a_reader_behind_a_full_feed_gets_the_reset_for_what_it_has_read(virtual: Stage, feed: str) -> None:
+    virtual.ask(feed, Speak(text="abc", failures=1))
+    offset, token = next(virtual.follow(feed))
+    virtual.run(1)
+    virtual.ask(feed, Say(items=[0] * 50))
+    export, _ = virtual.ask(feed, GetCopy(offset=0))
+    _restore(virtual, feed, export)
+
+    behind = read(virtual, feed, offset)
+
+    assert list(behind.values()) == [Missed(1), Reset("speak_async", ((offset, offset + 1),)), Missed(4), *[0] * 50]
+    assert shown([(offset, token), *behind.items()]) == ""
+
+
 def test_the_items_of_a_step_that_fails_for_good_are_taken_back(virtual: Stage, feed: str) -> None:
     virtual.ask(feed, Speak(text="abcd", failures=2))
 

@@ -8,6 +8,7 @@ But each batch of a step would then be a transaction, and the feed would take th
 | `F` | the `FeedHead` |
 | `Fi` NUMBER | an item: its source, and its body |
 | `Fs` KEY | the `OpenAttempt` of the step with that idempotency key |
+| `Fr` NUMBER | the body of an *old reset*: the feed has dropped it, but a slow reader may show what it takes back |
 
 The *source* of an item names the attempt that has emitted the item, by the number of the attempt's first item. So an
 append writes only items, and a reset looks for the items that it takes back. Read `append`, `reset_for`, then `page`.
@@ -34,12 +35,17 @@ SIZE_MAX = 8 << 20
 DROPPED_RANGES_MAX = 256
 """Ranges of dropped items that are remembered for the reset of an attempt. Each drop writes them all again."""
 
+OLD_RESETS_MAX = 256
+OLD_RESETS_SIZE_MAX = 256 << 10
+"""The count and the bytes of the old resets of a feed. All of them may stand in one page."""
+
 PAGE_ITEMS = 4096
 PAGE_SIZE = 256 << 10
 """The items and the bytes after which a page ends."""
 
 ITEM = FEED + "i"
 ATTEMPT = FEED + "s"
+OLD_RESET = FEED + "r"
 
 # The sources of items that no attempt has emitted.
 HANDLER = 0
@@ -55,22 +61,32 @@ class OpenAttempt(msgspec.Struct, array_like=True):
     dropped: list[tuple[int, int]] = []
     is_complete: bool = True
 
+    def note_dropped(self, offset: int) -> None:
+        """Remember a dropped item. Without room the oldest two ranges become one, with all that lies between."""
+        _add_offset(self.dropped, offset)
+        if len(self.dropped) > DROPPED_RANGES_MAX:
+            (first, _), (_, last) = self.dropped[:2]
+            self.dropped[:2] = [(first, last)]
+            self.is_complete = False
+
 
 _encode = msgspec.msgpack.Encoder().encode
 _read_head = msgspec.msgpack.Decoder(FeedHead).decode
 _read_attempt = msgspec.msgpack.Decoder(OpenAttempt).decode
+_read_reset = msgspec.msgpack.Decoder(Reset).decode
 
 
 class Feed:
     """The feed in some entries. The kept items have the numbers from `first` to `last`, and `size` bytes."""
 
-    __slots__ = ("_by_source", "_entries", "attempts", "first", "head", "last", "size")
+    __slots__ = ("_by_source", "_entries", "_old_resets", "attempts", "first", "head", "last", "size")
 
     def __init__(self, entries: Entries) -> None:
         self._entries = entries
         values = entries.values
         self.head = _read_head(values[FEED]) if FEED in values else FeedHead()
         self.attempts: dict[str, OpenAttempt] = {}  # by idempotency key
+        self._old_resets: dict[int, bytes] = {}  # by number
         self.size = 0
         numbers = []
         for name, value in values.items() if FEED in values else ():
@@ -80,6 +96,8 @@ class Feed:
                 self.size += len(body)
             elif name.startswith(ATTEMPT):
                 self.attempts[name.removeprefix(ATTEMPT)] = _read_attempt(value)
+            elif name.startswith(OLD_RESET):
+                self._old_resets[int(name.removeprefix(OLD_RESET))] = value
         self._by_source = {each.source: each for each in self.attempts.values()}
         self.last = max(numbers, default=self.head.dropped)
         self.first = self.last + 1 - len(numbers)
@@ -116,16 +134,28 @@ class Feed:
             source, body = self._entries.values[name]
             self._entries.drop(name)
             attempt = self._by_source.get(source)
-            if attempt is not None and attempt.is_complete:  # a reader may still show the item
-                _add_offset(attempt.dropped, self.head.offset_of(self.first))
-                attempt.is_complete = len(attempt.dropped) <= DROPPED_RANGES_MAX
+            if attempt is not None:  # a reader may still show the item
+                attempt.note_dropped(self.head.offset_of(self.first))
                 changed[attempt.key] = attempt
+            elif source == RESET:
+                self._keep_old_reset(self.first, body)
             self.first += 1
             self.size -= len(body)
         for attempt in changed.values():
             self._entries.put(ATTEMPT + attempt.key, _encode(attempt))
         if self.first > self.last:
             self.head.dropped = self.last
+            self.save_head()
+
+    def _keep_old_reset(self, number: int, body: bytes) -> None:
+        resets = self._old_resets
+        resets[number] = body
+        self._entries.put(f"{OLD_RESET}{number}", body)
+        while len(resets) > OLD_RESETS_MAX or sum(map(len, resets.values())) > OLD_RESETS_SIZE_MAX:
+            oldest = min(resets)
+            del resets[oldest]
+            self._entries.drop(f"{OLD_RESET}{oldest}")
+            self.head.forgotten_reset = oldest
             self.save_head()
 
     # --- attempts
@@ -161,9 +191,8 @@ class Feed:
             raise WrongOffset(f"the feed of {address} has no offset {after}: {because}; follow it without an offset")
         items = []
         if number < self.first - 1:
-            missed = Missed(self.first - 1 - number)
+            items = self._dropped_after(number)
             number = self.first - 1
-            items.append(FeedItem(head.offset_of(number), "missed", _encode(missed)))
         size = 0
         while number < self.last and size < PAGE_SIZE and len(items) < PAGE_ITEMS:
             number += 1
@@ -171,6 +200,29 @@ class Feed:
             size += len(body)
             items.append(FeedItem(head.offset_of(number), "reset" if source == RESET else "item", body))
         return FeedPage(items, items[-1].offset if items else head.offset_of(number), has_more=number < self.last)
+
+    def _dropped_after(self, number: int) -> list[FeedItem]:
+        """Return the old resets that the reader at an item needs, with a `Missed` for each series of other items."""
+        items = []
+        for reset_number, body in sorted(self._resets_needed_at(number).items()):
+            items += self._missed_between(number, reset_number)
+            items.append(FeedItem(self.head.offset_of(reset_number), "reset", body))
+            number = reset_number
+        return items + self._missed_between(number, self.first)
+
+    def _resets_needed_at(self, number: int) -> dict[int, bytes]:
+        offset = self.head.offset_of(number)
+        if 0 < number < self.head.forgotten_reset:  # any item of this reader may have been taken back
+            return {self.head.forgotten_reset: _encode(Reset("", ((0, offset),), is_complete=False))}
+        return {
+            reset_number: body
+            for reset_number, body in self._old_resets.items()
+            if reset_number > number and any(first <= offset for first, _ in _read_reset(body).ranges)
+        }
+
+    def _missed_between(self, before: int, behind: int) -> list[FeedItem]:
+        count = behind - before - 1
+        return [FeedItem(self.head.offset_of(behind - 1), "missed", _encode(Missed(count)))] if count else []
 
     def _why_wrong(self, offset: int) -> str:
         if not self.last:

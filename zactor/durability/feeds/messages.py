@@ -26,7 +26,7 @@ class WrongOffset(Refused):
 class Missed:
     """Stands in a feed for `count` items that the feed has dropped before you read them.
 
-    A `Reset` may be among those, so do not rely on the items of steps that you got before.
+    You never miss a `Reset` for an item that you have got. Such a reset may stand between two `Missed`.
     """
 
     count: int
@@ -38,9 +38,10 @@ class Reset:
 
         shown = {offset: item for offset, item in shown.items() if not reset.takes_back(offset)}
 
-    `ranges` has the first and the last offset of each unbroken series of those items. A feed remembers 256 such series
-    of an attempt beyond the items that it keeps. If there were more, `is_complete` is False: discard all that you
-    have read, and follow the feed again without `after`.
+    `ranges` has the first and the last offset of each unbroken series of those items. Beyond the items that it keeps,
+    a feed remembers 256 such series of an attempt, and its last 256 resets as far as they fit into 256 KiB. If that
+    is not enough, `is_complete` is False, and `step` may be empty. The reset then also takes back other items, but
+    only items that the feed has dropped.
     """
 
     step: str

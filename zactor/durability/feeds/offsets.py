@@ -39,13 +39,15 @@ class FeedHead(msgspec.Struct, array_like=True):
     """The offsets of a feed. The head is written once for each span, and not for each item.
 
     `writer` marks the writer of the last span. `floor` is the last offset of a feed that this one has replaced.
-    `dropped` is the number of the last item, if an upgrade has dropped all items.
+    `dropped` is the number of the last item, if an upgrade has dropped all items. `forgotten_reset` is the number of
+    the newest reset of which nothing is kept.
     """
 
     spans: list[OffsetSpan] = []
     writer: int = 0
     floor: int = 0
     dropped: int = 0
+    forgotten_reset: int = 0
 
     def offset_of(self, number: int) -> int:
         """Return the offset of an item, and 0 for the number 0."""

@@ -42,7 +42,7 @@ def append_items(context: DurableContext, bodies: Sequence[bytes], source: int =
     kernel = context.cell.kernel
     shell.feed_writer = shell.feed_writer or kernel.hlc
     if feed.head.writer != shell.feed_writer:
-        floor = feed.floor or shell.store.erased_offset(context.name)
+        floor = max(feed.floor, shell.store.erased_offset(context.name))
         lot = crc32c(f"{kernel.hlc} {kernel.now_ns}".encode())
         feed.head.begin_span(range(feed.first, feed.last + 1), floor, kernel.hlc & WALL_MASK, lot)
         feed.head.writer = shell.feed_writer
