@@ -12,8 +12,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
+from zactor.actor import Actor, describe
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import code_of
+from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel
 from zactor.message import format_id
@@ -87,6 +91,18 @@ class RecordedInputs(deque[Any]):
             raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
         wait.cell.outstanding -= 1
         return wait, *self._value_of(wait, *values)
+
+
+def check_given(name: str, kind: type[Actor], given: dict[str, Any]) -> None:
+    """Raise `UserError` if today's class cannot take the recorded settings and links."""
+    about = describe(kind)
+    needed = {key for key, setting in about.settings.items() if setting.default is msgspec.UNSET}
+    needed |= {key for key, link in about.links.items() if not (link.many or link.optional)}
+    fix = f"replay {name} with the recorded code"
+    if gone := ", ".join(sorted(given.keys() - about.settings.keys() - about.links.keys())):
+        raise UserError(f"{kind.__name__} has no setting or link {gone} any more; {fix}")
+    if missing := ", ".join(sorted(needed - given.keys())):
+        raise UserError(f"{kind.__name__} needs {missing}, which the recording does not have; {fix}")
 
 
 def place_below(cell: Cell, nodes: list[str]) -> None:

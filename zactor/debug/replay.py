@@ -26,7 +26,7 @@ import msgspec
 from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
-from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below
+from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, check_given, place_below
 from zactor.debug.comparison import OutputComparison
 from zactor.debug.decoding import InputDecoder
 from zactor.debug.outcome import Difference as Difference
@@ -385,6 +385,7 @@ class Replay:
             place_below(cell, self._nodes)
             self._watch_handlers(cell)
         self._cell.given = self._given(given)
+        check_given(self._cell.name, self._cell.kind, self._cell.given)
         self._kernel.life._begin(self._cell)
 
     def _feed(self, turn: Turn, inputs: list[tuple[str, list[Any]]]) -> None:

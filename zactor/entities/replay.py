@@ -21,7 +21,7 @@ from msgspec import Raw
 
 from zactor.actor import Actor
 from zactor.clocks.clock import Interval
-from zactor.debug.alone import OnLog, ReplayWorld, break_at
+from zactor.debug.alone import OnLog, ReplayWorld, break_at, check_given
 from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome
 from zactor.debug.replay import Stopped
 from zactor.debug.shown import code_of, kind_of, same_value, text_of
@@ -190,6 +190,7 @@ class EntityReplay(EntityTap):
             cell.given = thaw(stay.given)
         except NotRecordable as problem:
             raise UserError(f"{self._address}: {problem}") from None
+        check_given(self._address, kind, cell.given)
         kernel.life._begin(cell)  # its start is never given a turn, so it has no copies
         runtime = cell.durable
         assert isinstance(runtime, EntityRuntime), "it has a sharding"
