@@ -283,6 +283,10 @@ class VirtualWorld:
         self._cancelled.add(token)
         self.steps.cancel(token)
 
+    def interrupt(self, token: int) -> None:
+        """Do an `InterruptibleCalls.interrupt`."""
+        self.steps.cancel(token)
+
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         self.virtual.logs.append((level, node, event, fields))
         for listen in self.virtual.listen:

@@ -504,6 +504,10 @@ class ProcessWorld:
         self._cancelled.add(token)
         self.steps.cancel(token)
 
+    def interrupt(self, token: int) -> None:
+        """Do an `InterruptibleCalls.interrupt`."""
+        self.steps.cancel(token)
+
     def _complete_call(self, token: int, value: Any, error: BaseException | None, slept_ns: int = 0) -> None:
         sim = self.sim
         sim.push(sim.now_ns + sim.knobs.disk_ns + slept_ns, self.complete, token, value, error)
