@@ -370,7 +370,9 @@ class StepRunner:
     def _call(self, job: StepJob, token: int, operation: Call | InThread) -> None:
         kernel = self._kernel
         if self._hooks is not None:
-            hooked = HookedFunction(self._hooks, operation.function, is_async=isinstance(operation, Call))
+            is_async = isinstance(operation, Call)
+            has_threads = getattr(kernel.world, "has_threads", False)  # the world of a replay runs no steps
+            hooked = HookedFunction(self._hooks, operation.function, is_async=is_async, has_threads=has_threads)
             operation = msgspec.structs.replace(operation, function=hooked)
         job.deadline_ns = kernel.now_ns + job.timeout_ns
         before = step_owner.set(StepOwner(self._cell.name, job.owner))  # for the function's log events and prints
