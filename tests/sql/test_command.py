@@ -149,10 +149,10 @@ def test_a_command_that_is_ended_leaves_no_file(running, tmp_path, number, code)
         def modes():
             with contextlib.suppress(FileNotFoundError):
                 handles = Path(f"/proc/{command.pid}/fd").iterdir()
-                return {each.stat().st_mode & 0o777 for each in handles if each.readlink().parent == tmp_path}
+                return [each.stat().st_mode & 0o777 for each in handles if each.readlink().parent == tmp_path]
 
         try:
-            eventually(lambda: modes() == {0o600})
+            eventually(lambda: modes() == [0o600] * 2)  # the export, and the rows that SQLite sorts
             command.send_signal(number)
             assert command.wait(PATIENCE_S) == code
         finally:
@@ -216,6 +216,8 @@ def test_a_full_disk_ends_a_query_with_its_cause(running):
             f"ulimit -f 1000; zactor state query '{ENDLESS} select zeroblob(9999) from c {order}'"
         )
         assert (done.code, done.out, "set TMPDIR" in done.err) == (1, "", True), done
+    done = running.place.shell(f"zactor state query {ALL} --format csv > /dev/full")
+    assert (done.code, done.err) == (1, "zactor: cannot write: No space left on device\n")
 
 
 @pytest.mark.extra

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
-from zactor.storage.atomic import make_folders, write_whole
+from zactor.storage.atomic import make_folders, write_output, write_whole
 
 
 @pytest.fixture
@@ -50,3 +51,15 @@ def test_each_new_folder_has_its_name_durably(tmp_path: Path, order: list[str]) 
 
     make_folders(tmp_path / "a" / "b")
     assert len(order) == 2
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has files without a name")
+def test_an_output_has_no_name_until_it_is_whole(tmp_path):
+    def pieces():
+        yield bytes(100_000)
+        assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"old"]  # all that a kill would leave
+
+    (tmp_path / "out").write_bytes(b"old")
+    write_output(tmp_path / "out", pieces())
+
+    assert [each.read_bytes() for each in tmp_path.iterdir()] == [bytes(100_000)]

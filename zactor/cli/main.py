@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import errno
 import importlib
 import inspect
 import io
@@ -165,9 +166,13 @@ def main() -> None:
         sys.stdout.flush()
     except KeyboardInterrupt:
         code = 130  # it came while modules were being imported
-    except BrokenPipeError:
+    except OSError as problem:
         code = 1
-        # The reader has gone, as in `zactor logs | head -1`. What is still buffered would complain at the exit.
+        if problem.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+            _say(f"cannot write: {problem.strerror}", code)
+        elif not isinstance(problem, BrokenPipeError):  # the reader has gone, as in `zactor logs | head -1`
+            raise
+        # Output that is still buffered would complain at the exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     sys.exit(code)
 

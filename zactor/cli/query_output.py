@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
 import sqlite3
 import sys
 import tempfile
@@ -12,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 from zactor.cli.common import say
 from zactor.clients.sql.database import temporary_database
@@ -19,7 +19,8 @@ from zactor.clients.sql.engine import QueryEngine, StateSource, in_thread, rows_
 from zactor.clients.sql.formats import ReadRows, add_table, csv_lines, json_lines, text_of
 from zactor.clients.sql.statement import SqlStatement, quoted
 from zactor.errors import UserError
-from zactor.storage.atomic import put_in_place, write_output
+from zactor.storage.atomic import write_output
+from zactor.system.files import SQLITE_NEEDS_A_NAME
 from zactor.values.text import harmless, one_line
 
 RESULT_SIZE_MAX = 16 << 30
@@ -84,32 +85,32 @@ class QueryCommand:
         else:
             statements = {"result": self._statement}
         counts = {}
-        with contextlib.closing(temporary_database()) as export:
+        with _export_database() as (export, content):
             for name, statement in statements.items():
                 async with engine.answered(statement, RESULT_SIZE_MAX) as database:
                     add = partial(add_table, export, name, database.columns, partial(rows_of, database))
                     counts[name] = await in_thread(database, add)
                     self._warn(database.warnings())
             try:
-                _write_database(export, self._file)
+                export.commit()
+                write_output(self._file, iter(partial(content.read, 1 << 20), b""))
             except (OSError, sqlite3.Error) as problem:
                 raise UserError(f"{self._file}: cannot be written: {getattr(problem, 'strerror', problem)}") from None
         for name, count in counts.items():
             print(f"{self._file}: the table {one_line(name)} has {count:,} {'row' if count == 1 else 'rows'}")
 
 
-def _write_database(export: sqlite3.Connection, path: Path) -> None:
-    path = Path(os.path.realpath(path))
-    export.commit()
-    handle, part = tempfile.mkstemp(".part", ".", path.parent)
-    os.close(handle)
+@contextlib.contextmanager
+def _export_database() -> Iterator[tuple[sqlite3.Connection, BinaryIO]]:
+    """Yield an empty database and its open file. The file loses its name before any state is in it."""
+    handle, path = tempfile.mkstemp()
     try:
-        with contextlib.closing(sqlite3.connect(part)) as file:
-            file.execute("pragma journal_mode = off")
-            export.backup(file)
-        put_in_place(Path(part), path)
+        with open(handle, "rb") as content, contextlib.closing(temporary_database(path)) as database:
+            if not SQLITE_NEEDS_A_NAME:
+                Path(path).unlink()
+            yield database, content
     finally:
-        Path(part).unlink(missing_ok=True)
+        Path(path).unlink(missing_ok=True)
 
 
 def _table_lines(columns: Sequence[str], rows: ReadRows) -> Iterator[str]:

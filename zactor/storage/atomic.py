@@ -11,7 +11,7 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
-from zactor.system.files import is_descriptor, sync_file
+from zactor.system.files import give_name, is_descriptor, open_unnamed, sync_file
 
 
 def write_whole(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o666) -> None:
@@ -32,7 +32,8 @@ def write_whole(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o
 def write_output(path: Path, pieces: Iterable[bytes], *, mode: int = 0o600) -> None:
     """Write a file for a user, whole or not at all. Several processes may write the same one. Raises OSError.
 
-    A pipe or a device is written to directly, and a link is followed.
+    A pipe or a device is written to directly, and a link is followed. Where the system allows it, the file has no name
+    until it is whole, so not even `kill -9` leaves a part of it.
     """
     if is_no_file(path):
         with path.open("wb") as place:
@@ -40,11 +41,17 @@ def write_output(path: Path, pieces: Iterable[bytes], *, mode: int = 0o600) -> N
         return
     path = Path(os.path.realpath(path))
     part = path.parent / f".{os.urandom(8).hex()}.part"
-    part.touch(mode, exist_ok=False)
+    unnamed = open_unnamed(path.parent, mode)
+    handle = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode) if unnamed is None else unnamed
     try:
-        with part.open("wb") as file:
+        with open(handle, "wb") as file:
             file.writelines(pieces)
-        put_in_place(part, path)
+            file.flush()
+            sync_file(handle)
+            if unnamed is not None:
+                give_name(handle, part)  # a link cannot replace a file
+            part.replace(path)
+        sync(path.parent)
     finally:
         part.unlink(missing_ok=True)
 

@@ -30,6 +30,9 @@ OPEN_FILES_MAX = sys.maxsize if IS_LINUX else 10_240
 FINDER_FILE = "" if IS_LINUX else ".DS_Store"
 """The file that the Finder of macOS leaves in folders that a user has opened. It is no state, run or save."""
 
+SQLITE_NEEDS_A_NAME = not IS_LINUX
+"""Apple's build of SQLite refuses to write to a database whose file was removed from its folder."""
+
 _F_FULLFSYNC = 51  # sys/fcntl.h of macOS
 _NOT_SUPPORTED = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
 
@@ -184,6 +187,19 @@ def is_descriptor(path: Path) -> bool:
     if folder == Path("/dev/fd"):  # on macOS these are no links
         return True
     return path.is_symlink() and folder.parts[1:2] in (("dev",), ("proc",))
+
+
+def open_unnamed(folder: Path, mode: int) -> int | None:
+    """Open a new file that ends with this process, unless it gets a name. Return None where that cannot be done."""
+    if sys.platform == "linux" and os.path.isdir("/proc/self/fd"):
+        with contextlib.suppress(OSError):
+            return os.open(folder, os.O_TMPFILE | os.O_WRONLY, mode)
+    return None
+
+
+def give_name(handle: int, path: Path) -> None:
+    """Give a file of `open_unnamed` a name that no file has. Raises OSError."""
+    os.link(f"/proc/self/fd/{handle}", path, src_dir_fd=handle)  # only with a `dir_fd` does Python follow the link
 
 
 def file_in_memory(content: bytes) -> Path:
