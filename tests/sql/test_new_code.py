@@ -26,16 +26,18 @@ class Box(Actor, durable=True, keyed=True):
         self.euros = 2
         self.line = Line(5, Size.SMALL)
         self.rows = Table({1: Line(6, Size.LARGE)})
-        if self.key == "never":
-            self.rare = 1
 
     @on
     def put(self, message: Put) -> None:
         self.name = "box"
 """
-IMPORTS = "import dataclasses, enum\nfrom tests.sql.records import Put\nfrom zactor import Actor, Table, field, on\n"
+IMPORTS = """import dataclasses, enum, functools
+from tests.sql.records import Put
+from zactor import Actor, Table, field, on
+"""
 OUTDATED = "2 of 3 entities of t still need a default or an upgrade, and have NULL there; run: zactor state upgrade t"
 VERSION = "keyed=True):", "keyed=True, version=2):\n    def upgrade(self, version):\n        {}\n"
+HELPER = "class Box", "def convert(box, *_):\n    box.euros *= 100\n\nclass Box"
 
 CHANGES = {  # the edits, an expression, and its value before and after the upgrade of an entity
     "a new attribute": ([("euros = 2", "euros = 2; self.vat = 19")], "vat", None, 19),
@@ -46,6 +48,14 @@ CHANGES = {  # the edits, an expression, and its value before and after the upgr
         2,
     ),
     "another unit": ([(VERSION[0], VERSION[1].format("self.euros *= 100"))], "euros", None, 200),
+    "a helper function": ([HELPER, (VERSION[0], VERSION[1].format("convert(self)"))], "euros", None, 200),
+    "an upgrade that is no function": (
+        [HELPER, (VERSION[0], "keyed=True, version=2):\n    upgrade = functools.partialmethod(convert)")],
+        "euros",
+        None,
+        200,
+    ),
+    "other row keys": ([(VERSION[0], VERSION[1].format("self.rows[2] = self.rows.pop(1)"))], "row_key", None, 2),
     "a change in place": ([(VERSION[0], VERSION[1].format("self.line.qty += 1"))], "line ->> 'qty'", None, 6),
     "a renamed field": ([("qty: int", "n: int = field(was='qty')")], "line ->> 'n' + value ->> 'n'", 11, 11),
     "a new field": ([("size: Size", "size: Size\n    vat: int = 7")], "line ->> 'vat' + value ->> 'vat'", None, 14),
@@ -63,7 +73,7 @@ def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, cha
     code = CODE
     for old, new in edits:
         code = code.replace(old, new)
-    sql = f"select {expression}, name, rare from t join t_rows using (key) order by key"
+    sql = f"select {expression}, name from t join t_rows using (key) order by key"
     with deployed(CODE) as stage:
         for key in "abc":
             stage.ask(f"t:{key}", Put(values={}))
@@ -71,11 +81,29 @@ def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, cha
         stage.ask("t:a", Put(values={}))
         with warnings.catch_warnings(action="ignore", category=QueryWarning):
             rows = stage.query(sql)
-        assert rows == [(value, "box", None) for value in (after, before, before)]
+        name = None if "upgrade" in code else "box"
+        assert rows == [(after, "box"), (before, name), (before, name)]
         assert rows.warnings == ([OUTDATED] if before is None else [])
 
         start = b""
         while start := stage.ask("t#0", RewriteEntities(start=start)).start:
             with warnings.catch_warnings(action="ignore", category=QueryWarning):
-                assert {value for value, _, _ in stage.query(sql)} <= {before, after}
-        assert stage.query(sql) == [(after, "box", None)] * 3
+                assert {value for value, _ in stage.query(sql)} <= {before, after}
+        assert stage.query(sql) == [(after, "box")] * 3
+
+
+@pytest.mark.parametrize("line", ["fill(self)", "self.__dict__['vat'] = 19", "if self.key: self.vat = 19"])
+def test_a_default_that_the_bytecode_leaves_open_gets_a_warning_and_an_upgrade(monkeypatch, line):
+    deployment = Deployment(monkeypatch)
+    with deployment.started({"t": module(IMPORTS + CODE, "things").Box}) as stage:
+        stage.ask("t:old", Put(values={}))
+    code = CODE.replace("euros = 2", f"euros = 2\n        {line}") + "def fill(box): box.vat = 19"
+    with deployment.started({"t": module(IMPORTS + code, "things").Box}) as stage:
+        stage.ask("t:new", Put(values={}))
+        with pytest.warns(QueryWarning, match="1 of 2 entities of t have not stored vat.*state upgrade t"):
+            assert stage.query("select vat from t order by key") == [(19,), (None,)]
+
+        start = b""
+        while start := stage.ask("t#0", RewriteEntities(start=start)).start:
+            pass
+        assert stage.query("select vat from t") == [(19,), (19,)]

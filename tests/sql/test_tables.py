@@ -8,7 +8,7 @@ import pydantic
 import pytest
 
 from tests.sql.records import Begin, Go, Job, Put, Record, Single, column, filled
-from zactor import Actor, AskTimeout, Failure, QueryWarning, Secret, Table, TooLarge, UserError, on
+from zactor import Actor, AskTimeout, Failure, QueryWarning, Refused, Secret, Table, TooLarge, UserError, Workflow, on
 from zactor.clients.sql import engine, scanning
 from zactor.clients.sql.statement import SqlStatement, tokens_of
 from zactor.durability.scans import pages
@@ -161,6 +161,46 @@ def test_no_secret_leaves_a_node(virtual, wire):
     sql = "select plain, row_key, nested, value, message ->> 'value', result from t, t_lines, jobs"
     assert virtual.query(sql) == [("***", "***", *[blank] * 4)]
     assert not any(has_secret(page) or b"hunter" in page or b"hunter".hex().encode() in page for page in wire)
+
+
+class Careless(Workflow):
+    async def run(self, message: Begin) -> None:
+        raise (Refused if self.key == "refused" else ValueError)(f"wrong: {message.value.reveal()}")
+
+
+def test_a_run_that_fails_in_its_first_turn_has_its_message_and_shows_no_secret(simulated):
+    simulated.add("jobs", Careless, shards=1)
+    for key in ("parked", "refused"):
+        simulated.start(f"jobs:{key}", Begin(value=Secret("hunter22")))
+
+    assert simulated.query("select status, message, error from jobs") == [
+        ("parked", '{"value":"***"}', "ValueError: wrong: ***"),
+        ("refused", '{"value":"***"}', "Refused: wrong: ***"),
+    ]
+
+
+class Speaker(Single):
+    @on
+    def go(self, message: Go) -> None:
+        for _ in range(300):
+            self.emit("unwanted")
+
+
+class KeyedSpeaker(Speaker, keyed=True):
+    pass
+
+
+@pytest.mark.parametrize(("kind", "keys"), [(Speaker, {}), (Speaker, {"copies": 3}), (KeyedSpeaker, {"shards": 1})])
+def test_a_feed_is_in_no_table_and_hides_no_row(virtual, wire, monkeypatch, kind, keys):
+    monkeypatch.setattr("zactor.entities.scanning.PAGE_ROWS", 2)  # pages end within a feed
+    virtual.add("t", kind, **keys)
+    names = ["a", "b", "c"] if kind is KeyedSpeaker else [""]
+    for key in names:
+        for message in (Go(), Put(values={"n": 7}, lines={1: 2}), Go()):
+            virtual.ask(f"t:{key}" if key else "t", message)
+
+    assert virtual.query("select * from t natural join t_lines order by key") == [(key, 7, 1, 2) for key in names]
+    assert b"unwanted" not in b"".join(wire)
 
 
 def test_a_bad_statement_gets_its_cause_and_the_fix(virtual, tmp_path):

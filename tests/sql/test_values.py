@@ -11,7 +11,9 @@ import pytest
 
 from tests.sql.records import Colour, Line, Put, column, filled
 from zactor import QueryWarning, Refused, UserError
+from zactor.clients.sql.comparisons import ComparisonCheck
 from zactor.clients.sql.numbers import sort_key
+from zactor.clients.sql.statement import SqlStatement
 
 D = Decimal
 LONG = "12345678901234567890"
@@ -135,3 +137,52 @@ def test_nan_is_null_with_a_warning(virtual):
 
     with pytest.warns(QueryWarning, match="a of t has NaN"):
         assert column(virtual, "select a from t order by key") == [None, None, float("inf")]
+
+
+def mixed(stage):
+    at = datetime(2026, 3, 2, 10, tzinfo=UTC)
+    filled(stage, at=[at], n=[5], ok=[True], word=["7"], j=[{"price": D("0.10"), "zip": "12", "at": at}])
+
+
+def test_a_comparison_of_two_types_gets_a_warning(virtual):
+    mixed(virtual)
+    doubtful = {
+        "wall_ns": ("at > unixepoch('now') - 60", "n > datetime('now')", "j ->> 'at' > :n", "t.n < :at"),
+        "write a time as": ("at < '2026-3-1'", "at not between '2026' and '03/04/2026'", "at > strftime('%s')"),
+        "only its year": ("at - at", "date('now') - 7", "(select max(at) - min(at) from t)", "(select avg(at) from t)"),
+        "have no quotes": ("ok = 'true'", "n not in (1, 'OPEN')", "'A' <> n", "n is not 'A'"),
+        "without quotes": ("j ->> 'price' = '0.10'", "json_extract(j, '$.zip') = 12", "key > 9", "twice > '1'"),
+        "both into datetime": ("word = at",),
+    }
+    for hint, conditions in doubtful.items():
+        for condition in conditions:
+            with pytest.warns(QueryWarning, match=hint):
+                virtual.query(f"select 2 * n as twice from t where {condition}", {"n": 1, "at": date(2026, 1, 1)})
+
+
+def test_a_comparison_that_means_what_it_says_gets_no_warning(virtual):
+    mixed(virtual)
+    for rest in (
+        "where at >= '2026-03' and date(at) = '2026-03-02' and at like '2026%' and at is not null",
+        "where n = '5' and word = 7 and key <> 1 and n < word and ok = true",
+        "where unixepoch(at) - 1 > n and j ->> 'zip' = '12' and j ->> 'price' < 1",
+        "where case when ok then n else at end = 5",
+        "where exists (select 1 from (select unixepoch(at) as at from t) where at > 5)",
+        "where key in (select value from json_each(:keys))",
+        "join json_each(:keys) listed on t.key = listed.value",
+    ):
+        rows = virtual.query(f"select t.key from t {rest}", {"keys": [0, 1]})
+        assert (rows, rows.warnings) == ([("0",)], []), rest
+    filled(virtual, "long", a=[D(f"{LONG}.13"), D(f"{LONG}.12")])
+    assert virtual.query("select a from long where key = '1'").warnings == []
+
+
+def test_the_check_of_comparisons_takes_any_tokens():
+    rng = random.Random(1)
+    words = ["(", ")", ",", ".", "-", "<", "->>", "not", "in", "between", "as", "max", "select", "key", "a", "1", "'a'"]
+    statements = [SqlStatement("select " + " ".join(rng.choices(words, k=rng.randint(1, 12)))) for _ in range(3000)]
+
+    warned = [each for each in statements if ComparisonCheck(each, {}, ()).warnings]
+
+    assert warned
+    assert all({"<", "in", "between"} & {token.text for token in each.tokens} for each in warned)

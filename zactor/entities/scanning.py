@@ -123,6 +123,9 @@ class ShardScans:
 
 def lacks_a_default(shard: Shard, head: bytes) -> bool:
     """Return whether a start may give an entity an attribute that is not stored yet."""
+    outline = outline_of(shard.cell.kind)
+    if outline.has_hidden_start:
+        return True
     stored = read_head(head)
-    missing = set(outline_of(shard.cell.kind).may_be_started).difference(split_attributes(stored.attributes))
+    missing = set(outline.may_be_started).difference(split_attributes(stored.attributes))
     return bool(missing.difference(deleted_in(shard.shared.named(rows.shared_name_in(head)))))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 
 import msgspec
@@ -12,9 +12,10 @@ from zactor.durability.entries import ROW
 from zactor.durability.scans.messages import ClassOutline
 from zactor.durability.scans.pages import PageWriter, TableRows, split_attributes
 from zactor.values.codec import decode_any
-from zactor.values.secret import Secret
+from zactor.values.secret import BLANK, Secret, texts_of_secrets
 from zactor.values.stored import dumps, loads
-from zactor.workflows.history import DONE, HEADER, HISTORY, QUEUED, SIGNALS, STARTED, read_header, read_turn
+from zactor.workflows.arrivals import BeginArrival, read_arrival
+from zactor.workflows.history import ARRIVALS, DONE, HEADER, HISTORY, QUEUED, SIGNALS, STARTED, read_header, read_turn
 from zactor.workflows.queued_steps import limit_in
 from zactor.workflows.run_state import status_of
 
@@ -54,16 +55,28 @@ class WorkflowColumns:
         values["status"] = status.status or "not started"
         values["line"] = status.place or None
         values["waits_for"] = status.waits_for or None
-        values["error"] = Secret.masked(status.error) if status.error else None
+        arrivals = _table(attributes.get(ARRIVALS), rows).values()
+        if status.error and writer.wants("error"):
+            values["error"] = _masked(status.error, (*history.values(), *arrivals))
         times = {"started": header.started_ns, "updated": last.at_ns if last else 0, "ended": header.ended_ns}
         for name, at_ns in times.items():
             if at_ns and writer.wants(name):
                 values[name] = Raw(dumps(_EPOCH + timedelta(microseconds=at_ns // 1000)))
         if history and writer.wants("message") and (first := read_turn(history[0])).event == STARTED:
             values["message"] = Raw(first.body)
+        for arrival in () if history else map(read_arrival, arrivals):  # the run was parked in its first turn
+            if isinstance(arrival, BeginArrival):
+                values["message"] = Raw(arrival.body)
         if last is not None and status.status == DONE:
             values["result"] = Raw(last.outcome)
         writer.add_values(key, shared_id, values)
+
+
+def _masked(error: str, rows: Iterable[bytes]) -> str:
+    """Mask the secrets of a run in its error. A process knows only the last ones, and a simulation knows none."""
+    for text in sorted((text for row in rows for text in texts_of_secrets(row)), key=len, reverse=True):
+        error = error.replace(text, BLANK)
+    return Secret.masked(error)
 
 
 def _table(attribute: Raw | None, rows: TableRows) -> dict[object, bytes]:

@@ -78,6 +78,7 @@ class SqlColumn:
         self.inner: SqlColumn | None = None
         self.json_numbers: dict[str, float] = {}  # the first numbers within JSON, by their texts
         self.sorts_by_field: dict[str, set[ValueSort]] = {}  # of the floats and Decimals within JSON
+        self.classes_by_field: dict[str, set[type]] = {}  # of the plain values within JSON
 
     @property
     def affinity(self) -> str:
@@ -170,6 +171,8 @@ class SqlColumn:
         if not isinstance(value, str | int) and arrays.is_array(value):
             return self._within_json(arrays.as_lists(value), field)
         cell = self.cell(value)
+        if cell is not None and len(self.classes_by_field) < SPELLINGS_MAX:
+            self.classes_by_field.setdefault(field, set()).add(value.__class__)
         if not isinstance(cell, float | bytes):
             return cell
         if len(self.sorts_by_field) < SPELLINGS_MAX:

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 from zactor.clients.sql.cells import SPELLINGS_MAX, SqlColumn, compare_moments
+from zactor.clients.sql.comparisons import ComparisonCheck
 from zactor.clients.sql.functions import NUMBER, ExactFunctions
 from zactor.clients.sql.numbers import SqlValue, StandIns, short_float
 from zactor.clients.sql.origins import ValueOrigins
@@ -37,6 +38,9 @@ VALUE_SIZE_MAX = 64 << 20
 PASSES_MAX = 12
 """Runs of a statement. Each level of sums within sums may need two."""
 
+COMPARISONS_SHOWN = 10
+"""Warnings about comparisons. A long list after `in` could have one for each item."""
+
 ROW_SIZE = 56
 VALUE_SIZE = 48
 """The bytes that a row and each of its values take in Python, beside their content."""
@@ -46,9 +50,9 @@ _READING = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_RECURSIVE
 _FORBIDDEN_FUNCTIONS = ("load_extension", "fts3_tokenizer")
 
 
-def temporary_database() -> sqlite3.Connection:
-    """Return a database that leaves nothing behind, within a transaction."""
-    database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
+def temporary_database(path: str = "") -> sqlite3.Connection:
+    """Return a database within a transaction. Without a path, it leaves nothing behind."""
+    database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
     database.executescript(f"pragma journal_mode = off; pragma temp_store = file; pragma cache_size = -{CACHE_KIB}")
     database.execute("begin")
     return database
@@ -134,6 +138,9 @@ class QueryDatabase:
         inner = [each.inner for each in columns if each.inner is not None]
         is_misread = any(map(self._is_misread, inner))
         has_times = any(each.sorts & {"utc", "naive", "date"} for each in columns)
+        has_items = "value" not in self._sources and all(
+            each and each[0].name in ("json_each", "json_tree") for each in self.statement.expressions_named("value")
+        )
         for _ in range(PASSES_MAX):
             self._functions.begin_pass()
             limbs = self._functions.limbs if is_exact else ()
@@ -141,7 +148,12 @@ class QueryDatabase:
                 self._functions.read_json_exactly(has_floats=any("float" in each.sorts for each in inner))
             reads_json = self._functions.reads_json
             writer = StatementWriter(
-                self._parameters, self._stand_ins, limbs, has_times=has_times, reads_json=reads_json
+                self._parameters,
+                self._stand_ins,
+                limbs,
+                has_times=has_times,
+                has_items=has_items,
+                reads_json=reads_json,
             )
             sql = writer.write(self.statement.tokens)
             try:
@@ -175,9 +187,11 @@ class QueryDatabase:
         makes_json = any(name.startswith("json_") and name != "json_extract" for name in statement.names)
         if has_long and (statement.has_arithmetic() or makes_json):
             found.append("some numbers have more than 15 digits; only comparisons, sum, min and max keep all of them")
-        for text in (*self._parameters, *(each.content for each in statement.tokens if each.sort == "text")):
-            is_number = has_long and isinstance(text, str) and NUMBER.fullmatch(text)
-            if is_number and (short_float(Decimal(str(text))) is None or not self._stand_ins.are_floats()):
+        check = ComparisonCheck(statement, self._sources, self._parameters)
+        found += check.warnings[:COMPARISONS_SHOWN]
+        for text in check.texts:
+            is_number = has_long and NUMBER.fullmatch(text)
+            if is_number and (short_float(Decimal(text)) is None or not self._stand_ins.are_floats()):
                 found.append(f"the text {text!r:.60} does not compare exactly with numbers; for that, drop the quotes")
         return list(dict.fromkeys(found))
 

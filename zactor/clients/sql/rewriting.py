@@ -35,6 +35,7 @@ class StatementWriter:
         limbs: Sequence[int],
         *,
         has_times: bool,
+        has_items: bool,
         reads_json: bool,
     ) -> None:
         self.bindings: dict[str, SqlValue] = {}
@@ -43,6 +44,7 @@ class StatementWriter:
         self._stand_ins = stand_ins
         self._limbs = limbs
         self._has_times = has_times
+        self._has_items = has_items  # whether `value` can only be that of `json_each`
         self._reads_json = reads_json
 
     def write(self, tokens: Sequence[SqlToken]) -> str:
@@ -65,6 +67,10 @@ class StatementWriter:
             elif token.text in _EQUALS and self._moment_at(tokens, index):
                 text = f" in ({self._value(tokens, index, is_listed=True)})"
                 index += 1
+            elif self._has_items and (end := _end_of_compared_item(tokens, index - 1)):
+                # With a plus, SQLite converts the item as it does a literal: the number 1 then finds the key '1'.
+                text = " +" + "".join(each.sql for each in tokens[index - 1 : end])
+                index = end
             elif token.sort == "number":
                 text = self._number(token.text)
             elif token.sort in ("text", "parameter"):
@@ -140,6 +146,16 @@ class StatementWriter:
         window = self.write(tokens[close:end])
         limbs = "".join(f", sum(`$limb`({term}, {limb})) {window}" for limb in self._limbs)
         return f" `$window_sum`(max(`$sort`({term})) {window}{limbs})", end
+
+
+def _end_of_compared_item(tokens: Sequence[SqlToken], start: int) -> int:
+    """Return the index behind a `value` or `alias.value` that is beside `=` or in `in (select ...)`; else 0."""
+    end = start + 3 if token_at(tokens, start + 1).text == "." else start + 1
+    if token_at(tokens, end - 1).name != "value":
+        return 0
+    before = [token_at(tokens, index).keyword for index in range(start - 3, start)]
+    is_compared = before == ["in", "(", "select"] or before[-1] in _EQUALS or token_at(tokens, end).text in _EQUALS
+    return end if is_compared and before[-1] != "." else 0
 
 
 def _is_before_a_sign(token: SqlToken) -> bool:

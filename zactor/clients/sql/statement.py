@@ -25,7 +25,7 @@ _TOKEN = re.compile(
     |(?P<number>(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?(?![\w.]))
     |(?P<parameter>\?[0-9]{0,9}|[:@$]\w+)
     |(?P<word>(?:[\w$]|[^\x00-\xa0])+)
-    |(?P<sign>->>|->|[<>!=]=|\|\||.)""",
+    |(?P<sign>->>|->|<>|[<>!=]=|\|\||.)""",
     re.VERBOSE | re.DOTALL,
 )
 
@@ -145,6 +145,15 @@ class SqlStatement:
                 if re.fullmatch(r"column\d+", name):  # of `values`
                     found += self.tokens
         return found
+
+    def expressions_named(self, name: str) -> Iterator[Sequence[SqlToken]]:
+        """Yield the expressions that have a name as their alias, without that alias."""
+        for item in self._aliases.get(name, ()):
+            before = token_at(item, len(item) - 2).keyword
+            if token_at(item, len(item) - 1).name != name:
+                yield item
+            elif before not in ("", "."):  # else it is the column of that name
+                yield item[:-2] if before == "as" else item[:-1]
 
     def origins_of_column(self, name: str) -> list[SqlToken]:
         """Return the origins of a column of the result, by the name that SQLite gives it."""

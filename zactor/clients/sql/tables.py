@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from zactor.clients.sql.cells import SqlColumn
 from zactor.clients.sql.numbers import SqlValue
@@ -31,7 +31,7 @@ class _Plan(NamedTuple):
     values: StoredValues
     cells: list[tuple[int, SqlColumn]]  # the place in a row, and the column, of each sent value
     blank_row: list[SqlValue]
-    upgrade: ClassOutline | None  # if the entities still need an upgrade
+    is_unknown: bool  # an `upgrade` is due, which may change each value
     is_outdated: bool
 
 
@@ -49,6 +49,7 @@ class LoadedTable:
         self._outdated = 0
         self._count = 0
         self._stored: Counter[str] = Counter()  # the entities that have a value, by attribute
+        self._doubtful: Counter[str] = Counter()  # the entities that a start may give a value, by attribute
         self._unknown_fields: set[str] = set()
         self._settings: set[str] | None = None  # None while no code has explained the state, as in a save
         database.execute(f"create table {self._loaded}(key)")
@@ -58,7 +59,7 @@ class LoadedTable:
     def add(self, page: ScanPage) -> None:
         """Add the entities of a page. Raises `Corrupt`."""
         outline = page.outline or ClassOutline()
-        if outline.columns or outline.tables:
+        if page.outline is not None and not outline.is_of_save:
             self._settings = set(outline.settings)
         sources: list[ClassOutline | EntityForm] = [outline, *page.forms]
         for source in sources:
@@ -68,11 +69,15 @@ class LoadedTable:
         for name in () if self.request.table else self.attributes:
             if name not in self.columns and (wanted is None or name.lower() in wanted):
                 self._add_column(name)
+                if self._count and outline.may_start(name):  # no entity of the pages before has this attribute
+                    self._doubtful[name] = self._count
         plans = [self._plan(form, outline) for form in page.forms]
         self._count += len(page.entities)
         for number, count in Counter(entity.form for entity in page.entities).items():
             form = page.forms[number]
             self._stored.update(dict.fromkeys((*form.columns, *form.deleted, *outline.unchanged), count))
+            if not plans[number].is_outdated:
+                self._doubtful.update(dict.fromkeys(filter(outline.may_start, self._missing_in(form)), count))
         marks = ", ?" * len(self.columns)
         self._database.executemany(f"insert into {self._loaded} values (?{marks})", self._rows(page, plans))
 
@@ -118,12 +123,15 @@ class LoadedTable:
     def warnings(self) -> Iterator[str]:
         """Yield the doubts about the loaded values."""
         node = self.node
-        if self._outdated:
+        if self._outdated and self.columns:
             what = f"{self._outdated:,} of {self._count:,} entities of {node} still need a default or an upgrade"
             if self._settings is None:
                 yield f"{what}, and are shown as stored; before the next save, run: zactor state upgrade {node}"
             else:
                 yield f"{what}, and have NULL there; run: zactor state upgrade {node}"
+        for name, count in sorted(self._doubtful.items()):
+            what = f"{count:,} of {self._count:,} entities of {node} have not stored {name}, which on_start may set"
+            yield f"{what}; if that code is newer than they are, run: zactor state upgrade {node}"
         for name in self.tables.keys() & self.attributes.keys() & {self.request.table, *self.columns}:
             yield f"{name} is a Table in only some entities of {node}; the others have it in the column {name}"
         for field in sorted(self._unknown_fields):
@@ -147,23 +155,25 @@ class LoadedTable:
         self._database.execute(f"alter table {self._loaded} add column c{len(self.columns)}")
         self.columns[attribute] = SqlColumn()
 
+    def _missing_in(self, form: EntityForm) -> set[str]:
+        """Return the attributes that the query reads, and that the entities of a form have never stored."""
+        read = {self.request.table} if self.request.table else set(self.columns)
+        return read.difference(form.columns, form.tables, form.deleted)
+
     def _plan(self, form: EntityForm, outline: ClassOutline) -> _Plan:
         values = StoredValues(form, self._unknown_fields)
-        read = {self.request.table} if self.request.table else set(self.columns)
-        missing = read.difference(form.columns, form.tables, form.deleted)
-        needs_upgrade = bool(read) and outline.has_upgrade and form.version < outline.version
+        missing = self._missing_in(form)
+        needs_upgrade = outline.has_upgrade and form.version < outline.version
         is_outdated = needs_upgrade or not missing.isdisjoint(outline.started)
-        upgrade = outline if needs_upgrade else None
-        if self.request.table:
-            return _Plan(form, values, [], [], upgrade, is_outdated)
+        is_unknown = needs_upgrade and not outline.is_of_save
+        blank_row: list[SqlValue] = [None] * (1 + len(self.columns))
+        if self.request.table or is_unknown:
+            return _Plan(form, values, [], blank_row, is_unknown, is_outdated)
         places = {name: place for place, name in enumerate(self.columns, 1)}
-        blank_row: list[SqlValue] = [None] * (1 + len(places))
         for name in missing.intersection(outline.unchanged):
-            stored = decode_any(outline.unchanged[name])
-            if not _may_change(upgrade, name, stored):
-                blank_row[places[name]] = self.columns[name].cell(values.read(stored))
+            blank_row[places[name]] = self.columns[name].cell(values.read(decode_any(outline.unchanged[name])))
         cells = [(places[name], self.columns[name]) for name in form.sent]
-        return _Plan(form, values, cells, blank_row, upgrade, is_outdated)
+        return _Plan(form, values, cells, blank_row, is_unknown, is_outdated)
 
     def _rows(self, page: ScanPage, plans: list[_Plan]) -> Iterator[list[SqlValue]]:
         for entity in page.entities:
@@ -171,7 +181,9 @@ class LoadedTable:
             plan.values.rows = entity.rows or {}
             plan.values.is_outdated = plan.is_outdated
             try:
-                if self.request.table:
+                if plan.is_unknown:
+                    yield [entity.key, *plan.blank_row[1:]]
+                elif self.request.table:
                     yield from self._table_rows(entity, plan)
                 else:
                     yield _row(entity, plan)
@@ -184,25 +196,14 @@ class LoadedTable:
     def _table_rows(self, entity: ScannedEntity, plan: _Plan) -> Iterator[list[SqlValue]]:
         row_keys, values = self.columns.values()
         for table in decode_any(entity.values):
-            is_unknown = _may_change(plan.upgrade, self.request.table, table)
             for row_key, value in plan.values.rows_of(table):
-                yield [entity.key, row_keys.cell(row_key), None if is_unknown else values.cell(value)]
+                yield [entity.key, row_keys.cell(row_key), values.cell(value)]
 
 
 def _row(entity: ScannedEntity, plan: _Plan) -> list[SqlValue]:
     row = plan.blank_row.copy()
     row[0] = entity.key
     stored = decode_any(entity.values)
-    if plan.upgrade is not None:
-        named = zip(plan.form.sent, stored, strict=True)
-        stored = [None if _may_change(plan.upgrade, name, value) else value for name, value in named]
     for (place, column), value in zip(plan.cells, stored, strict=True):
         row[place] = column.cell(plan.values.read(value) if value.__class__ is list else value)
     return row
-
-
-def _may_change(upgrade: ClassOutline | None, name: str, stored: Any) -> bool:
-    """Return whether an upgrade assigns to an attribute, or could change the value in place."""
-    if upgrade is None:
-        return False
-    return name in upgrade.set_by_upgrade or (name in upgrade.read_by_upgrade and isinstance(stored, list | dict))

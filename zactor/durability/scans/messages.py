@@ -30,11 +30,15 @@ class ClassOutline(msgspec.Struct, frozen=True):
     tables: tuple[str, ...] = ()
     started: tuple[str, ...] = ()  # each start sets these
     may_be_started: tuple[str, ...] = ()
-    set_by_upgrade: tuple[str, ...] = ()
-    read_by_upgrade: tuple[str, ...] = ()
+    has_hidden_start: bool = False  # a start gives `self` to other code, which may set any attribute
+    is_of_save: bool = False
     has_upgrade: bool = False
     settings: tuple[str, ...] = ()
     unchanged: dict[str, bytes] = {}  # the values of settings and class attributes, until an object stores its own
+
+    def may_start(self, name: str) -> bool:
+        """Return whether a start may set an attribute."""
+        return name in self.may_be_started or (self.has_hidden_start and name not in self.settings)
 
 
 class PresentClass(msgspec.Struct, frozen=True):

@@ -3,6 +3,7 @@
 Nobody declares attributes, and the stored state does not show all: a node may have no entity yet, and an attribute of
 new code is in no old entity. To call `on_start` for the names would run the user's code for a key that nobody has. So
 the assignments to `self` are read. The outline misses an attribute of `setattr`, which a scan finds where it is stored.
+The outline never says what an `upgrade` leaves alone: that method may reach each value in ways that no bytecode shows.
 """
 
 from __future__ import annotations
@@ -34,16 +35,14 @@ class _Uses(msgspec.Struct):
     assigned: list[str] = []
     certain: set[str] = set()
     deleted: set[str] = set()
-    read: set[str] = set()
     tables: set[str] = set()
-    texts: set[str] = set()  # may be names for `setattr` or `vars`
+    has_hidden: bool = False  # whether the methods may set further attributes
 
     def add(self, other: _Uses) -> None:
         self.assigned += other.assigned
         self.deleted |= other.deleted
-        self.read |= other.read
         self.tables |= other.tables
-        self.texts |= other.texts
+        self.has_hidden |= other.has_hidden
 
 
 def outline_with(kind: type[Actor], given: Mapping[str, object]) -> ClassOutline:
@@ -67,7 +66,6 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
     settings = describe(kind).settings
     methods = _methods_of(kind)
     start = _uses_in(("__init__", "on_start"), methods, set())
-    upgrade = _uses_in(("upgrade",), methods, set())
     every = _uses_in(methods, methods, set())
     names = [
         name
@@ -84,9 +82,8 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
         tables=tuple(name for name in names if name in tables),
         started=tuple(name for name in started if name in certain),
         may_be_started=tuple(started),
-        set_by_upgrade=tuple(sorted(upgrade.deleted.union(upgrade.assigned, upgrade.texts.intersection(names)))),
-        read_by_upgrade=tuple(sorted(upgrade.read)),
-        has_upgrade="upgrade" in methods,
+        has_hidden_start=start.has_hidden,
+        has_upgrade=hasattr(kind, "upgrade"),
         settings=tuple(settings),
     )
 
@@ -149,7 +146,6 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
         elif is_of_self and operation in ("LOAD_ATTR", "LOAD_METHOD"):
             called = _uses_in((name,), methods, seen)
             uses.add(called)
-            uses.read.add(name)
             certain |= called.certain
             if previous.opname == "COPY":  # as in `self.count += 1`
                 updated.add(name)
@@ -161,9 +157,22 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
             returns.append(certain)
         paths = [certain] if paths and not operation.startswith(_ENDS_OF_A_PATH) else []
     uses.certain = set.intersection(*returns) if returns else set()
-    if not {"setattr", "vars", "__dict__"}.isdisjoint(code.co_names):
-        uses.texts.update(each for each in code.co_consts if isinstance(each, str))
+    uses.has_hidden |= _gives_away(code, code.co_varnames[0])
     return uses
+
+
+def _gives_away(code: CodeType, variable: str) -> bool:
+    """Return whether code lets another function write to the object in a variable, as `fill(self)` does."""
+    instructions = (each for each in dis.get_instructions(code) if each.opname not in ("EXTENDED_ARG", "COPY"))
+    for load, use in itertools.pairwise(instructions):
+        if load.opname.startswith("LOAD_FAST") and isinstance(load.argval, tuple) and load.argval[0] == variable:
+            return True
+        if _loads(load, variable):
+            is_by_name = use.opname.endswith(("_ATTR", "_METHOD")) and use.argval not in ("__dict__", "__setattr__")
+            if not is_by_name or (use.opname == "STORE_ATTR" and variable in code.co_freevars):
+                return True
+    inner = (each for each in code.co_consts if isinstance(each, CodeType) and variable in each.co_freevars)
+    return any(_gives_away(each, variable) for each in inner)
 
 
 def _loads(instruction: dis.Instruction, variable: str) -> bool:

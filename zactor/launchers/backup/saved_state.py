@@ -121,7 +121,7 @@ def _batches(found: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes,
 
 def _finished(writer: PageWriter, classes: dict[str, PresentClass], version: int) -> ScanPage:
     page = read_page(writer.content())
-    page.outline = ClassOutline(version=version, has_upgrade=True)
+    page.outline = ClassOutline(version=version, has_upgrade=True, is_of_save=True)
     for form in page.forms:
         form.present.update(classes)
     return page
