@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 from collections.abc import Awaitable, Coroutine, Generator, Iterable
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -78,10 +79,20 @@ class CommandPromise(Promise):
 
     A signal or a time comes only while the command has a waiter. A step whose waiter has given up `is_abandoned`, and
     so is each step of a cancelled run: no new attempt begins unless the step is awaited again. `due_ns` is the end of a
-    sleep, of a timeout, or of a step's pause.
+    sleep, of a timeout, or of a step's pause. A status names the oldest wait, unless the newest `is_foreground`.
     """
 
-    __slots__ = ("attempt", "command", "details", "due_ns", "is_abandoned", "key", "number", "was_awaited")
+    __slots__ = (
+        "attempt",
+        "command",
+        "details",
+        "due_ns",
+        "is_abandoned",
+        "is_foreground",
+        "key",
+        "number",
+        "was_awaited",
+    )
 
     def __init__(self, execution: Execution, command: RunCommand, number: int, details: Any) -> None:
         Promise.__init__(self, execution)
@@ -92,6 +103,7 @@ class CommandPromise(Promise):
         self.attempt = 1
         self.due_ns = NO_TIME
         self.is_abandoned = False
+        self.is_foreground = False
         self.was_awaited = False
 
     def add_waiter(self, waiter: Waiter) -> None:
@@ -292,4 +304,6 @@ def _promises(execution: Execution, method: str, awaitables: tuple[Awaitable[obj
 
 
 def _branch(execution: Execution, awaitable: Any) -> Branch:
-    return Branch(execution, as_coroutine(awaitable) if isinstance(awaitable, asyncio.Future) else awaitable)
+    branch = Branch(execution, as_coroutine(awaitable) if isinstance(awaitable, asyncio.Future) else awaitable)
+    branch.task.place = execution.loop.place_of(sys._getframe(1))  # the coroutine of a library has no line of the user
+    return branch

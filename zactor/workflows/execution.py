@@ -248,6 +248,9 @@ class Execution:
             shorten_functions(turn.commands)
         for promise in self.awaited:  # the oldest one
             command = promise.command
+            if len(self.awaited) > 1 and not promise.is_foreground:
+                newest = next(reversed(self.awaited))
+                command = newest.command if newest.is_foreground else command
             turn.waits_for = command.name if command.sort == STEP else str(command)
             turn.place = command.place
             return

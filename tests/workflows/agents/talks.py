@@ -11,7 +11,7 @@ from zactor import Limit, Message, Reset, Workflow
 from zactor.entities.rows import ENTITY
 from zactor.upgrades.waiting_runs import runs_in_rows
 from zactor.workflows import agents
-from zactor.workflows.agents import Approval, ApprovalNeeded, ExternalEvent, TextDelta
+from zactor.workflows.agents import Approval, ApprovalNeeded, ExternalEvent, TextDelta, TextRejected
 from zactor.workflows.checking import RunCheck
 
 WORD_S = 0.1
@@ -71,7 +71,13 @@ def with_resets_applied(pairs):
 
 
 def text_of(items):
-    return "".join(each.text for each in items if isinstance(each, TextDelta))
+    shown = []
+    for item in items:
+        if isinstance(item, TextDelta):
+            shown.append(item)
+        elif isinstance(item, TextRejected):
+            shown = [each for each in shown if each.response != item.response]
+    return "".join(each.text for each in shown)
 
 
 class Talks:

@@ -5,15 +5,15 @@ The agent's own loop is code of the run, and is replayed. `steps.py` has all tha
 
 from __future__ import annotations
 
+import contextlib
 import datetime
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any, NoReturn
 
 try:
     import pydantic_ai as ai
     from pydantic_ai.agent import EventStreamHandler
     from pydantic_ai.durable_exec import (
-        JSON_CODEC,
         BaseDurabilityCapability,
         DurabilityEngineSpec,
         conversation_id_from_run_id,
@@ -25,7 +25,10 @@ except ImportError as problem:
 
 from zactor.workflows.agents.messages import Approval, TextDelta, TextRejected, ToolEnded
 from zactor.workflows.agents.options import note_tools, running_attempt
+from zactor.workflows.agents.replay_checks import varying_defaults
+from zactor.workflows.agents.results import ResultCodec
 from zactor.workflows.agents.running import is_in_run, new_id, running_workflow
+from zactor.workflows.agents.shown import emitted_text, is_shown, shown_marks
 from zactor.workflows.agents.steps import StepBackend
 from zactor.workflows.agents.waiting import SignalWaiter, approvals_for
 from zactor.workflows.loop.inline import InlineExecutor
@@ -44,7 +47,8 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     and waits. Outside of a run the agent works as without this capability. See `zactor help agents`.
 
     Args:
-        emits: Whether text and tools go to the feed. Without that, the model need not stream.
+        emits: Whether text and tools go to the feed. Without that, the model need not stream. Turn it off if nobody
+            may see a text before your hooks, or if a `FallbackModel` judges responses: it does not judge streams.
         models: Further models by their names, for `agent.run(model=...)`.
         event_stream_handler: A handler of pydantic-ai. It runs in steps, so it sees each event at least once.
         name: The name in histories, by default that of the agent. Give the old one here when you rename an agent.
@@ -54,7 +58,7 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         engine_name="zactor",
         durable_unit_noun="step",
         durable_container_noun="workflow",
-        codec=JSON_CODEC,
+        codec=ResultCodec(),
         # A run leaves the memory while it waits, so only a step can hold a connection.
         toolset_lifecycles={
             "function": "enter-outside-durable",
@@ -106,14 +110,23 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         self, ctx: ai.RunContext[object], *, handler: Callable[[], Awaitable[ai.AgentRunResult[object]]]
     ) -> ai.AgentRunResult[object]:
         """Call plain instructions and validators without a thread, and keep replays out of traces."""
-        if not is_in_run():
+        clock = self.get_run_clock()
+        if clock is None:
             return await handler()
         if getattr(ctx.agent, "_concurrency_limiter", None) is not None:  # no public name tells of it
             hint = "remove it, and write `with model_steps(limit=...)`"
             raise ai.UserError(f"the agent {self.name} has max_concurrency, but one run cannot wake another: {hint}")
         execution = running_workflow()._execution
-        with ai.Agent.using_thread_executor(InlineExecutor()), replay_scope(is_replaying=lambda: execution.is_silent):
-            return await super().wrap_run(ctx, handler=handler)
+        with (
+            ai.Agent.using_thread_executor(InlineExecutor()),
+            replay_scope(is_replaying=lambda: execution.is_silent),
+            _stamping_by(clock),
+        ):
+            result = await super().wrap_run(ctx, handler=handler)
+        if fields := sorted(set(varying_defaults(result.output))):
+            fix = "each replay makes these defaults again: set them in the run, from self.rng or self.wall_ns()"
+            running_workflow().log.warning("output_not_replayable", found=fields, fix=fix)
+        return result
 
     def get_wrapper_toolset(self, toolset: ai.AbstractToolset[object]) -> ai.AbstractToolset[object] | None:
         """Refuse a toolset of which pydantic-ai would make no steps."""
@@ -164,10 +177,20 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
             async for event in stream:
                 if self._emits_to_feed and is_in_run() and (item := _item_for(event, ctx)) is not None:
                     running_workflow().emit(item)
+                    if isinstance(item, TextRejected):
+                        shown_marks().pop(ctx.run_id, None)
                 yield event
         finally:
             if hasattr(stream, "aclose"):
                 await stream.aclose()
+
+    async def before_node_run(self, ctx: ai.RunContext[object], *, node: Any) -> object:
+        """Correct the feed if a hook has changed or replaced the response, and warn of a stream without an end."""
+        is_answered = isinstance(node, ai.CallToolsNode) and node.model_response.run_id == ctx.run_id
+        if is_answered and self._emits_to_feed and is_in_run():
+            _correct_feed(ctx, node.model_response)
+            _warn_if_cut(node.model_response)
+        return await super().before_node_run(ctx, node=node)
 
     async def _emit_text(self, ctx: ai.RunContext[object], stream: AsyncIterable[ai.AgentStreamEvent]) -> None:
         """Handle the events within a step, while the model sends them."""
@@ -176,6 +199,11 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
             await self._handler_of_user(ctx, events)
         async for _ in events:
             pass
+
+
+def _stamping_by(clock: Callable[[], datetime.datetime]) -> Any:
+    """Return a context in which messages get their times from a clock. pydantic-ai has no public name for this yet."""
+    return getattr(ai._utils, "override_now_utc", contextlib.nullcontext)(clock)
 
 
 def _takes_approvals() -> bool:
@@ -193,14 +221,38 @@ async def _emitting_text(
     ctx: ai.RunContext[object], stream: AsyncIterable[ai.AgentStreamEvent]
 ) -> AsyncIterator[ai.AgentStreamEvent]:
     attempt = running_attempt.get(None)
-    agent = getattr(ctx.agent, "name", None) or ""
     async for event in stream:
         if attempt is not None:
-            text = _text_in(event)
-            for start in range(0, len(text), TEXT_LENGTH_MAX):
-                piece = text[start : start + TEXT_LENGTH_MAX]
-                await attempt.emit(TextDelta(text=piece, agent=agent, response=_response_id(ctx)))
+            for delta in _deltas(ctx, _text_in(event)):
+                emitted_text.get([]).append(delta.text)
+                await attempt.emit(delta)
         yield event
+
+
+def _deltas(ctx: ai.RunContext[object], text: str) -> Iterator[TextDelta]:
+    agent = getattr(ctx.agent, "name", None) or ""
+    for start in range(0, len(text), TEXT_LENGTH_MAX):
+        yield TextDelta(text=text[start : start + TEXT_LENGTH_MAX], agent=agent, response=_response_id(ctx))
+
+
+def _correct_feed(ctx: ai.RunContext[object], response: ai.ModelResponse) -> None:
+    text = "".join(part.content for part in response.parts if isinstance(part, ai.TextPart))
+    marks = shown_marks().pop(ctx.run_id, [])
+    if is_shown(text, marks):
+        return
+    workflow = running_workflow()
+    if marks:
+        workflow.emit(TextRejected(response=_response_id(ctx)))
+    for delta in _deltas(ctx, text):
+        workflow.emit(delta)
+
+
+def _warn_if_cut(response: ai.ModelResponse) -> None:
+    """Warn of a stream that lacks its last events. It is no error, since some servers never send those."""
+    has_end = response.usage.output_tokens or "finish_reason" in (response.provider_details or {})
+    if response.provider_url and not has_end:
+        fix = "to repeat such a request, set openai_chat_streaming_requires_finish_reason in the profile of the model"
+        running_workflow().log.warning("answer_may_be_cut", because="its stream had no finish reason", fix=fix)
 
 
 def _text_in(event: ai.AgentStreamEvent) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from zactor.message import Message
 
 __wire__ = "zactor"  # the file of a user may well be agents.py, and have an `Approval`
@@ -18,18 +20,26 @@ class TextDelta(Message[None]):
 
 
 class TextRejected(Message[None]):
-    """A validator or a hook has rejected the text of a `response` so far. Remove that text: another answer follows."""
+    """A validator or a hook has rejected the text of a `response` so far. Remove that text: another answer follows.
+
+    If a hook has changed the response, the new text follows with the same `response`.
+    """
 
     response: str
 
 
 class ApprovalNeeded(Message[None]):
-    """The `call` of a `tool` waits for the signal `Approval` with this `token`."""
+    """The `call` of a `tool` waits for the signal `Approval` with this `token`.
+
+    `arguments` are those of the model, without the defaults of the tool. `metadata` is that of `ApprovalRequired`.
+    If the agent is cancelled meanwhile, a `ToolEnded` with the outcome "interrupted" follows.
+    """
 
     token: str
     call: str
     tool: str
     arguments: dict[str, Any]
+    metadata: dict[str, Any] = msgspec.field(default_factory=dict)
 
 
 class ToolEnded(Message[None]):

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from asyncio import _get_running_loop
+from collections.abc import Awaitable
+from typing import TypeVar
 
+from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.run_loop import RunLoop
 from zactor.workflows.workflow import Workflow
+
+T = TypeVar("T")
 
 
 def is_in_run() -> bool:
@@ -19,6 +24,13 @@ def running_workflow() -> Workflow:
     assert isinstance(loop, RunLoop), "the caller is in a run"
     workflow: Workflow = loop.execution.workflow
     return workflow
+
+
+def in_foreground(command: Awaitable[T]) -> Awaitable[T]:
+    """Let the status of the run name this command, and not the older wait for a signal that would stop the agent."""
+    if isinstance(command, CommandPromise):
+        command.is_foreground = True
+    return command
 
 
 def new_id() -> str:

@@ -40,10 +40,11 @@ from pydantic_ai.exceptions import ModelRequestRejectedError
 
 from zactor.durability.attempts import Attempt
 from zactor.durability.step_jobs import mark_as_final, step_options
-from zactor.values.comparing import is_handle
-from zactor.values.copying import copied_with
+from zactor.values.copying import copied
 from zactor.workflows.agents.options import AgentStepOptions, current_attempt, options_for, running_attempt
-from zactor.workflows.agents.running import running_workflow
+from zactor.workflows.agents.replay_checks import ChangeWatch, is_equal, variables_of, without_objects
+from zactor.workflows.agents.running import in_foreground, is_in_run, running_workflow
+from zactor.workflows.agents.shown import TextMark, emitted_text, mark_of, shown_marks
 from zactor.workflows.arguments import StepCall
 from zactor.workflows.calls import AGENT_MODULE, new_arguments
 from zactor.workflows.loop.driven import DrivenLoop
@@ -81,6 +82,7 @@ class _BoundOperation:
 
     def __init__(self, agent: str, operation: DurableOperation[Any, Any, Any]) -> None:
         self.operation = operation
+        self._is_made_in_run = is_in_run()
         self._agent = agent
 
     async def __call__(self, params: Any, **_config: object) -> Any:
@@ -95,20 +97,27 @@ class _BoundOperation:
 
         async def work() -> dict[str, object]:
             _, (deps,), _ = kept_deps.for_attempt(workflow)
-            _, (deps_before,), _ = kept_deps.for_attempt(workflow)
-            was_equal = _is_equal(deps, deps_before)
+            messages = list(context.messages)
             own = dataclasses.replace(
                 context,
                 deps=deps,
                 usage=copy.deepcopy(usage_before),
-                messages=list(context.messages),
-                metadata=copy.copy(context.metadata),
+                messages=copied(messages, shares_handles=True) if tool else messages,
+                metadata=copied(context.metadata, shares_handles=True),
             )
+            watch = ChangeWatch(lambda: self._watched(own, params), type(workflow).__module__)
+            pieces: list[str] = []
+            emitted_text.set(pieces)
             result = await operation.handler(dataclasses.replace(params, **{field: own}))
-            if was_equal and not _is_equal(deps, deps_before):
-                fix = "a step gets a copy of deps, so its changes are lost: return what the run has to know"
-                structlog.get_logger().warning("deps_changed", step=name, fix=fix)
+            changed = watch.changed()
+            if not is_equal(own.messages, messages):
+                changed.append("messages")
+            if changed:
+                fix = "the changes of a step are lost, at the latest in a replay: return what the run has to know"
+                structlog.get_logger().warning("deps_changed", step=name, found=changed, fix=fix)
             outcome = {"result": operation.result_codec.dump(result)}
+            if pieces and not tool:
+                outcome["shown"] = list(mark_of("".join(pieces)))
             if tool and own.usage != usage_before:  # the tool has run another agent
                 outcome["usage"] = JSON_CODEC.dump(RunUsage, own.usage - usage_before)
             return outcome
@@ -116,7 +125,17 @@ class _BoundOperation:
         outcome = await make_step(name, work, self._arguments(context), options_for(operation.config_role, tool))
         if "usage" in outcome:
             context.usage.incr(JSON_CODEC.load(RunUsage, outcome["usage"]))
+        if "shown" in outcome:
+            shown_marks().setdefault(context.run_id, []).append(TextMark(*outcome["shown"]))
         return operation.result_codec.load(outcome["result"])
+
+    def _watched(self, context: RunContext[object], params: Any) -> dict[str, object]:
+        """Return the values by which a step may try to tell the run something."""
+        values = {"deps": context.deps, "metadata": context.metadata}
+        if self._is_made_in_run:  # so the variables of its tools are those of the run
+            with contextlib.suppress(AttributeError):  # the operation calls no function of the user
+                values |= variables_of(params.tool.call_func.__self__.function)
+        return values
 
     def _step_name(self, tool: str) -> str:
         """Return the name in the history. It leaves out the model and the toolset, so that both may change."""
@@ -129,30 +148,13 @@ class _BoundOperation:
     def _arguments(self, context: RunContext[object]) -> tuple[object, ...]:
         """Return the values whose fingerprint the history keeps. They also decide the idempotency key."""
         if isinstance(self.operation.operation_id, ModelRequestId):
-            return _without_objects(context.prompt), _without_objects(context.deps)
+            return without_objects(context.prompt), without_objects(context.deps)
         if context.tool_call_id is None:
             return ()
         # The arguments as the model has sent them: after validation they would have the defaults of today's tool.
         responses = (each for each in reversed(context.messages) if isinstance(each, ModelResponse))
         calls = (call for response in responses for call in response.tool_calls)
         return (next((call.args for call in calls if call.tool_call_id == context.tool_call_id), None),)
-
-
-def _without_objects(value: object) -> object:
-    """Return the data in a value. The content of a client or of a global may be another one in each process."""
-    return copied_with(value, lambda each: None if is_handle(each) else each)
-
-
-def _is_equal(one: object, other: object) -> bool:
-    """Return whether two copies are surely equal. An object without `==` counts by its attributes."""
-    try:
-        return bool(copied_with(one, _comparable) == copied_with(other, _comparable))
-    except Exception:  # the `==` of an array or of a user's class may raise anything
-        return False
-
-
-def _comparable(value: object) -> object:
-    return getattr(value, "__dict__", value) if is_handle(value) else value
 
 
 def make_step(
@@ -163,7 +165,7 @@ def make_step(
     function = _function_named(name)
     if named.pop("new_arguments", False):
         function = new_arguments(function)
-    return running_workflow().step(function, _Work(work), *arguments, **named)
+    return in_foreground(running_workflow().step(function, _Work(work), *arguments, **named))
 
 
 class _Work:

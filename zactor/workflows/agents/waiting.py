@@ -16,8 +16,8 @@ from typing import Any, Generic, Self, TypeVar
 from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
-from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent
-from zactor.workflows.agents.running import new_id, running_workflow
+from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent, ToolEnded
+from zactor.workflows.agents.running import in_foreground, new_id, running_workflow
 from zactor.workflows.agents.steps import make_step
 
 S = TypeVar("S", Approval, ExternalEvent)
@@ -29,9 +29,20 @@ async def approvals_for(requests: DeferredToolRequests) -> DeferredToolResults:
     calls = {new_id(): call for call in requests.approvals}
     with _TokenWait(Approval, list(calls)) as wait:
         for token, call in calls.items():
-            arguments = call.args_as_dict()
-            workflow.emit(ApprovalNeeded(token=token, call=call.tool_call_id, tool=call.tool_name, arguments=arguments))
-        signals = await wait.signals()
+            needed = ApprovalNeeded(
+                token=token,
+                call=call.tool_call_id,
+                tool=call.tool_name,
+                arguments=call.args_as_dict(),
+                metadata=requests.metadata.get(call.tool_call_id, {}),
+            )
+            workflow.emit(needed)
+        try:
+            signals = await wait.signals()
+        except asyncio.CancelledError:
+            for call in calls.values():
+                workflow.emit(ToolEnded(call=call.tool_call_id, tool=call.tool_name, outcome="interrupted"))
+            raise
     decisions = {call.tool_call_id: _decision(signals[token]) for token, call in calls.items()}
     return requests.build_results(approvals=decisions)
 
@@ -87,7 +98,8 @@ class _TokenWait(Generic[S]):
     async def signals(self) -> dict[str, S]:
         """Return the signals by their tokens, when all have come."""
         while not self._is_whole.is_set():
-            _, signal = await self._workflow.first(self._workflow.receive(self._kind), self._is_whole.wait())
+            receiving = in_foreground(self._workflow.receive(self._kind))
+            _, signal = await self._workflow.first(receiving, self._is_whole.wait())
             if isinstance(signal, self._kind):
                 self._pass_on(signal)
         return self._received
