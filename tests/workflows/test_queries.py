@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import functools
+import operator
+import weakref
 from datetime import date
-from types import SimpleNamespace
+from types import MappingProxyType, SimpleNamespace
 from typing import Any, NamedTuple
 
 import msgspec
@@ -321,3 +324,42 @@ def test_a_query_changes_nothing_through_the_default_of_a_function(runs, ask):
 
     runs.begin(run)
     assert (ask(lambda self: self.take()), ask()) == (2, [1, 2])
+
+
+def greater_than(bound):
+    return lambda number: number > bound
+
+
+IS_LARGE = greater_than(9)
+
+
+@pytest.mark.parametrize(
+    ("hold", "finds"),
+    [
+        (lambda ranks: lambda node: node in ranks, operator.call),
+        (lambda ranks: lambda node, known=ranks: node in known, operator.call),
+        (lambda ranks: lambda node, *, known=ranks: node in known, operator.call),
+        (lambda ranks: functools.partial(operator.contains, ranks), operator.call),
+        (lambda ranks: ranks.get, operator.call),
+        (lambda ranks: weakref.ref(*ranks), lambda held, node: held() is node),
+        (dict.keys, operator.contains),
+        (MappingProxyType, operator.contains),
+        (weakref.WeakSet, operator.contains),
+        (weakref.WeakKeyDictionary, operator.contains),
+    ],
+)
+def test_functions_and_views_lead_a_query_to_the_same_objects_as_attributes(runs, ask, hold, finds):
+    async def run(self, go):
+        self.current = Tally()
+        self.held = hold({self.current: True})
+        self.rule = IS_LARGE
+        await self.receive(Approve)
+
+    runs.begin(run)
+    assert ask(lambda self: [finds(self.held, self.current), self.rule is IS_LARGE]) == [True, True]
+
+
+def test_a_query_that_uses_the_event_loop_gets_advice_for_queries(runs, ask):
+    runs.begin(paying)
+    with pytest.raises(ActorFailed, match="a query has no event loop"):
+        ask(lambda self: asyncio.get_running_loop().time())

@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import gc
 import sys
-from types import MappingProxyType
+from types import FunctionType, MappingProxyType
 
 from zactor.workflows.user_code import is_of_user
 
@@ -20,7 +20,7 @@ _CONTAINERS = (dict, list, tuple, set, frozenset, MappingProxyType)
 
 @functools.lru_cache(maxsize=64)
 def constants_of(workflow: type) -> dict[int, object]:
-    """Return the constants of users' classes, by their ids. The search is made once for each class of workflows."""
+    """Return the constants that are functions or of users' classes, by their ids. Each class is searched once."""
 
     @functools.cache
     def is_own(module: str) -> bool:
@@ -41,6 +41,8 @@ def constants_of(workflow: type) -> dict[int, object]:
             kind = type(each)
             if issubclass(kind, _CONTAINERS):
                 level.append(each)
+            elif kind in (FunctionType, functools.partial):
+                constants[id(each)] = each
             elif issubclass(kind, type):
                 if is_own_class(each):
                     level.append(each)

@@ -2,7 +2,7 @@
 
 A query is not in the history. If a query took an item from a list of the run, the next replay would go another way.
 Copying all attributes would make each query as dear as the run is large. So the view copies an attribute when the query
-first reads that attribute. Some objects have no copy, such as a generator or a closure. The query gets such an object
+first reads that attribute. Some objects have no copy, such as a generator or a client. The query gets such an object
 itself, and the execution is dropped afterwards: the run's next turn begins with a replay.
 """
 
@@ -29,7 +29,9 @@ from zactor.values.shapes import Ref, is_model, is_row
 from zactor.workflows.arguments import holds_values, is_plain_class
 from zactor.workflows.constants import constants_of
 from zactor.workflows.execution import Execution
+from zactor.workflows.holders import copy_function, copy_holder
 from zactor.workflows.loop.frames import PRIMITIVE_MODULES
+from zactor.workflows.user_code import is_of_user
 
 _CONTAINERS = frozenset((list, set, deque, dict, OrderedDict, Counter, defaultdict))
 
@@ -83,8 +85,8 @@ class ViewMaker(msgspec.Struct):
             return self.view
         if isinstance(value, type | types.ModuleType | Enum | Ref):
             return value
-        if kind is types.FunctionType and not holds_values(value):
-            return value
+        if kind is types.FunctionType:
+            return self._copy_function(value)
         if value is self.execution.loop:
             return None
         if kind is types.MethodType:
@@ -105,7 +107,21 @@ class ViewMaker(msgspec.Struct):
         if field_names(kind) is not None or is_plain_class(kind, self.execution.loop.module):
             is_constant = id(value) in constants_of(self.execution.workflow.__class__)
             return value if is_constant else self._copy_object(value)
+        if id(value) not in constants_of(self.execution.workflow.__class__):
+            holder = copy_holder(value, self._copy)
+            if holder is not None:
+                return holder
         return copied_with(value, self._copy_or_share)
+
+    def _copy_function(self, function: types.FunctionType) -> object:
+        if not holds_values(function):
+            return function
+        workflow = self.execution.workflow.__class__
+        is_own = is_of_user(function.__globals__.get("__name__", ""), workflow.__module__)
+        if is_own and id(function) not in constants_of(workflow):
+            return copy_function(function, self._copy, self._copies)
+        self.has_shared = True
+        return function
 
     def _copy_container(self, value: Any) -> object:
         made = value.copy()

@@ -1,0 +1,61 @@
+"""Copies the objects that only lead to other objects: closures, partials, views of dicts and weak references. Pure.
+
+A query reads copies of its run's objects. If a closure still led to the originals, `self.rank_of(self.current)` would
+look for a copy among originals, and not find it.
+"""
+
+from __future__ import annotations
+
+import functools
+import gc
+import weakref
+from collections import deque
+from collections.abc import Callable
+from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType
+from typing import Any
+
+_DICT_VIEWS = {type(getattr({}, name)()): name for name in ("keys", "values", "items")}
+_WEAK_DICTS = (weakref.WeakKeyDictionary, weakref.WeakValueDictionary)
+
+
+def copy_holder(value: Any, copy: Callable[[Any], Any]) -> object | None:
+    """Return an object like `value` that leads to the copies of its parts; None if `value` is no such holder."""
+    kind: Any = type(value)
+    made: object = None
+    if kind is functools.partial:
+        made = functools.partial(copy(value.func), *copy(value.args), **copy(value.keywords))
+    elif kind is BuiltinMethodType and isinstance(value.__self__, list | set | dict | tuple | frozenset | deque):
+        made = getattr(copy(value.__self__), value.__name__)
+    elif kind in _DICT_VIEWS:
+        made = getattr(copy(dict(value.mapping)), _DICT_VIEWS[kind])()
+    elif kind is MappingProxyType:
+        (mapping,) = gc.get_referents(value)  # `dict(value)` would lose the defaults of a `Counter`
+        made = kind(copy(mapping))
+    elif kind in _WEAK_DICTS:
+        made = kind(copy(dict(value)))
+    elif kind is weakref.WeakSet:
+        made = kind(map(copy, value))
+    elif kind is weakref.ref and (target := copy(value())) is not None:
+        made = kind(target)
+    return made
+
+
+def copy_function(function: FunctionType, copy: Callable[[Any], Any], copies: dict[int, Any]) -> FunctionType:
+    """Return a function with copies in its closure and as its defaults. `copies` has them by the originals' ids."""
+    cells = function.__closure__ or ()
+    new_cells = [cell for cell in cells if id(cell) not in copies]  # functions of one scope share their cells
+    closure = tuple(copies.setdefault(id(cell), CellType()) for cell in cells)
+    made = FunctionType(function.__code__, function.__globals__, function.__name__, None, closure)
+    copies[id(function)] = made  # before its parts, which may lead back to the function
+    made.__qualname__ = function.__qualname__
+    made.__doc__ = function.__doc__
+    made.__defaults__ = copy(function.__defaults__)
+    made.__kwdefaults__ = copy(function.__kwdefaults__)
+    vars(made).update(copy(vars(function)))
+    for cell in new_cells:
+        try:
+            content = cell.cell_contents
+        except ValueError:  # the run has not assigned this variable yet
+            continue
+        copies[id(cell)].cell_contents = copy(content)
+    return made
