@@ -296,3 +296,37 @@ def test_the_shop_is_edited_while_checkouts_wait_and_none_is_lost(place: Place) 
     watching.edit("shop.py", *reversed(stranding), "free-", "gift-")
 
     assert [post(f"/approve/{order}").json() for order in orders] == [f"gift-{order}" for order in orders]
+
+
+def test_a_link_to_another_folder_is_a_save(tmp_path: Path) -> None:
+    folder = Path(write(tmp_path / "project/a.py")).parent
+    link = folder / "shared"
+    link.symlink_to(Path(write(tmp_path / "one/b.py")).parent)
+    project = ProjectFiles(folder, folder / "own", NEVER_NS)
+    write(tmp_path / "one/notes.txt")
+    assert project.take_saved(threading.Event()) == []
+
+    link.unlink()
+    link.symlink_to(Path(write(tmp_path / "another/b.py")).parent)
+
+    assert project.take_saved(threading.Event()) == [str(link)]
+
+
+@pytest.mark.live
+def test_another_package_of_the_project_is_checked_and_loaded(place: Place) -> None:
+    place.environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    place.environment["PYTHONPATH"] = str(place.folder / "src")
+    write(place.folder / "src/shop/teller.py", TELLER.replace('"one"', '__import__("common").WORD'))
+    write(place.folder / "topology.yaml", "name: watched\nenv: {SIGN: .}\nnodes: {teller: {kind: shop.teller:Teller}}")
+
+    def save(text: str) -> None:
+        os.utime(write(place.folder / "src/common/__init__.py", text), (1, 1))  # as a reproducible build does
+
+    save('WORD = "one"')
+    assert place.shell("zactor up -d").code == 0
+
+    save('WORD = "two')
+    assert "common/__init__.py:1: SyntaxError" in place.shell("zactor restart --changed").err
+    save('WORD = "two"')
+    assert "teller: restarted" in place.shell("zactor restart --changed --timeout 50s").out
+    assert said_by(place) == "two."

@@ -18,7 +18,15 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.upgrades.code_check import check_code
-from zactor.upgrades.new_code import SILENT, CodeSurvey, changed_processes, how_to_load
+from zactor.upgrades.new_code import (
+    SILENT,
+    CodeSurvey,
+    changed_paths,
+    changed_processes,
+    how_to_load,
+    remove_bytecode,
+    syntax_errors,
+)
 from zactor.upgrades.waves import waves_of
 from zactor.values.text import harmless
 
@@ -67,11 +75,13 @@ def check_restart(
     reloaded = _reloaded(topology, names, survey)
     misfits = []
     if reloaded:
+        paths = changed_paths(survey, topology, reloaded)
+        remove_bytecode(paths)
         try:
             verdict = check_code(home, topology, reloaded, survey)
         except UserError as problem:
             raise Refused(f"nothing was changed: {problem}") from None
-        misfits = [*verdict.misfits, *verdict.in_turns]
+        misfits = [*syntax_errors(paths), *verdict.misfits, *verdict.in_turns]
         if verdict.unknown:
             raise Refused("nothing was changed: " + "\n".join(verdict.unknown))
         if misfits and is_strict:

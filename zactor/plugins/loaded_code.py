@@ -32,7 +32,18 @@ def note_code(kind: type, project: Path | None) -> None:
         return
     _kinds.add(kind)
     if not _file_of(kind.__module__).startswith((f"{_OWN_FOLDER}{os.sep}", f"{_SHIPPED_FOLDER}{os.sep}")):
-        note_modules(project, kind.__module__.partition(".")[0])
+        note_package(project, kind.__module__)
+
+
+def note_package(project: Path | None, module: str) -> None:
+    """Note the modules in the folder `project`, those of a module's package, and those beside it, as in `src/`."""
+    package = module.partition(".")[0]
+    note_modules(project, package)
+    for folder in getattr(sys.modules.get(package), "__path__", ()):
+        beside = Path(folder).parent
+        is_covered = project is not None and beside.is_relative_to(project)
+        if not is_covered and _INSTALLED.isdisjoint(beside.parts):
+            note_modules(beside)
 
 
 def note_modules(project: Path | None, package: str = "") -> None:

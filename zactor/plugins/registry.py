@@ -33,7 +33,7 @@ from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
 from zactor.plugins import shipped, unimported
 from zactor.plugins.apart import before_import, import_failed
-from zactor.plugins.loaded_code import note_code, note_modules
+from zactor.plugins.loaded_code import note_code, note_modules, note_package
 from zactor.plugins.nearest import missing_file, missing_module
 from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
@@ -81,9 +81,21 @@ def find(kind: str, base: Path | None) -> type[Actor]:
         found, folder = _from_plugins(kind), None
     _guarded(f"the settings and links of kind {kind!r} cannot be read", folder, lambda: describe(found))
     if kind not in _lent:
-        is_relative = folder is not None and base is not None and not os.path.isabs(kind)
-        note_code(found, Path(os.path.commonpath([os.path.abspath(str(base)), str(folder)])) if is_relative else folder)
+        note_code(found, _project_of(kind, base, folder))
     return found
+
+
+def _project_of(kind: str, base: Path | None, folder: Path | None) -> Path | None:
+    """Return the folder whose modules count as code of a kind. Only a kind in a file has a `folder`."""
+    if base is None or os.path.isabs(kind):
+        return folder
+    absolute = os.path.abspath(base)
+    return Path(os.path.commonpath([absolute, folder or absolute]))
+
+
+def note_named(module: str) -> None:
+    """Note the code of a module that a setting names, with the other modules of the topology's folder."""
+    note_package(_project_of(module, next(reversed(_bases), None), None), module)
 
 
 def name_of(kind: type[Actor], project: Path | None = None) -> str | None:

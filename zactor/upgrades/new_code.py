@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib.util
 import os
+import warnings
+from collections.abc import Collection, Iterator
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -85,6 +89,34 @@ def changed_processes(survey: CodeSurvey, topology: Topology) -> dict[str, list[
         for name, files in apart(_changed_modules, topology, by_modules).items():
             changed[name].update(files)
     return {name: sorted(files) for name, files in changed.items() if files}
+
+
+def changed_paths(survey: CodeSurvey, topology: Topology, names: Collection[str]) -> list[str]:
+    """Return the paths of the files that the processes of these instances have imported with other content."""
+    imported: set[tuple[str, int]] = set()
+    for process in topology.processes:
+        if any(each.name in names for each in process.instances):
+            imported.update(_files_here(process, survey.reports.get(process.name, {})).items())
+    return sorted({path for path, theirs in imported if checksum_of(path) not in (theirs, None)})
+
+
+def remove_bytecode(paths: Collection[str]) -> None:
+    """Python trusts its cache by a file's size and second. After two saves in one second, the old code would run."""
+    for path in (each for each in paths if each.endswith(".py")):
+        with contextlib.suppress(OSError):
+            os.unlink(importlib.util.cache_from_source(path))
+
+
+def syntax_errors(paths: Collection[str]) -> Iterator[str]:
+    """Yield a line for each file that does not compile. No other check sees a module that only a handler imports."""
+    for path in paths:
+        try:
+            with warnings.catch_warnings(action="ignore"):
+                compile(Path(path).read_bytes(), path, "exec", dont_inherit=True)
+        except SyntaxError as error:
+            yield f"{path}:{error.lineno or 1}: {type(error).__name__}: {error.msg}"
+        except (OSError, ValueError) as error:
+            yield f"{path}: {error}"
 
 
 def _files_here(process: Process, report: dict[str, Any]) -> dict[str, int]:

@@ -10,7 +10,6 @@ from zactor.actor import NodeConfig, link
 from zactor.errors import UserError
 from zactor.message import Opaque, Refs
 from zactor.plugins import registry
-from zactor.plugins.loaded_code import note_modules
 
 from ..actor import ServerActor
 from ..http.actor import needing_http
@@ -80,8 +79,10 @@ def application_of(name: str) -> Any:
     try:
         found = registry.load(name, None)
     except UserError as problem:
-        raise UserError(f"{problem}; {hint}") from None
+        cause = problem.__cause__
+        is_missing = isinstance(cause, ModuleNotFoundError) and f"{module}.".startswith(f"{cause.name}.")
+        raise UserError(f"{problem}; {hint}" if is_missing or not attribute else str(problem)) from None
     if not callable(found):
         raise UserError(f"{name} is no ASGI application")
-    note_modules(None, module.partition(".")[0])
+    registry.note_named(module)
     return found

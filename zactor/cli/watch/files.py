@@ -117,6 +117,7 @@ class ProjectFiles:
 
     def _look(self) -> dict[str, _Stamp]:
         paths = set(self._named)
+        links: set[str] = set()  # to folders: with another target, a link brings other code
         folders = {each for each in set(map(os.path.dirname, paths)) if os.path.isdir(each)}
         for folder, inner, names in os.walk(self._folder):
             is_environment = folder != str(self._folder) and not _OF_ENVIRONMENTS.isdisjoint(names + inner)
@@ -126,20 +127,21 @@ class ProjectFiles:
             inner[:] = [name for name in inner if not name.startswith(".") and name not in _NO_SOURCES]
             folders.add(folder)
             paths.update(os.path.join(folder, name) for name in names if _is_source(name))
+            links.update(filter(os.path.islink, (os.path.join(folder, name) for name in inner)))
             if len(folders) > FOLDERS_MAX:
                 hint = "give the topology and its code a folder of their own"
                 raise UserError(f"--watch takes at most {FOLDERS_MAX:,} folders, and {self._folder} has more; {hint}")
         self._folders = folders
-        return {path: stamp for path in paths if (stamp := _stamp_of(path)) is not None}
+        return {path: stamp for path in paths | links if (stamp := _stamp_of(path, is_link=path in links)) is not None}
 
 
 def _is_source(name: str) -> bool:
     return name == ".env" or (name.endswith(_SUFFIXES) and not name.startswith("."))
 
 
-def _stamp_of(path: str) -> _Stamp | None:
+def _stamp_of(path: str, *, is_link: bool = False) -> _Stamp | None:
     try:
-        about = os.stat(path)
+        about = os.stat(path, follow_symlinks=not is_link)
     except OSError:
         return None
     return _Stamp(about.st_size, about.st_mtime_ns, about.st_ctime_ns)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import importlib
-import importlib.util
 import os
 import sys
 from collections.abc import Collection, Iterator
@@ -32,7 +31,7 @@ from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.diagnostics import Diagnostics, TopologyError
 from zactor.topology.model import Topology, path_in
 from zactor.topology.read import composed
-from zactor.upgrades.new_code import CodeSurvey, changed_processes, survey_code
+from zactor.upgrades.new_code import CodeSurvey, changed_processes, remove_bytecode, survey_code
 from zactor.upgrades.waves import reached_from
 
 
@@ -77,7 +76,7 @@ class _Reload:
 
     def run(self) -> bool:
         """Load the saved files, and return whether all nodes have taken them. Raises `ZactorError`."""
-        _remove_bytecode(self._order.saved)
+        remove_bytecode(self._order.saved)
         survey = survey_code(self._home, self._timeout_s)
         imported = {path for report in survey.reports.values() for path in report.get("files", ())}
         self._checksums = {path: checksum_of(path) for path in imported.union(self._order.saved)}
@@ -183,10 +182,3 @@ class _Reload:
         for node, because in (outcome.unfinished() | outcome.failed).items():
             say(f"{node}: {because}")
         return not outcome.failed
-
-
-def _remove_bytecode(paths: Collection[str]) -> None:
-    """Python trusts its cache by a file's size and second. After two saves in one second, the old code would run."""
-    for path in (each for each in paths if each.endswith(".py")):
-        with contextlib.suppress(OSError):
-            os.unlink(importlib.util.cache_from_source(path))
