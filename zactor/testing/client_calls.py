@@ -38,13 +38,16 @@ class ClientCalls(RunCalls):
         in a route gives 500, and the log event `app_failed`. The lifespan lasts until the test ends, or the node's
         process does. Tokens and origins are not checked, and httpx has no WebSockets.
 
+        From this call until the test ends, the variables of the node's `env` and `env_file` are set, unless the test's
+        process has them already. A module that was imported before has not seen them.
+
         Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. Time
         stands still while a thread of a pool works, for 5 real seconds at most. While a request waits, and the app has
         sockets or threads of its own, virtual time passes at the real pace. `time.time()` and `random` are real in an
         app, so a seed repeats only if the app's messages do not depend on them.
 
         Raises:
-            ValueError: The node is no `gateway.asgi`.
+            ValueError: The node is no `gateway.asgi`, or another app of this stage has other values of its variables.
             UserError: The start of the app has failed, or httpx is not installed.
         """
         __tracebackhide__ = True

@@ -20,6 +20,7 @@ from zactor.errors import UserError
 from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell
 from zactor.live.book import Book, BookEntry
+from zactor.plugins.apart import within
 from zactor.testing.loop import END_S, LOOK_S, StageLoop
 from zactor.testing.probe import Listener
 from zactor.units import to_ns
@@ -39,6 +40,8 @@ class StageClients:
         self.apps: dict[str, StageApp] = {}
         self._stage = stage
         self._clients: list[StageAsyncClient] = []
+        self._variables: dict[str, str] = {}  # those that were set for apps
+        self._undo = contextlib.ExitStack()
         self.of_test = StageClient(self, stage._outside._cell())
 
     def app(self, node: str) -> StageApp:
@@ -54,8 +57,19 @@ class StageClients:
                 raise ValueError(
                     f"{node!r} is no gateway.asgi; those of this stage are: {', '.join(gateways) or 'none'}"
                 )
+            self._set_variables(node)
             self.apps[node] = StageApp(self._stage, self, node)
         return self.apps[node]
+
+    def _set_variables(self, node: str) -> None:
+        """Set a node's variables until the stage ends. The test's own win: an `env_file` may name a real database."""
+        wanted = self._stage._environments.get(node, {})
+        if differing := sorted(name for name, value in wanted.items() if self._variables.get(name, value) != value):
+            hint = "a stage has one environment, so give each app a test of its own"
+            raise ValueError(f"{node} needs another value of {', '.join(differing)} than an app that runs; {hint}")
+        missing = {name: value for name, value in wanted.items() if name not in os.environ}
+        self._undo.enter_context(within(missing))
+        self._variables |= missing
 
     def is_timer(self, event: Callable[..., object], values: tuple[Any, ...]) -> bool:
         """Return whether an event of the stage or of the loop only waits for its time."""
@@ -104,7 +118,7 @@ class StageClients:
 
     def close(self) -> None:
         """End all tasks, and the loop."""
-        with contextlib.closing(self.loop):
+        with self._undo, contextlib.closing(self.loop):
             for app in self.apps.values():
                 app.stop()
             for task in asyncio.all_tasks(self.loop):

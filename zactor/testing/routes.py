@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import re
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -27,6 +28,9 @@ TIMEOUT_S = 120.0
 
 UNREAD_BYTES_MAX = 1 << 16
 """Bytes of an answer beyond which the app waits for the test to read, as it waits for a socket."""
+
+_HEADER_NAME = re.compile(rb"[-!#$%&'*+.^_`|~0-9a-zA-Z]+")  # RFC 9110, 5.1
+_NOT_IN_VALUES = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")  # RFC 9110, 5.5
 
 _Event: TypeAlias = dict[str, Any]
 
@@ -131,6 +135,8 @@ class _Exchange(httpx.SyncByteStream):
         self._until = until
         self._body: bytes | None = request.read()
         self._head: _Event = {}
+        self._announced_bytes: int | None = None
+        self._sent_bytes = 0
         self._unread = bytearray()
         self._was_read = asyncio.Event()
         self._has_left = asyncio.Event()
@@ -173,17 +179,33 @@ class _Exchange(httpx.SyncByteStream):
         if self._has_left.is_set():
             await asyncio.sleep(0)  # an endless stream must be able to hear that its reader has left
         elif event["type"] == "http.response.start":
-            self._head = event
+            self._take_head(event)
         else:
-            if self._request.method != "HEAD":
-                self._unread += event.get("body", b"")
-            self._is_complete = not event.get("more_body", False)
+            self._take_body(event.get("body", b""), is_last=not event.get("more_body", False))
+
+    def _take_head(self, event: _Event) -> None:
+        headers = list(event.get("headers", ()))
+        for name, value in headers:
+            if not _HEADER_NAME.fullmatch(name) or _NOT_IN_VALUES.search(value):
+                raise RuntimeError(f"the header {name!r} has a character that HTTP does not allow")
+            if name.lower() == b"content-length":
+                self._announced_bytes = int(value)
+        self._head = event | {"headers": headers}
+
+    def _take_body(self, piece: bytes, *, is_last: bool) -> None:
+        if self._request.method != "HEAD" and self._head["status"] not in (204, 304):
+            self._sent_bytes += len(piece)
+            announced = self._announced_bytes
+            if announced is not None and (self._sent_bytes > announced or (is_last and self._sent_bytes < announced)):
+                raise RuntimeError(f"the answer has {self._sent_bytes} bytes, and its content-length is {announced}")
+            self._unread += piece
+        self._is_complete = is_last
 
     # --- for httpx
     def response(self) -> httpx.Response:
         __tracebackhide__ = True
         self._wait(lambda: bool(self._head))
-        return httpx.Response(self._head["status"], headers=list(self._head.get("headers", ())), stream=self)
+        return httpx.Response(self._head["status"], headers=self._head["headers"], stream=self)
 
     def __iter__(self) -> Iterator[bytes]:
         while self._unread or not self._is_complete:

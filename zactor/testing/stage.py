@@ -83,6 +83,7 @@ class Stage(ClientCalls):
         self._waiting: dict[str, list[Instance]] = {}
         self._processes: list[Process] = []
         self._sharded: dict[str, list[Instance]] = {}  # the nodes with keys or copies
+        self._environments: dict[str, dict[str, str]] = {}  # of the instances of topologies
         self._subscriptions: dict[str, dict[str, Interests]] = {}
         self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
@@ -137,6 +138,7 @@ class Stage(ClientCalls):
         for process in load(Path(file)).processes:
             for instance in process.instances:
                 self._place(instance, process.name)
+                self._environments[instance.name] = process.environment
 
     def probe(self, name: str = "probe") -> Probe:
         """Add a probe: an actor to which links can lead, and whose messages the test reads with `expect`.
