@@ -122,7 +122,7 @@ class Workflow(Actor):
     or a sleep begins at its call, and not at its await. The rules of queries:
 
     - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
-      there, and `self.wall_ns()` is the time at which the run was last woken.
+      there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
     - The constants of your modules are not copied, so `self.state is IDLE` holds; change none in a query. A global
       list, tuple or dict is copied, and so is an object that only a function's cache holds: compare those by `==`.
     - A run that is parked, has ended or is on disk is replayed for its first query. A parked run shows the state at its
