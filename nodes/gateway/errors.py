@@ -25,6 +25,10 @@ from zactor.errors import (
 )
 from zactor.values.secret import hidden
 from zactor.values.text import join, readable
+from zactor.workflows.messages import RunNotReplayable, RunParked
+
+PARKED_TEXT = "the run has failed, and waits for a retry; `zactor lost` has the reason"
+"""Stands for the error of a parked run, which has whatever the run has raised."""
 
 _PERHAPS = "it may have been handled"
 
@@ -63,6 +67,10 @@ def error_of(problem: Exception, known: Mapping[str, FailureContract]) -> Gatewa
     if type(problem) is Refused and wire in known:
         name, text, status = wire.rpartition(".")[2], rest, known[wire].http_status
         problem = Failure.from_wire(known[wire].base, rest, problem.detail)
+    if isinstance(problem, RunParked):
+        return GatewayError(409, name, PARKED_TEXT)
+    if isinstance(problem, RunNotReplayable):
+        return GatewayError(409, name, "today's code cannot replay the run; the same query by `zactor ask` says why")
     if isinstance(problem, Refused | AnswerErased) and not isinstance(problem, Corrupt):
         usual = 403 if isinstance(problem, Forbidden) else 409
         return GatewayError(status if 400 <= status <= 599 else usual, name, hidden(readable(text)))

@@ -25,10 +25,11 @@ from zactor.message import Opaque, check_key
 from zactor.values.codec import SCALARS, decode_any, encoded
 from zactor.values.secret import Secret
 from zactor.values.text import did_you_mean
+from zactor.workflows.messages import CancelRun, GetStatus
 
 from .bodies import bounded_json, check_json, too_large, unpacked
 from .catalog import Catalog, MessageRoute
-from .errors import GatewayError, error_of, invalid, unavailable
+from .errors import PARKED_TEXT, GatewayError, error_of, invalid, unavailable
 from .exposure import FEED, Exposure
 from .refusals import RefusalLog
 
@@ -36,6 +37,8 @@ EXACT_BYTES = 64 << 10
 """Up to this size a wrong body is read a second time, in Python, for an error with more help."""
 
 RESTART_PAUSE_S = 0.1
+
+_ANSWERED_BY_STATUS = (GetStatus.wire, CancelRun.wire)
 
 
 class GatewayService:
@@ -340,6 +343,8 @@ def plain_here(route: MessageRoute, output: Opaque) -> Any:
             names, bulk = _fields_in(output.layout.text)
             value = dict(zip(names, value, strict=True)) if form == "fields" else value
             value.update(zip(bulk, output.blobs, strict=True))
+        if route.contract.wire in _ANSWERED_BY_STATUS and value["status"] == "parked":
+            value["error"] = PARKED_TEXT
         msgspec.json.encode(value)  # raises for a key that JSON cannot have, such as a tuple
         return msgspec.to_builtins(value, builtin_types=(bytes,))
     except (ValueError, TypeError, AttributeError, LookupError):  # an object, or another version of its class

@@ -13,6 +13,7 @@ from tests.cli.transcript import Place
 from tests.live.running import PATIENCE_S, eventually
 from tests.support.older import ROOT, python_with
 from zactor import Client, ConnectionLost, Forbidden, Missed, Reset, WrongOffset
+from zactor.kernel.connections.rights import Rights
 
 pytestmark = pytest.mark.live
 
@@ -97,7 +98,7 @@ def counted(client: Client, feed: str, after: int = 0) -> dict[int, object]:
 
 
 @pytest.mark.share(3)
-def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place):
+def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place, monkeypatch):
     (place.folder / "topology.yaml").write_text(TOPOLOGY + "hosts: {a: {address: 127.0.0.1}}")
     zactor(place, "workflow follow runs:1", 5)
     zactor(place, "up -d --timeout 60s")
@@ -110,6 +111,8 @@ def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place):
     assert texts == ("int 0", "int 1", 'Token {"text":"Quokka\\nend"}')
     last = json.loads(zactor(place, f"state follow runs:1 --after {offsets[1]} --json"))
     assert last == {"offset": int(offsets[2]), "sort": "item", "type": "Token", "item": {"text": "Quokka\nend"}}
+    full = place.shell(f"{sys.executable} -P -m zactor.cli.main workflow follow runs:1 > /dev/full")
+    assert (full.code, full.err.count("\n"), "No space left" in full.err) == (1, 1, True), full.err
     assert "has no offset 7" in zactor(place, "workflow follow runs:1 --after 7", 1)
     assert "no item of counter" in zactor(place, "state follow counter --timeout 100ms", 124)
     zactor(place, "key new reader --may watch -o reader.key")
@@ -118,6 +121,11 @@ def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place):
         assert len(list(reader.follow("runs:1"))) == 3
         with pytest.raises(Forbidden, match="does not let you watch"):
             writer.follow("runs:1")
+        # A client that does not check its own rights is refused by the nodes.
+        monkeypatch.setattr(Rights, "allow", lambda *_: True)
+        for feed in ("runs:1", "counter"):
+            with pytest.raises(Forbidden, match="does not let you watch"):
+                next(writer.follow(feed, timeout_s=PATIENCE_S))
 
 
 @pytest.mark.extra
@@ -181,7 +189,10 @@ def test_code_that_cannot_read_the_feed_of_a_run_is_refused_until_the_state_is_u
 
     source.write_text(renamed)
     assert "cannot read its feed: there is no class Token" in zactor(place, "restart --changed", 1)
+    running = place.run("zactor workflow check")
     zactor(place, "down")
+    for done in (running, place.run("zactor workflow check")):
+        assert (done.code, "cannot read its feed" in done.out) == (4, True), done.out + done.err
     assert "cannot read its feed: there is no class Token" in zactor(place, "up -d --timeout 60s", 1)
     source.write_text(f"{renamed}\nToken = Word\n")
     zactor(place, "up -d --timeout 60s")

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import pytest
 
-from tests.feeds.kinds import Begin, End, KeyedSpeaker, Rude, Say, Speak, Speech, Token, read, shown
+from tests.feeds.kinds import Begin, End, KeyedSpeaker, Rude, Say, Speak, Speech, Token, read, shown, speak_async
 from zactor import Attempt, CancelRun, NoSuchEntity, RunCancelled, RunParked, Workflow, WrongOffset
 from zactor.durability.export import pieces_of
 from zactor.durability.feeds.messages import ReadFeed
@@ -106,6 +106,22 @@ def test_a_reader_that_waits_for_long_stores_no_entity(virtual):
 
     assert read(virtual, RUN, timeout_s=700) == {}
     assert virtual.keys("talks") == []
+
+
+class Unguarded(Workflow):
+    async def run(self, order: Speak) -> None:
+        await self.step(speak_async, order)
+
+
+def test_the_attempt_whose_error_parks_a_run_is_taken_back_once(virtual):
+    virtual.add("talks", Unguarded, shards=1)
+    virtual.start(RUN, Speak(text="abc", failures=9))
+    for count in (1, 2):
+        virtual.run(5)
+
+        assert virtual.status(RUN).status == "parked"
+        assert [each.sort for each in virtual.ask(RUN, ReadFeed()).items] == ["item", "item", "reset"] * count
+        virtual.retry(RUN)
 
 
 class Hesitant(Workflow):

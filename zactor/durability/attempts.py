@@ -98,6 +98,9 @@ class Attempt:
         back, unless the run was cancelled. A thread waits here while 1 MiB or 2,048 items are not committed. In an
         `async def`, write `await attempt.emit(item)` to wait in the same way.
 
+        A step that is cancelled, or has lost a `self.first`, can emit until its function ends, since the run may still
+        await its result. Call `check` in your loop to end early.
+
         Raises:
             NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
             Cancelled: The attempt is over, and another one may have replaced it. Do not catch the exception.

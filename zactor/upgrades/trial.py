@@ -7,6 +7,8 @@ from collections.abc import Collection
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from zactor.clients.node_states import states
 from zactor.clients.state_copies import copy_of
 from zactor.clients.topology_client import TopologyClient
@@ -48,9 +50,35 @@ def _verdicts(home: Home, topology: Topology, timeout_s: float) -> list[RunsVerd
     async def work() -> list[RunsVerdict]:
         async with TopologyClient(home) as client:
             idle = _idle((await states(client))[0])
-            return [await _verdict(client, home, topology, each, idle, timeout_s) for each in instances]
+            return [await _whole_verdict(client, home, topology, each, idle, timeout_s) for each in instances]
 
     return asyncio.run(work())
+
+
+def try_stopped_workflow(home: Home, topology: Topology, instance: Instance) -> RunsVerdict:
+    """Try the source of a workflow on the waiting runs and the feeds in its folders."""
+    verdict = verdict_of_folders(home, topology, instance)
+    if verdict.objection or verdict.unread:
+        return verdict
+    return replace(verdict, objection=apart(_objection_when_stopped, home, topology, instance))
+
+
+def _objection_when_stopped(home: Home, topology: Topology, instance: Instance) -> str:
+    kinds_in(topology.processes, [instance.name])
+    return objection_in_folders(home, topology, instance)
+
+
+async def _whole_verdict(
+    client: TopologyClient, home: Home, topology: Topology, instance: Instance, idle: Collection[str], timeout_s: float
+) -> RunsVerdict:
+    """Do `_verdict`, and try the feeds of the runs, too."""
+    verdict = await _verdict(client, home, topology, instance, idle, timeout_s)
+    if verdict.objection or verdict.unread:
+        return verdict
+    if not _serves(client, instance.node, idle):
+        return replace(verdict, objection=objection_in_folders(home, topology, instance))
+    with within(environment_of(topology, instance)):
+        return replace(verdict, objection=await stored_entities.objection_of_running(client, instance, timeout_s))
 
 
 async def _verdict(

@@ -43,7 +43,7 @@ from zactor.values.plain import (
 from zactor.values.plain import Unkeepable as Unkeepable
 from zactor.values.renames import former_names_of
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
-from zactor.values.shapes import Ref, arms_of, class_of, is_model
+from zactor.values.shapes import Ref, arms_of, class_of, is_model, names_of
 from zactor.values.times import has_text, time_of, zone_of
 
 TAG = 6
@@ -108,8 +108,13 @@ def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
 
 
 def dumps_for_readers(value: object) -> bytes:
-    """Do `dumps` for a reader that may lack the classes, and then takes the member of an enum for its value."""
+    """Do `dumps` for a reader that may lack the classes, such as a gateway.
+
+    Such a reader takes the member of an enum for its value, and sees only the *public* fields of an object: those that
+    an answer by HTTP would have, by the same names.
+    """
     writer = ValueWriter()
+    writer._marks_public = True
     writer._marks_members = True
     return writer.dumps(value)
 
@@ -117,13 +122,14 @@ def dumps_for_readers(value: object) -> bytes:
 class ValueWriter:
     """Encodes values. `classes` are those that it has named so far; each of them is found again by `find`."""
 
-    __slots__ = ("_find", "_is_sent", "_marks_members", "_other", "classes")
+    __slots__ = ("_find", "_is_sent", "_marks_members", "_marks_public", "_other", "classes")
 
     def __init__(self, other: Callable[[Any], Any] = refuse, find: Find | None = None) -> None:
         self._other, self._find = other, find or class_named
         self._is_sent = self._marks_members = (
             find is not None
         )  # another process may lack the enum, and then takes the value
+        self._marks_public = False
         self.classes: set[type] = set()
 
     def dumps(self, value: Any) -> bytes:
@@ -198,6 +204,8 @@ class ValueWriter:
                     f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {hint}"
                 ) from None
         more = self._attributes(value)
+        if self._marks_public and (more or isinstance(value, msgspec.Struct)):
+            more |= _public_of_struct(kind, fields, has_attributes=bool(more))
         packed = *self._name(kind), self._fields(kind, fields)
         return (_TAGS["object"], *packed, self._packed_more(more)) if more else (_TAGS["class"], *packed)
 
@@ -214,7 +222,9 @@ class ValueWriter:
             if generic["origin"] is not None:
                 more["arguments"] = self._packed([self._type(each) for each in generic["args"]])
             packed = self._fields(kind, fields)
-            if not self._is_sent and not models.is_shown_by_fields(value):
+            if self._marks_public:
+                more |= {key: self._packed(each) for key, each in _public_of_model(value, fields, packed).items()}
+            elif not self._is_sent and not models.is_shown_by_fields(value):
                 more |= {key: self._packed(each) for key, each in _shown(value, fields, packed).items() if each}
             return _TAGS["object"], *self._name(generic["origin"] or kind), packed, self._packed_more(more)
         except Unkeepable:
@@ -292,6 +302,32 @@ def _simple_fields(kind: Any) -> tuple[str, ...] | None:
     return field_names(kind) if is_simple and not any("__slots__" in vars(each) for each in kind.__mro__) else None
 
 
+def _public_of_struct(kind: type, fields: dict[str, Any], *, has_attributes: bool) -> dict[str, Any]:
+    """Return `public` with the name of each public field of a struct or dataclass, unless all is shown as it is."""
+    names = {own: name for own, name in names_of(kind) if fields.get(own) is not msgspec.UNSET}
+    config = getattr(kind, "__struct_config__", None)
+    if config is not None and config.tag is not None:
+        return {"shown": {"": config.tag}, "public": {"": config.tag_field} | names}
+    return {"public": names} if names_of(kind) and (has_attributes or list(names.values()) != list(fields)) else {}
+
+
+def _public_of_model(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
+    """Do as `_shown` for the dump by aliases. `public` has the name of each field in that dump."""
+    declared = model.__class__.model_fields
+    names = {own: field.serialization_alias or own for own, field in declared.items() if not field.exclude}
+    if list(names.values()) == list(fields) and models.is_shown_by_fields(model):
+        return {}
+    try:
+        dump = model.model_dump(mode="json", by_alias=True, warnings=False)
+    except Exception:  # serializers are people's code
+        return {"public": names}
+    if isinstance(dump, dict) and not model.__pydantic_root_model__:
+        own_names = {name: own for own, name in names.items() if own not in dump or own in names.values()}
+        names = {own_names.get(name, name): name for name in dump}
+        dump = {own: dump[name] for own, name in names.items()}
+    return {key: each for key, each in _differences(model, dump, fields, packed).items() if each} | {"public": names}
+
+
 def _shown(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
     """Return where the dump of a model differs from its stored fields, so that it can be shown without its class.
 
@@ -302,6 +338,10 @@ def _shown(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
         dump = models.dump_of(model)
     except Exception:  # serializers are people's code
         return {}
+    return _differences(model, dump, fields, packed)
+
+
+def _differences(model: Any, dump: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
     is_bare = model.__pydantic_root_model__ or not isinstance(dump, dict)
     seen, has_secret = loads(encoded(packed), unchanged, for_people=True), holds_secret(model)
     shown: dict[Any, Any] = {}
@@ -423,6 +463,8 @@ def fields_for_people(stored: StoredObject) -> Any:
     if isinstance(fields, dict):
         more = stored.more or {}
         fields = fields | {name: fields[name].decode() for name in more.get("texts", ())} | more.get("shown", {})
+        if "public" in more and not more.get("bare"):
+            return {name: fields[own] for own, name in more["public"].items() if own in fields}
         return fields["root"] if more.get("bare") else fields | more.get("attributes", {})
     return fields[1] if stored.more == {} and isinstance(fields, list | tuple) and _is_secret(fields) else fields
 

@@ -73,7 +73,7 @@ from zactor.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
 from zactor.workflows.queued_steps import unqueue_all, unqueue_step
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
-from zactor.workflows.run_feed import end_attempt
+from zactor.workflows.run_feed import end_attempt, take_back_if_failed
 from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
 
@@ -385,6 +385,8 @@ class RunDriver:
         except (Exception, SystemExit) as error:
             if arrived is not None and turn.event != RETRYING:
                 self._arrivals.appendleft(arrived)
+            if arrived is not None:
+                take_back_if_failed(run, arrived.arrival)
             self._fail(execution, turn, error, has_waited=arrived is not None and arrived.has_waited)
             return
         run.attributes[HISTORY][execution.turns - 1] = row

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.durability.entries import RUN_SHAPES
+from zactor.durability.entries import FEED, RUN_SHAPES
 from zactor.durability.feeds.messages import FeedOwner
 from zactor.durability.feeds.writing import keep_items, take_back
 from zactor.durability.step_jobs import StepEnded
 from zactor.durability.stored_errors import error_from
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, Refused
+from zactor.workflows.arrivals import RunArrival, StepArrival
 from zactor.workflows.callers import mark_of, parked_error
 from zactor.workflows.history import (
     DONE,
@@ -45,6 +46,12 @@ def end_attempt(run: RunState, ended: StepEnded) -> None:
         run.context.effect(keep_items, run.context, ended.key)
     elif not run.header.is_cancelled:
         run.context.effect(take_back, run.context, ended.key)
+
+
+def take_back_if_failed(run: RunState, arrival: RunArrival) -> None:
+    """Take back the items of a failed attempt whose turn parks the run. A result waits for the retry with its items."""
+    if FEED in run.context.entries.values and isinstance(arrival, StepArrival) and arrival.message.has_failed:
+        end_attempt(run, arrival.message)
 
 
 def feed_owner(entity: Entity, followed_mark: int) -> FeedOwner:

@@ -3,7 +3,8 @@
 An `EventSource` connects again whenever a stream ends, and gives up for ever at any status but 200 (HTML 9.2.3). Plain
 HTTP would get both cases wrong: the browser would ask for an ended run for ever, and leave at a 503 during a restart.
 So the last event of a feed has an id that ends with `END`, and a request with such an id gets 204. And an
-`EventSource` gets an error that will pass as an event, after the status 200: see `WebRequest.refuse`.
+`EventSource` gets an error that will pass as an event, after the status 200: see `WebRequest.refuse`. A page cannot
+read a status, so a wrong offset and a missing run are events for an `EventSource`, too.
 """
 
 from __future__ import annotations
@@ -48,9 +49,11 @@ async def serve_feed(service: GatewayService, request: WebRequest, address: str,
     after = int(last_id) if last_id else None
     request.reconnects = b"text/event-stream" in request.headers.get(b"accept", b"").lower()
     late = asyncio.get_running_loop().call_later(FIRST_ITEM_S, request.send_events, _RETRY)
+    has_read = bool(after)
     try:
         async with contextlib.aclosing(feed_pages(service.client, address, after)) as pages:
             async for page in pages:
+                has_read = True
                 if not exchange.has_begun:
                     late.cancel()
                     request.send_events(_RETRY)
@@ -61,12 +64,16 @@ async def serve_feed(service: GatewayService, request: WebRequest, address: str,
                     exchange.push(_events_of(page))
                 if exchange.is_full:  # the items wait in the feed meanwhile
                     await exchange.drained()
-    except RunParked:  # its text has whatever the run has raised
+    except RunParked:
         request.send_events(_RETRY_WHEN_PARKED)
-        raise RunParked(f"{address} has failed, and waits for a retry; `zactor lost` has the reason") from None
+        raise
     except Refused as refusal:
-        is_end = exchange.has_begun or not isinstance(refusal, WrongOffset | NoSuchEntity | Forbidden)
-        if is_end and not isinstance(refusal, Corrupt):
+        with_status = Forbidden if request.reconnects else WrongOffset | NoSuchEntity | Forbidden
+        if isinstance(refusal, Corrupt) or (isinstance(refusal, with_status) and not exchange.has_begun):
+            raise
+        if isinstance(refusal, NoSuchEntity) and not has_read:  # the run may still be started
+            request.send_events(_RETRY)
+        else:
             request.send_events(_id_of_end(after))  # the first line of the event `error`
         raise
     finally:

@@ -117,6 +117,32 @@ def test_a_parked_run_is_an_error_after_which_a_browser_comes_back(http):
     assert "id" not in last
 
 
+@pytest.mark.parametrize("message", ["GetResult", "GetStatus", "CancelRun"])
+def test_no_answer_has_the_exception_of_a_parked_run(http, message):
+    address = f"jobs:parked{message}"
+    write(http, address, "park", times=0)
+    assert [each.get("event") for each in read(http, address)] == [None, "reset", "error"]
+
+    text = http.post(f"/v1/{address}/{message}").text
+
+    assert "stumbled" not in text
+    assert "`zactor lost` has the reason" in text
+
+
+@pytest.mark.parametrize(
+    ("address", "after", "error", "last_id"),
+    [
+        ("diary", 7, "WrongOffset", "7-end"),
+        ("jobs:no", 7, "NoSuchEntity", "7-end"),
+        ("jobs:no", 0, "NoSuchEntity", None),
+    ],
+)
+def test_an_event_source_is_told_of_a_lost_offset_and_waits_for_a_run_to_start(http, address, after, error, last_id):
+    (event,) = read(http, address, params={"after": after}, headers={"accept": "text/event-stream"})
+
+    assert (event["event"], event["data"]["error"], event.get("id")) == ("error", error, last_id)
+
+
 def test_a_repeated_step_is_an_event_reset(http):
     write(http, "jobs:reset", "stumble", "done")
     first, reset, second, _ = read(http, "jobs:reset")

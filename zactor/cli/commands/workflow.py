@@ -41,7 +41,7 @@ from zactor.clients.entities import raise_for_damage
 from zactor.clients.workflows import NO_END_S
 from zactor.errors import Refused, UserError
 from zactor.storage.atomic import write_output
-from zactor.upgrades.run_folders import verdict_of_folders, workflows_in
+from zactor.upgrades.run_folders import workflows_in
 from zactor.upgrades.runs_verdict import RunsVerdict
 from zactor.values.text import did_you_mean, harmless
 from zactor.workflows.history import PARKED
@@ -282,7 +282,7 @@ def check(
     """Replay the waiting runs against the code of a topology, without effects, as `up` does.
 
     The runs are those of that topology, whether it runs or not, or those of `--runs`. Exit code 4 means that a run
-    would go another way.
+    would go another way, or that the code cannot read a feed. A file of `--runs` has no feeds.
 
     `up`, `start` and `restart` make the same check. They read the runs of a stopped node from its folders, and copy
     those of other hosts here meanwhile. `export kubernetes` reads them through kubectl, for at most 60 s; that was
@@ -292,7 +292,7 @@ def check(
     would go another way. With `--adopt-state NODE`, or an export with `--offline`, there is no check.
     """
     from zactor.upgrades.run_files import verdicts_of_file
-    from zactor.upgrades.trial import try_workflows  # these bring the simulator along
+    from zactor.upgrades.trial import try_stopped_workflow, try_workflows  # these bring the simulator along
 
     timeout_s = seconds(timeout)
     if runs == file == STANDARD:
@@ -311,7 +311,7 @@ def check(
     elif home.running() is not None:
         verdicts = try_workflows(home, topology, timeout_s)
     else:
-        verdicts = [verdict_of_folders(home, topology, each) for each in workflows.values()]
+        verdicts = [try_stopped_workflow(home, topology, each) for each in workflows.values()]
     for each in verdicts:
         if each.warning and not as_json:
             say(each.warning)
