@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
 
-from zactor.actor import Actor, Handler, describe
+from zactor.actor import Actor, Handler
 from zactor.backoff import Backoff
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import FEED, TIMER, Entries
@@ -242,16 +242,15 @@ def check_steps(actor: Any) -> None:
             raise Refused(f"the step {name} has not ended, and its file cannot be imported: {problem}") from None
         if isinstance(function, functools.partial) and function.func is _gone:
             raise Refused(f"the step {name} has not ended, and {_text_of_loss(row['function'])}")
-        if LIMIT in row and not _has_link_to_limit(type(actor)):
-            raise Refused(f"the step {name} has not ended, and waits for a limit: keep that link until it has ended")
+        limit = _limit_in(actor._cell, row)
+        if limit is not None and limit.node not in linked_limits(actor._cell).values():
+            link, *_ = row[LIMIT]
+            hint = f"keep the link {link}, or another link to {limit.node}, until the step has ended"
+            raise Refused(f"the step {name} has not ended, and waits for a limit: {hint}")
         if _handler_of(actor._cell, row) is None:
             _, _, then = row["then"].rpartition(".")
             hint = f"keep the handler until the step has ended; if the class has a new name, write {then} = NewName"
             raise Refused(f"the step {name} has not ended, and there is no handler for its {then} any more: {hint}")
-
-
-def _has_link_to_limit(kind: type[Actor]) -> bool:
-    return any(link.is_limit for link in describe(kind).links.values())
 
 
 def may_have_steps(kind: type) -> bool:
