@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.entities.limit.actor import StepLimiter
+from tests.jobs import kinds
 from zactor import UserError
+from zactor.durability.messages import GetCopy
 from zactor.topology.costs import without_effect
 from zactor.topology.read import load
+from zactor.upgrades.stored_state import objection
 
 CODE = """\
 from zactor import Actor, Cron, Limit
@@ -55,7 +59,8 @@ RIGHT = "entities.limit, settings: {at_once: 5, rate: 10/s, each_key: {rate: 1/s
         (f"{RIGHT}, replicas: 2", "Worker", "`copies` in place of `replicas`"),
         ("hello.greeter", "Worker", "this link is a Limit"),
         (RIGHT, "Worker, settings: {schedule: {line: 0 6 30 2 *}}", r"yaml:4:.*never fires"),
-        (RIGHT, "Worker, settings: {schedule: {line: 0 6 * * *, zone: Europe/Berln}}", r"yaml:4:.*no time zone"),
+        (RIGHT, "Worker, settings: {schedule: {line: 0 6 * * *, zone: Europe/Berln}}", r"yaml:4:.*Berlin'\?\n"),
+        (RIGHT, "Worker, settings: {schedule: 0 6 * * *}", r'yaml:4:.*such as \{line: "0 6'),
     ],
 )
 def test_an_error_is_reported_at_its_line(checked, limit, worker, text):
@@ -76,3 +81,31 @@ def test_a_setting_without_effect_is_named(checked, limit, worker, text):
     assert checked(RIGHT) == []
     (line,) = checked(limit, worker)
     assert text in line
+
+
+@pytest.mark.parametrize("is_keyed", [False, True])
+def test_new_code_must_keep_the_link_or_the_node_for_which_a_step_waits(virtual, tmp_path, is_keyed):
+    virtual.add("crm", StepLimiter, rate="1/d")
+    virtual.add("worker", kinds.Workers if is_keyed else kinds.Worker, crm="crm")
+    key = "1" if is_keyed else ""
+    address = "worker:1" if is_keyed else "worker"
+    for name in ("first", "waits"):
+        virtual.ask(address, kinds.Job(name=name))
+    virtual.run(3)
+    export, _ = virtual.ask(address, GetCopy(offset=0))
+
+    def objection_to(link, node):
+        name = "Workers" if is_keyed else "Worker"
+        file = tmp_path / f"{name}_{link}_{node}.py"
+        file.write_text(
+            "from tests.jobs import kinds\nfrom zactor import Actor, Limit, on\n"
+            f"class {name}(Actor, durable=True, keyed={is_keyed}):\n"
+            f"    {link}: Limit\n    @on\n    def visited(self, message: kinds.Visited) -> None: ...\n"
+        )
+        nodes = f"  worker: {{kind: './{file.name}:{name}', links: {{{link}: {node}}}}}\n  {node}: {{kind: {RIGHT}}}\n"
+        (tmp_path / "t.yaml").write_text(f"name: t\nnodes:\n{nodes}")
+        instances = [each for process in load(tmp_path / "t.yaml").processes for each in process.instances]
+        return objection(next(each for each in instances if each.node == "worker"), {key: export})
+
+    assert objection_to("api", "crm") == objection_to("crm", "other") == ""
+    assert "keep the link crm, or another link to crm" in objection_to("api", "other")

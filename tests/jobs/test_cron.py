@@ -219,6 +219,9 @@ def test_a_clock_that_is_set_back_repeats_no_time(simulated, shape):
         ("0 6 * *", "UTC", "wrong number of fields"),
         ("0 25 * * *", "UTC", "bad hour"),
         ("0 0 * * 5#1/2", "UTC", "bad"),
+        ("*/90 * * * *", "UTC", "/90 for the minute.*timedelta"),
+        ("0 0 1,*/36 * * *", "UTC", "/36 for the hour"),
+        ("0 6 */45 * *", "UTC", "/45 for the day of the month"),
         ("0 6 30 2 *", "UTC", "never fires"),
         ("0 6 */31 2 MON#5", "UTC", "never fires"),
         ("0 6 * * *", "Berlin", "Did you mean 'Europe/Berlin'"),
@@ -229,8 +232,18 @@ def test_a_wrong_line_or_zone_is_refused_with_an_example(line, zone, text):
     with pytest.raises(ValueError, match=text) as raised:
         Cron(line, zone)
     assert 'Cron("0 6 * * *", "Europe/Berlin")' in str(raised.value)
+    assert str(raised.value).startswith("test_cron.py:")
 
 
 def test_a_due_time_of_the_user_is_not_replaced():
     with pytest.raises(ValueError, match="would replace your value"):
         check_due_field(Report(due=datetime(2027, 1, 1, tzinfo=UTC)), Cron("@daily"))
+
+
+@pytest.mark.parametrize("shape", ["plain", "durable", "entity"])
+def test_the_clock_of_a_handler_is_never_before_the_time_that_was_due(simulated, shape):
+    add(simulated, shape, Cron("* * * * * *"))
+    simulated.run(20)
+
+    assert set(gaps_s(simulated)) == {1}
+    assert min(each["late_s"] for each in simulated.logged("report")) >= 0

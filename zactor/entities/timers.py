@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedDict
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.context import NoRoom
 from zactor.durability.entries import TIMER
 from zactor.durability.timers import BY_PERMIT_NS, FULL_NS, ONCE, SKEW_NS, Timer, must_park, sort_of
@@ -25,7 +26,7 @@ from zactor.entities.queued_steps import FIRST_TIMED_ROW, ShardQueuedSteps
 from zactor.entities.store import NotCached
 from zactor.entities.timer_clock import TimerClock
 from zactor.errors import Corrupt, Failure
-from zactor.jobs.cron import LOOK_NS, corrected_ns
+from zactor.jobs.cron import LOOK_NS, STAMP_NS, corrected_ns
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import encode
@@ -179,6 +180,8 @@ class ShardTimers:
         if self._clock.has_jumped and (self._steady_left_ns(timer) or 0) > SKEW_NS:
             self._correct(entity, number, root)
             return 0
+        if timer.line and self._kernel.hlc & WALL_MASK < timer.due_ns:
+            return STAMP_NS
         mail = shard.runtime.feed(entity, entity.entries.opaque(timer.kept), root)
         return self._kernel.run_for(mail, self._handle_timer, entity, timer, number, due_ns)
 

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import difflib
 import functools
+import re
+import sys
 import typing
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.message import Message
 
 SECOND_NS = 1_000_000_000
@@ -24,6 +27,9 @@ LOOK_NS = 3_600 * SECOND_NS
 
 CORRECTION_NS = 3 * 3_600 * SECOND_NS
 """A clock that goes back further was wrong before, as in Vixie's cron. After a smaller step no time fires again."""
+
+STAMP_NS = WALL_MASK & -WALL_MASK
+"""`self.wall_ns()` is rounded down to this unit. A schedule waits for that reading, or midnight would be yesterday."""
 
 DUE = "due"
 """The field of a message that gets the time which was due."""
@@ -40,6 +46,8 @@ _NAMED_LINES = {
 }
 _ANY_READING = datetime.fromisoformat("2024-01-01")
 _HOURS = 24
+_FIELD_SIZES = {"day of the week": 7, "month": 12, "day of the month": 31, "hour": _HOURS, "minute": 60, "second": 60}
+"""The number of values of each field, from the last field to the first."""
 
 
 class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -53,6 +61,7 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     - cronsim reads the line, and names such as `@daily` work. As a setting, which `zactor check` checks, write
       `{line: "0 6 * * *", zone: Europe/Berlin}`.
+    - As in any cron, `*/45` counts anew in each hour, and so means the minutes 0 and 45. `*/90` is refused.
     - Leave `due` None: a value of your own raises ValueError. After missed times it has the last of them.
     - When summer time begins, 02:30 fires at 03:00. When it ends, the first 02:30 fires. croniter fires at both, and
       otherwise has the same times in Berlin, New York and Lord Howe. A line for all hours, such as `*/5 * * * *`, just
@@ -69,11 +78,20 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     line: str
     zone: str = "UTC"
 
+    _written_as: ClassVar[str] = 'a schedule such as {line: "0 6 * * *", zone: Europe/Berlin}'
+
     def __post_init__(self) -> None:
         if not isinstance(self.line, str) or not isinstance(self.zone, str):
             raise TypeError(f"Cron takes a line and the name of a zone as texts, {_EXAMPLE}")
-        _is_for_all_hours(self.line)
-        _zone(self.zone)
+        try:
+            _is_for_all_hours(self.line)
+            _zone(self.zone)
+        except ValueError as problem:  # `up` shows the error of an `on_start` without its traceback
+            caller = sys._getframe(1)
+            if caller.f_globals.get("__name__", "").startswith("zactor."):  # a setting, which has its own place
+                raise
+            _, _, file = caller.f_code.co_filename.rpartition("/")
+            raise ValueError(f"{file}:{caller.f_lineno}: {problem}") from None
 
     def next_after(self, moment: datetime) -> datetime:
         """Return the first time of this schedule after a moment. Raises ValueError for a moment without a zone."""
@@ -188,8 +206,19 @@ def _is_for_all_hours(line: str) -> bool:
         if "day-of-month" in cause:
             cause += ", or its months have no such day, so that it never fires"
         raise ValueError(f"the cron line {line!r:.80} has a {cause}; {fields}, {_EXAMPLE}") from None
+    _check_strides(line)
     assert isinstance(readings, CronSim)
     return len(readings.hours) == _HOURS
+
+
+def _check_strides(line: str) -> None:
+    """Refuse `*/90` for minutes: cron counts anew in each hour, so that line would fire each 60 minutes."""
+    for (name, size), field in zip(_FIELD_SIZES.items(), reversed(line.split()), strict=False):
+        for stride in re.findall(r"/([0-9]+)", field):
+            if int(stride) > size:
+                cause = f"has /{stride:.12} for the {name}, which begins again after {size}"
+                fix = f"give `every` a timedelta for such an interval, or name the times, {_EXAMPLE}"
+                raise ValueError(f"the cron line {line!r:.80} {cause}; {fix}")
 
 
 @functools.lru_cache(maxsize=1024)

@@ -36,9 +36,12 @@ class Limit(Ref[Any]):
     goes to your function. One process of a node holds at most 256 permits of a limit.
 
     A function that runs keeps its permit when its run is cancelled, erased or parked. After a cancellation or an
-    erasure, a step that waits never runs. A step that has waited for a second is queued: its owner writes one record,
-    and a short run then leaves the memory. In a restart, a step that has waited for less than a few seconds may lose
-    its place.
+    erasure, a step that waits never runs, unless the run awaits that step again. A step that has waited for a second is
+    queued: its owner writes one record, and a short run then leaves the memory. New code cannot move a queued step
+    ahead. In a restart, a step that has waited for less than a few seconds may lose its place.
+
+    To rename the node of a limit, keep the names of its links, and write no `was`. The steps that wait follow their
+    links, and the limit begins without state.
 
     A limit can be exceeded in these cases:
 

@@ -73,9 +73,13 @@ def typed(plain: Any, annotation: Any, *, is_code: bool = False) -> Any:
         mismatch = _MISMATCH.fullmatch(matched[1])
         got = matched[1][:1].lower() + matched[1][1:]
         shown = BLANK if holds_secret(annotation) else word(found)
-        raise WrongValueError(
-            path, f"{f'expected {mismatch[1]}' if mismatch else got}, found {shown}", got.replace("`", "")
-        ) from error
+        text = got
+        if mismatch:
+            forms = [] if path else [arm._written_as for arm in arms_of(annotation) if hasattr(arm, "_written_as")]
+            text = f"expected {forms[0] if forms else mismatch[1]}"
+        if not (isinstance(found, dict) and text.endswith((".", "?"))):  # else its class has said all in a sentence
+            text += f", found {shown}"
+        raise WrongValueError(path, text, got.replace("`", "")) from error
     except TypeError as error:
         for arm in arms_of(annotation) if len(arms_of(annotation)) > 1 else ():  # msgspec cannot tell them apart
             with contextlib.suppress(WrongValueError):

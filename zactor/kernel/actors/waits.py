@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import AskTimeout, DiskFailed
-from zactor.jobs.cron import LOOK_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
+from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import Message, Opaque, Ref, detached, format_id
@@ -155,7 +156,7 @@ class Waits:
 
     def _is_held(self, token: int, timer: _Timer) -> bool:
         """Return whether a timer still waits for the wall clock. A `Cron` fires here, and waits for its next time."""
-        now_ns = self._kernel.world.wall_ns()
+        now_ns = min(self._kernel.world.wall_ns(), self._kernel.hlc & WALL_MASK)  # the handler reads the latter
         if (cron := timer.cron) is not None:
             if timer.wall_ns <= now_ns:
                 _, message = self._periods[token]
@@ -163,7 +164,7 @@ class Waits:
                 timer.wall_ns = next_time_ns(cron, now_ns)
             timer.wall_ns = corrected_ns(cron, timer.wall_ns, now_ns)
         if timer.wall_ns > now_ns:
-            self.at(self._kernel.world.now_ns() + min(timer.wall_ns - now_ns, LOOK_NS), token)
+            self.at(self._kernel.world.now_ns() + min(timer.wall_ns - now_ns + STAMP_NS, LOOK_NS), token)
         return timer.wall_ns > now_ns
 
     def _repeat(self, token: int, due_ns: int) -> None:
