@@ -49,8 +49,10 @@ class Limit(Ref[Any]):
       functions may still run. The limit logs `permits_expired` or `permits_freed`.
     - A worker is busy. An attempt may begin late by a quarter of the interval (at least 20 ms). On another computer
       than the limit's, add a round trip to the limit, with the time of its disk. A later attempt gives its permit back.
+    - An `async def` reaches its `timeout_s` while it awaits `asyncio.to_thread`. That thread goes on without the
+      permit, so write such a step as a `def`.
     - The state of the limit is lost or restored. It forgets its last starts, and learns of running attempts within a
-      second.
+      second, and of steps that only wait within ten.
     - The limit goes on after a reboot or on another computer, whose clock is over 5 s ahead. The next start of each
       rate may come early.
     """
