@@ -244,6 +244,8 @@ def test_no_step_is_made_twice_and_each_amount_is_exact(copies):
                 + " ".join(f"--set {name}={value}" for name, value in settings.items())
             )
             asyncio.run(main(running, provider))
+            if len(provider.charges) > CHECKOUTS:  # the log tells a failover on a starved computer from a handover
+                print(running.zactor("logs -n checkouts"))
         finally:
             provider.shutdown()
 
