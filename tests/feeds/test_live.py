@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -201,6 +202,58 @@ def test_code_that_cannot_read_the_feed_of_a_run_is_refused_until_the_state_is_u
     zactor(place, "restart --changed")
 
     assert ' Word {"text"' in zactor(place, "workflow follow runs:1")
+
+
+ENDLESS = """
+import os
+from zactor import Attempt, Message, Workflow
+
+class Go(Message[int]):
+    pass
+
+def count(attempt: Attempt) -> int:
+    number = 0
+    while not (number and os.path.exists(f"{__file__}.enough")):
+        attempt.emit(number)
+        number += 1
+        attempt.wait(0.1)
+        attempt.check()
+    return number
+
+class Run(Workflow):
+    async def run(self, go: Go) -> int:
+        return await self.step(count)
+"""
+
+
+@pytest.mark.extra
+def test_readers_go_on_while_shards_move_to_another_process_and_back(place):
+    def up(replicas: int) -> None:
+        node = f"{{kind: './counting.py:Run', shards: 2, replicas: {replicas}}}"
+        (place.folder / "topology.yaml").write_text(f"{{name: fed, nodes: {{runs: {node}}}}}")
+        zactor(place, "up -d --timeout 120s")
+
+    (place.folder / "counting.py").write_text(ENDLESS)
+    up(1)
+    found = {f"runs:{key}": [] for key in range(6)}
+    with ThreadPoolExecutor(len(found)) as pool, Client("fed") as client:
+        for run in found:
+            zactor(place, f"workflow start {run} Go --timeout 60s")
+        readers = [pool.submit(found[run].extend, client.follow(run, timeout_s=PATIENCE_S)) for run in found]
+        eventually(lambda: all(found.values()))
+        up(2)
+        eventually(lambda: "copy_removed" in zactor(place, "logs"))
+        up(1)
+        (place.folder / "counting.py.enough").touch()
+        for reader in readers:
+            reader.result()
+
+        for run, pairs in found.items():
+            resets = [item for _, item in pairs if isinstance(item, Reset)]
+            kept = [item for offset, item in pairs if not any(reset.takes_back(offset) for reset in resets)]
+            assert kept == [*resets, *range(client.result(run))]
+            assert pairs == list(client.follow(run))
+        assert any(isinstance(item, Reset) for pairs in found.values() for _, item in pairs)
 
 
 FOR_BOTH_VERSIONS = """

@@ -117,12 +117,13 @@ def test_requests_wait_for_their_limit(talks):
     assert len(talks.requests) == 2
 
 
-def test_each_question_adds_as_much_to_the_history_as_the_first(talks):
+@pytest.mark.parametrize("count", [6, pytest.param(60, marks=pytest.mark.extra)])
+def test_each_question_adds_as_much_to_the_history_as_the_first(talks, count):
     agent = talks.agent("x" * 1000)
 
     async def converse(_workflow):
         messages = []
-        for _ in range(6):
+        for _ in range(count):
             messages = (await agent.run("Go on", message_history=messages)).all_messages()
         return len(messages)
 
@@ -130,9 +131,9 @@ def test_each_question_adds_as_much_to_the_history_as_the_first(talks):
     talks.until_answered()
     _, *sizes = map(len, talks.stored_run().history)
 
-    assert len(sizes) == 6
+    assert len(sizes) == count
     assert max(sizes) < 1.1 * sizes[0] < 2500
-    assert talks.replayed_result() == 12
+    assert talks.replayed_result() == 2 * count
 
 
 # --- signals

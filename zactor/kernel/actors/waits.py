@@ -243,11 +243,10 @@ class Waits:
         if now_ns < self.first_deadline_ns:
             return
         self.first_deadline_ns = 0
-        earliest = 0
-        for wait in [wait for wait in self._kernel.pending.values() if wait.deadline_ns]:
-            if wait.deadline_ns > now_ns:
-                earliest = min(earliest or wait.deadline_ns, wait.deadline_ns)
-            elif wait.target is None:  # a `send`
+        pending = self._kernel.pending.values()
+        earliest = min([wait.deadline_ns for wait in pending if wait.deadline_ns > now_ns], default=0)
+        for wait in [wait for wait in pending if 0 < wait.deadline_ns <= now_ns]:
+            if wait.target is None:  # a `send`
                 self._kernel.mailroom.give_up(wait)
             elif wait.target.cell is self._kernel.routing.cell:  # an ask for an entity: the router picks the error
                 self._kernel.routing.expire(wait)

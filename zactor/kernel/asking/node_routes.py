@@ -51,6 +51,13 @@ LOOK_NS_MAX = 250_000_000
 WHO_NS = 1_000_000_000
 """The time for an answer to `WhoLeads`."""
 
+SWEEP_COUNT = 64
+SWEEP_NS = 600_000_000_000
+"""While so many messages wait and no leader is missing, the time between two searches for expired messages.
+
+Thousands of asks may wait for feeds or results. A search at each look would cost CPU while nothing happens.
+"""
+
 
 class NodeRoutes:
     """The messages for one node, and what is known of its leaders."""
@@ -68,6 +75,7 @@ class NodeRoutes:
         self._stopped: set[str] = set()  # those whose process has answered that their node does not run
         self._look_ns = 0  # the time of the next look
         self._lost_ns = 0  # since when a leader is missing
+        self._sweep_ns = 0
 
     def objection(self, place: str) -> str | None:
         """Return why no further message for an address may wait, or None."""
@@ -204,14 +212,22 @@ class NodeRoutes:
             for routed in self.messages():
                 self.fail(routed, ActorStopped(f"there is no node {self.name}"))
         elif self._lost_ns + SOON_NS < kernel.now_ns:
-            for routed in self.messages():
-                if routed.wait is not None and routed.wait.deadline_ns <= kernel.now_ns:
-                    self.expire(routed)  # its asker has gone, so the kernel does not
+            self._sweep()
         for name in instances:
             if name not in self._asked:
                 self._asked.add(name)
                 asked = kernel.run_for(NOTHING, kernel.ask, kernel.routing.cell, Ref(name), WhoLeads(), WHO_NS)
                 asked.notify = partial(self._heard, name)
+
+    def _sweep(self) -> None:
+        """End the expired messages whose askers have gone. The kernel ends all other expired messages."""
+        now_ns = self.kernel.now_ns
+        if self.count >= SWEEP_COUNT and not self._lost_ns and now_ns < self._sweep_ns:
+            return
+        self._sweep_ns = now_ns + SWEEP_NS
+        for routed in self.messages():
+            if routed.wait is not None and routed.wait.deadline_ns <= now_ns:
+                self.expire(routed)
 
     def _heard(self, name: str, asked: Wait) -> None:
         self._asked.discard(name)
