@@ -62,7 +62,7 @@ class OpenAttempt(msgspec.Struct, array_like=True):
     is_complete: bool = True
 
     def note_dropped(self, offset: int) -> None:
-        """Remember a dropped item. Without room the oldest two ranges become one, with all that lies between."""
+        """Remember a dropped item. Past the limit, the oldest two ranges become one, with all that lies between."""
         _add_offset(self.dropped, offset)
         if len(self.dropped) > DROPPED_RANGES_MAX:
             (first, _), (_, last) = self.dropped[:2]
