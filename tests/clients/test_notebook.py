@@ -14,6 +14,7 @@ from jupyter_client.manager import start_new_kernel
 
 from tests.launchers.end_to_end.test_launched import GREETER
 from tests.live.running import PATIENCE_S, alive, eventually
+from tests.support.groups import installed_group
 
 pytestmark = pytest.mark.live
 
@@ -102,13 +103,13 @@ def test_cells_read_and_write_files_by_their_urls(files_cell: Cell) -> None:
 
 @pytest.mark.extra
 def test_cells_run_the_lines_for_pandas_that_the_readme_has(files_cell: Cell) -> None:
-    pytest.importorskip("pandas", reason="pandas is not installed: pip install pandas")
+    assert files_cell(f"import sys; sys.path.append({str(installed_group('dataframes'))!r})") == ""
     lines = re.findall(r"```python\n(import pandas\n.*?)```", README.read_text(), re.DOTALL)
     assert (
         files_cell("import fsspec\nfs = fsspec.filesystem('zactor')\nfs.pipe('/docs/table.csv', b'a,b\\n1,2\\n')") == ""
     )
 
-    assert [files_cell(code) for code in lines] == [""]
+    assert [files_cell(code.replace("zactor://disk/", "zactor://files/")) for code in lines] == [""]
 
     assert files_cell("pandas.read_csv('zactor://files/docs/copy.csv')['b'].tolist()") == "[2]"
 

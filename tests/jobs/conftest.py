@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import importlib.util
-import subprocess
-import sys
-import tomllib
-from pathlib import Path
 
 import pytest
 
 from tests.live.conftest import runtime
+from tests.support.groups import installed_group
 
 __all__ = ["runtime"]
-
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -22,9 +17,4 @@ def web_packages(monkeypatch):
     """Install the group `jobs` beside the environment, where it moves none of the pinned versions."""
     if all(map(importlib.util.find_spec, ("django", "gevent", "gunicorn", "psycopg"))):
         return
-    folder = Path(sys.prefix, "jobs")
-    if not (folder / "gunicorn").exists():
-        wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]["jobs"]
-        words = ["install", "--quiet", "--target", folder, "--constraint", ROOT / "bin" / "constraints.txt", *wanted]
-        subprocess.run([sys.executable, "-m", "pip", *words], check=True)
-    monkeypatch.setenv("PYTHONPATH", str(folder), prepend=":")
+    monkeypatch.setenv("PYTHONPATH", str(installed_group("jobs")), prepend=":")

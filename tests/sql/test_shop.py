@@ -18,6 +18,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.nodes.gateway.serving import served
+from tests.support.groups import imported_from
 from tests.support.older import RELEASES, ROOT
 from tests.support.ports import free_port
 from zactor import AsyncClient
@@ -118,7 +119,7 @@ def test_three_questions_are_three_statements(exports):
 
 
 def test_pandas_opens_the_exports(exports):
-    pandas = pytest.importorskip("pandas", reason="pandas is not installed: pip install pandas")
+    pandas = imported_from("dataframes", "pandas")
     with contextlib.closing(sqlite3.connect(exports / "orders.sqlite")) as export:
         from_sqlite = pandas.read_sql("select * from result", export, parse_dates=["placed"])
     for frame in (from_sqlite, pandas.read_csv(exports / "orders.csv", parse_dates=["placed"])):
@@ -128,7 +129,7 @@ def test_pandas_opens_the_exports(exports):
 
 @pytest.mark.parametrize("source", ["read_csv('{}/orders.csv')", "sqlite_scan('{}/orders.sqlite', 'result')"])
 def test_duckdb_opens_the_exports(exports, source):
-    duckdb = pytest.importorskip("duckdb", reason="DuckDB is not installed: pip install duckdb")
+    duckdb = imported_from("dataframes", "duckdb")
     with duckdb.connect(config={"autoinstall_known_extensions": False}) as database:
         if source.startswith("sqlite"):
             extension = os.environ.get("ZACTOR_TEST_DUCKDB_SQLITE") or pytest.skip(

@@ -29,6 +29,7 @@ from nodes.files.clients.fsspec_fs import ZactorFileSystem
 from nodes.files.clients.localfiles import PIECE_SIZE
 from tests.live.running import eventually
 from tests.nodes.files.conftest import FSSPEC
+from tests.support.groups import imported_from
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("running")]
 
@@ -458,7 +459,7 @@ def test_files_are_put_and_got_with_their_progress(fs: ZactorFileSystem, tmp_pat
 
 @pytest.mark.extra
 def test_pandas_writes_and_reads_by_url(fs: ZactorFileSystem) -> None:
-    pandas = pytest.importorskip("pandas", reason="pandas is not installed: pip install pandas")
+    pandas = imported_from("dataframes", "pandas")
     frame = pandas.DataFrame({"name": ["a", "b"], "count": [1, 2]})
 
     frame.to_csv("zactor://fsspec/frames/a.csv", index=False)

@@ -10,19 +10,17 @@ import json
 import signal
 import subprocess
 import sys
-import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import httpx
 import pytest
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
-from tests.docs.pages import ROOT
 from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import HERE, raw, served
+from tests.support.groups import installed_group
 from zactor.live.listeners import listen
 
 pytestmark = pytest.mark.live
@@ -148,13 +146,7 @@ def both(shared):
 
 @pytest.fixture(scope="module")
 def packages():
-    """Install the group `apps` beside the environment, where it moves none of the pinned versions."""
-    folder = Path(sys.prefix, "apps")
-    if not (folder / "django").exists():
-        wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]["apps"]
-        words = ["install", "--quiet", "--target", folder, "--constraint", ROOT / "bin" / "constraints.txt", *wanted]
-        subprocess.run([sys.executable, "-m", "pip", *words], check=True)
-    return folder
+    return installed_group("apps")
 
 
 # --- requests

@@ -5,13 +5,12 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import ROOT
 from tests.nodes.gateway.serving import gateway, served
+from tests.support.groups import requirements_of
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
@@ -52,7 +51,7 @@ def installed(tool: str) -> Path:
     """Return a program of the group `openapi`. It has a venv of its own, so it moves none of the pinned versions."""
     venv = Path(sys.prefix, "openapi")
     if not (venv / "bin" / tool).exists():
-        wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]["openapi"]
+        wanted = requirements_of("openapi")
         subprocess.run([sys.executable, "-m", "venv", venv], check=True)
         subprocess.run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", *wanted], check=True)
     return venv / "bin" / tool
