@@ -4,8 +4,6 @@ import asyncio
 
 from zactor import Actor, Attempt, Keyed, Message, Refused, Secret, Workflow, on
 
-__wire__ = "parcels"
-
 
 class Ship(Message[str]):
     way: str = "wait"

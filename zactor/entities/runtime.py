@@ -52,6 +52,7 @@ from zactor.kernel.addresses import (
 from zactor.kernel.asking.numbered import routed_numbering
 from zactor.kernel.cell import Cell, Mail, Published, Wait, sender_name
 from zactor.kernel.delivery.bundles import AnswerBundles
+from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
@@ -94,7 +95,10 @@ def prepare(cell: Cell) -> None:
     cell.handlers = cell.handlers | {
         kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in own.items()
     }
-    cell.wires = {handler.message.wire: handler for handler in cell.handlers.values()}
+    # A class in a file has a second name for each message. Versions of a message, with a mark, are found again.
+    names = {wire: handler.message for wire, handler in cell.wires.items() if MARK not in wire}
+    names |= {handler.message.wire: handler.message for handler in cell.handlers.values()}
+    cell.wires = {wire: cell.handlers[message] for wire, message in names.items()}
     cell.turn_ns = TURN_NS
     if cell.turn_messages == Actor.turn_messages:
         cell.turn_messages = TURN_MESSAGES
