@@ -77,7 +77,6 @@ def test_a_disk_that_stays_nearly_full_is_shown_until_it_has_room(
     disk = SimpleNamespace(f_frsize=1 << 20, f_blocks=1000, f_bavail=99)
     monkeypatch.setattr(os, "statvfs", lambda _path: disk)
     lookout = Lookout(virtual.kernel("meter"), Path())
-    virtual.kernel("meter").hooks.warnings_of = lookout.warnings_of
 
     for count in range(1, 2 * LOOKS_MIN):
         lookout.look(["meter"], ["meter"])

@@ -46,7 +46,9 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
     reloaded = {  # only a new process has new code
         process.name: [f"its process loads the new code of {name}"]
         for name, (process, instance) in after.items()
-        if name in before and _code(before[name][1]) != _code(instance) and before[name][1].kind == instance.kind
+        if name in before
+        and _code(running, before[name][1]) != _code(wanted, instance)
+        and before[name][1].kind == instance.kind
     }
     pairs = {(before[name][0].name, process.name): name for name, (process, _) in after.items() if name in before}
     of_processes = {
@@ -149,9 +151,10 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
     return msgspec.structs.replace(topology, processes=tuple(processes))
 
 
-def _code(instance: Instance) -> tuple[object, ...]:
+def _code(topology: Topology, instance: Instance) -> tuple[object, ...]:
     """Return the facts of an instance that come from its class, and that the launcher relies on."""
-    return instance.durable or instance.version, instance.follows, bool(instance.keyed)
+    is_workflow = instance.node in topology.nodes and topology.nodes[instance.node].is_workflow
+    return instance.durable or instance.version, instance.follows, bool(instance.keyed), is_workflow
 
 
 def _of_processes(before: Process, after: Process, running: Topology, wanted: Topology) -> tuple[list[str], list[str]]:

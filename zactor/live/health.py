@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any, cast
 
 from zactor.kernel.interface import OwnedKernel
-from zactor.kernel.queries.inspection import all_warnings, degrading_warnings
+from zactor.kernel.queries.inspection import all_warnings, degrading_warnings, report_warnings_by
 from zactor.live.diskwarnings import DiskWarnings
 
 LOOK_S = 1.0
@@ -72,6 +72,7 @@ class HealthCheck:
                 kernel.world.log("warning", node, "warning_begun", {"warning": name, "because": found[node, name]})
             if looks >= LOOKS_MIN:
                 self._lasting.setdefault(node, {})[name] = found[node, name]
+                report_warnings_by(kernel.cells[node], self.warnings_of)
 
     def warnings_of(self, node: str) -> dict[str, str]:
         """Return the warnings of a node that the last checks have all found."""

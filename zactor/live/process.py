@@ -204,7 +204,6 @@ class NodeProcess:
         self._health = HealthCheck(self.world.kernel, state, self.world.disk.warnings)
         self._watchdog = LoopWatchdog(self.world, assignment.curve)
         self.world.hooks.on_state = self._observe
-        self.world.hooks.warnings_of = self._health.warnings_of
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
@@ -246,7 +245,7 @@ class NodeProcess:
     def _add(self, instance: Instance) -> None:
         if instance.sharding:
             self._watchdog.start()
-        add_instance(self.world.kernel.life, instance, self._kind_of(instance))
+        add_instance(self.world.kernel.life, instance, self._kind_of(instance), is_launched=True)
         self._instances[instance.name] = instance
         self._running.add(instance.name)
         self._all_stopped.clear()

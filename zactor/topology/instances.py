@@ -13,6 +13,8 @@ from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process
 from zactor.topology.settings import typed_settings
 
+DURABLE_NOW = "durable now"
+
 
 def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None) -> dict[str, type[Actor]]:
     """Return the classes of these instances, or of all. Each is imported with the environment of its process.
@@ -29,10 +31,16 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     return found
 
 
-def add_instance(life: Lifecycle, instance: Instance, kind: type[Actor] | None = None) -> None:
-    """Create an actor of a topology in a kernel; `kind` is its class, if that is known. Raises `UserError`."""
+def add_instance(
+    life: Lifecycle, instance: Instance, kind: type[Actor] | None = None, *, is_launched: bool = False
+) -> None:
+    """Create an actor of a topology in a kernel; `kind` is its class, if that is known. Raises `UserError`.
+
+    `is_launched` says that a launcher keeps track of the actor's state, and so must know that the class is durable.
+    """
     kind = kind or registry.find(instance.kind, Path(instance.folder))
-    if change := change_of(kind, instance):  # clients would repeat their asks to it, or address it wrongly
+    change = change_of(kind, instance)
+    if change and (is_launched or change != DURABLE_NOW):  # clients would repeat asks, or address it wrongly
         raise UserError(f"{kind.__name__} is {change}; if that is meant, call `zactor up` with the file")
     roles = describe(kind).links
     life.add(
@@ -54,5 +62,5 @@ def change_of(kind: type[Actor], instance: Instance) -> str:
     if kind._durability is None:
         return "no longer durable" if instance.durable or instance.sharding else ""
     if kind._durability.is_keyed == bool(instance.keyed):
-        return ""
+        return "" if instance.durable or instance.sharding else DURABLE_NOW
     return "no longer keyed" if instance.keyed else "keyed now"

@@ -17,6 +17,9 @@ from zactor.supervision import SECOND_NS, Supervision
 from zactor.topics import Interests, Keep
 from zactor.topology.trials import Fault, Trial
 
+GET_RESULT = "zactor.GetResult"
+"""The wire name of a message that each workflow handles."""
+
 PROCESS_COUNT_MAX = 1_000
 """Most processes of a topology. Their numbers have ten bits of each message's id, and clients have the last number."""
 
@@ -157,6 +160,11 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """The methods of a keyed class that zactor calls only for an actor without keys."""
     idle_settings: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """A sentence for each setting, link or hook for steps that has no effect."""
+
+    @property
+    def is_workflow(self) -> bool:
+        """Whether its class is a workflow."""
+        return bool(self.keyed) and GET_RESULT in self.handles
 
     def addresses(self) -> list[str]:
         """Return the names to which a link to this node leads: its instances, or its own name if it is sharded."""

@@ -9,7 +9,7 @@ from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.plugins.apart import within
 from zactor.topology.instances import change_of, kinds_in
-from zactor.topology.model import Instance, Topology
+from zactor.topology.model import GET_RESULT, Instance, Topology
 from zactor.topology.settings import convert_settings
 
 
@@ -33,15 +33,18 @@ def check_fit(topology: Topology, kinds: dict[str, type[Actor]]) -> None:
     for process in topology.processes:
         for instance in {each.node: each for each in process.instances if each.name in kinds}.values():
             with within(process.environment):
-                problem = next(_misfits(instance, kinds[instance.name]), "")
+                problem = next(_misfits(topology, instance, kinds[instance.name]), "")
             if problem:
                 hint = f"if that is meant, call `{command_name()} up` with the file"
                 raise UserError(f"{instance.node}: {problem}; {hint}")
 
 
-def _misfits(instance: Instance, kind: type[Actor]) -> Iterator[str]:
+def _misfits(topology: Topology, instance: Instance, kind: type[Actor]) -> Iterator[str]:
     if change := change_of(kind, instance):
         yield f"{kind.__name__} is {change}"
+    is_workflow = GET_RESULT in kind._wires
+    if instance.keyed and is_workflow != topology.nodes[instance.node].is_workflow:
+        yield f"{kind.__name__} is {'a workflow now' if is_workflow else 'no longer a workflow'}"
     for problem in convert_settings(kind, instance.settings)[1]:
         yield f"settings.{'.'.join(map(str, problem.path))}: {problem.message.rstrip('.')}"
     links = describe(kind).links

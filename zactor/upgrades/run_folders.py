@@ -21,12 +21,11 @@ from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
 from zactor.topology.statekinds import state_kind
 from zactor.upgrades.runs_verdict import RunsVerdict
-from zactor.workflows.messages import GetResult
 
 
 def workflows_in(topology: Topology) -> dict[str, Instance]:
     """Return the first instance of each workflow, by the name of its node."""
-    nodes = {name for name, node in topology.nodes.items() if node.keyed and GetResult.wire in node.handles}
+    nodes = {name for name, node in topology.nodes.items() if node.is_workflow}
     instances = [each for process in topology.processes for each in process.instances if each.node in nodes]
     return {each.node: each for each in reversed(instances)}
 

@@ -23,7 +23,6 @@ from zactor.topology.model import Instance
 from zactor.upgrades.runs_verdict import RunsVerdict
 from zactor.values.codec import decode_any
 from zactor.workflows.checking import RunCheck
-from zactor.workflows.messages import GetResult
 from zactor.workflows.stored_runs import StoredRun, run_of, runs_in
 from zactor.workflows.workflow import Workflow
 
@@ -33,7 +32,7 @@ _SHARED_ROWS = OWN + SHARED.encode()
 def is_workflow(client: TopologyClient, node: str) -> bool:
     """Return whether a node of the running topology is a workflow."""
     nodes = client.topology.nodes
-    return node in nodes and node in client.book.sharded and GetResult.wire in nodes[node].handles
+    return node in nodes and node in client.book.sharded and nodes[node].is_workflow
 
 
 async def stored_runs(

@@ -7,6 +7,7 @@ so the actor's context is shut meanwhile: looking must not change the actor's be
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor
@@ -188,6 +189,11 @@ def early_warnings(cell: Cell) -> dict[str, str]:
     finally:
         actor._cell = cell
     return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
+
+
+def report_warnings_by(cell: Cell, warnings_of: Callable[[str], Mapping[str, str]]) -> None:
+    """Let the reports of a cell's process take the lasting warnings of each node from this function."""
+    cell.kernel.hooks.warnings_of = warnings_of
 
 
 def all_warnings(cell: Cell) -> dict[str, str]:
