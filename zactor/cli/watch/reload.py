@@ -121,6 +121,9 @@ class _Reload:
 
     def _has_other_instances(self, wanted: Topology) -> bool:
         """Return whether new code has changed what the topology knows of a class, such as that it is durable."""
+        nodes = self._running.nodes
+        if any(name in nodes and nodes[name].is_workflow != node.is_workflow for name, node in wanted.nodes.items()):
+            return True
         running = {each.name: each for process in self._running.processes for each in process.instances}
         return any(running.get(each.name) != each for process in wanted.processes for each in process.instances)
 
