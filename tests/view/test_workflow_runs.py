@@ -32,7 +32,7 @@ ORDERS = {f"p{number}": Ship(way="wait" if number % 4 else "done") for number in
     "p613": Ship(way="hang"),
     "jammed": Ship(way="retry", note="<b>tray</b> 2", password=Secret(PASSWORD), weight=2**63 - 1),
     "p614": Ship(way="pass on"),
-    "heavy": Ship(way="refuse"),
+    "heavy": Ship(way="refuse", note="lead " * 200 + "and gold"),
     "long": Ship(way="long"),
     "signed": Ship(),
     ODD_KEY: Ship(way="park", note=NASTY),
@@ -157,6 +157,22 @@ def test_attempts_feed_search_and_a_run_that_goes_on(
         assert place.shell(page.get_by_role("group", name="Cancel").locator("pre").inner_text()).code == 0
         expect(page.locator("#summary .chip")).to_have_text("cancelled")
     assert "cancelled" in place.shell("zactor workflow result parcels:p614").err
+
+
+@pytest.mark.extra
+def test_an_old_list_is_read_again_and_a_long_value_is_folded(browser: Browser, address: str, tmp_path: Path) -> None:
+    with opened(browser, f"{address}runs", timezone_id="Asia/Tokyo") as page:
+        expect(page.locator("#zone")).to_have_text("times in Asia/Tokyo")
+        page.evaluate("() => { const now = Date.now; Date.now = () => now() + 86_400_000; }")
+        with page.expect_request(lambda request: "fresh=1" in request.url):
+            page.get_by_role("searchbox").fill("heavy")
+        page.get_by_role("link", name="heavy").click()
+        summary = page.locator("#summary")
+        expect(summary).to_contain_text("lead")
+        expect(summary).not_to_contain_text("and gold")
+        picture(page, tmp_path, "folded-value")
+        summary.get_by_role("button", name="Unfold").click()
+        expect(summary).to_contain_text("and gold")
 
 
 def get(address: str, question: str, **given: object) -> httpx.Response:

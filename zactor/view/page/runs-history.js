@@ -6,6 +6,7 @@ import { $, clamp, copyButton, counted, fill, h, number, own } from "./text.js";
 const FIRST_SHOWN = 10;
 const LAST_SHOWN = 40;
 const ATTEMPTS_SHOWN = 20;
+const LETTERS_SHOWN = 300;
 const TONES = { done: "good", failed: "error", waiting: "busy", open: "" };
 
 // What the user has unfolded stays so while the page follows the run.
@@ -40,7 +41,16 @@ function facts(values) {
   return h("dl", {}, given.map(([name, value]) => [h("dt", {}, name), h("dd", {}, own(value))]));
 }
 
-const value = text => text && h("code", {}, text);
+/** Returns a value. A long one is folded, so that it does not push the history off the screen. */
+function value(text) {
+  if (!text || text.length <= LETTERS_SHOWN || kept.unfolded.has(text)) return text && h("code", {}, text);
+  const onclick = () => {
+    kept.unfolded.set(text, true);
+    folded.replaceWith(value(text));
+  };
+  const folded = h("code", {}, `${text.slice(0, LETTERS_SHOWN)}…`, h("button", { onclick }, "Unfold"));
+  return folded;
+}
 
 /** Returns the target of a command, as a link if it is another run: a run may hang because its child does. */
 function target(address) {
@@ -82,8 +92,8 @@ function summary({ row, history, result, read_ns }, node) {
 
 function timeline({ row, history, read_ns }, showWhole) {
   const first = history[0].at_ns;
-  const last = Math.max(isOpen(row) ? read_ns : row.since_ns, first + 1e3);
-  const share = at => clamp((100 * (at - first)) / (last - first), 0, 100);
+  const last = Math.max(isOpen(row) ? read_ns : row.since_ns, first);
+  const share = at => clamp((100 * (at - first)) / (last - first || 1), 0, 100);
   const unusual = history.filter(entry => entry.state !== "done" || entry.attempts.length).slice(0, LAST_SHOWN);
   const shown = new Set([...history.slice(0, FIRST_SHOWN), ...unusual, ...history.slice(-LAST_SHOWN)]);
   const rows = [];

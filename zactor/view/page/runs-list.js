@@ -57,7 +57,7 @@ function showLines(list, chosen) {
 
 function cellsOf(row, node, now) {
   return [
-    link({ node, key: row.key }, false, own(row.key)),
+    link({ node, key: row.key }, false, h("span", { title: row.key }, own(row.key))),
     [chip(row.status), row.attempts && h("span.chip.error", {}, counted(row.attempts, "failed attempt"))],
     own(row.place),
     own(row.waits_for),

@@ -7,11 +7,11 @@ import { addressOf, choices, lasting } from "./runs-parts.js";
 import { $, fill, own, safe } from "./text.js";
 
 const LOOK_MS = 2000;
-const SHARE = 1 / 15; // of the time, at most, goes into following one run
+const SHARE = 1 / 15; // of the time, at most, goes into reading again
 const TYPING_MS = 150;
 const dark = matchMedia("(prefers-color-scheme: dark)");
 
-const scanned = new Set(); // the workflows that were read for this page
+const scanned = new Map(); // by workflow: the time from which a click or a search reads its runs again
 let newest = null; // the request whose answer is to be shown
 let read = null; // when the data on the page was read, and when it is due again
 let isHeld = false;
@@ -31,9 +31,11 @@ async function show() {
     if (!workflows.length) throw new Error(`${name} has no workflow.`);
     const node = chosen.node ?? workflows[0];
     fill($("name"), own(name));
-    const fresh = chosen.key || scanned.has(node) ? {} : { fresh: 1 };
-    if (fresh.fresh) scanned.add(node);
-    const answer = await get(chosen.key ? "run" : "list", { ...chosen, node, ...fresh });
+    const fresh = chosen.key || began < scanned.get(node) ? {} : { fresh: 1 };
+    if (fresh.fresh) scanned.set(node, Infinity);
+    const answer = await get(chosen.key ? "run" : "list", { ...chosen, node, ...fresh }).finally(() => {
+      if (fresh.fresh) scanned.set(node, began + LOOK_MS + (Date.now() - began) / SHARE);
+    });
     if (request !== newest) return;
     document.title = safe(`${chosen.key ? answer.row.key : node} · ${name} · zactor`);
     $("to-runs").href = addressOf({ key: "" });
@@ -69,6 +71,8 @@ function look() {
   const isInUse = isHeld || !getSelection().isCollapsed || document.body.ariaBusy === "true";
   if (read && Date.now() > read.due && !document.hidden && !isInUse) show();
 }
+
+fill($("zone"), `times in ${Intl.DateTimeFormat().resolvedOptions().timeZone}`);
 
 let typing = 0;
 $("q").oninput = () => {
