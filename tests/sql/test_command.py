@@ -149,7 +149,8 @@ def test_a_command_that_is_ended_leaves_no_file(running, tmp_path, number, code)
         def modes():
             with contextlib.suppress(FileNotFoundError):
                 handles = Path(f"/proc/{command.pid}/fd").iterdir()
-                return [each.stat().st_mode & 0o777 for each in handles if each.readlink().parent == tmp_path]
+                files = {each.readlink(): each.stat().st_mode & 0o777 for each in handles}
+                return [mode for path, mode in files.items() if path.parent == tmp_path]
 
         try:
             eventually(lambda: modes() == [0o600] * 2)  # the export, and the rows that SQLite sorts
@@ -157,10 +158,10 @@ def test_a_command_that_is_ended_leaves_no_file(running, tmp_path, number, code)
             assert command.wait(PATIENCE_S) == code
         finally:
             command.kill()
+    os.close(terminal)  # so that the read cannot wait
     assert b" of 2\x1b[K" in os.read(screen, 1000)
     assert list(tmp_path.iterdir()) == []
     os.close(screen)
-    os.close(terminal)
 
 
 @pytest.mark.extra
