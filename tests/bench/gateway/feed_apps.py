@@ -1,9 +1,9 @@
-"""The workflow and the entity of the group `feed`. The peer is `tests/bench/peers/feed_app.py`."""
+"""The workflow of the group `feed`. The peer is `tests/bench/peers/feed_app.py`."""
 
 import asyncio
 import time
 
-from zactor import Actor, Attempt, Message, Workflow, on
+from zactor import Attempt, Message, Workflow
 
 
 class Generate(Message[None]):
@@ -33,17 +33,3 @@ class Chat(Workflow):
     async def run(self, _: Open) -> None:
         order = await self.receive(Generate)
         await self.step(generate, order)
-
-
-class Add(Message[int]):
-    pass
-
-
-class Counter(Actor, durable=True, keyed=True):
-    def on_start(self) -> None:
-        self.total = 0
-
-    @on
-    def add(self, _: Add) -> int:
-        self.total += 1
-        return self.total

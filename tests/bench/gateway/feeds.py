@@ -20,6 +20,7 @@ from functools import partial
 from nodes.gateway.actor import Endpoint
 from nodes.gateway.http.server import COMMENT_S
 from tests.bench import costs
+from tests.bench.entities import actors
 from tests.bench.entities.rows import PATIENCE_S, Running
 from tests.bench.gateway import feed_apps
 from tests.bench.gateway.increments import has_fastapi_with
@@ -35,7 +36,7 @@ CONNECTING_MAX = 200
 
 NODES = f"""\
   chats: {{kind: '{feed_apps.__file__}:Chat'}}
-  counters: {{kind: '{feed_apps.__file__}:Counter'}}
+  counters: {{kind: '{actors.__file__}:Counter'}}
   api:
     kind: gateway.http
     links: {{nodes: [chats, counters]}}
@@ -176,7 +177,7 @@ async def rows(stack: AsyncExitStack, size: int) -> list[Row]:
         spans_ns = []
         for _ in range(300):
             began_ns = time.perf_counter_ns()
-            await running.client.ask("counters:called", feed_apps.Add(), PATIENCE_S)
+            await running.client.ask("counters:called", actors.Add(), PATIENCE_S)
             spans_ns.append(time.perf_counter_ns() - began_ns)
         return median_us(spans_ns)
 
