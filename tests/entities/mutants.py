@@ -55,7 +55,7 @@ MUTANTS = (
         "        self.core.leadership.on_persisted = lambda: self.core.commit(self.core.durable_index)\n",
         1,
     ),
-    Mutant("a read needs no barrier", SHARD, "self.store.confirm(partial(self._done, turn))", "self._done(turn)", 30),
+    Mutant("a read needs no barrier", SHARD, "self.store.confirm(partial(self._done, turn))", "self._done(turn)", 27),
     _before(
         "a shard outlives the term of a copy that has lost its majority",
         COPY,
@@ -134,7 +134,7 @@ MUTANTS = (
         "pause_ns = self._handle(shard.entity(key),",
         "is_forgotten = key not in shard.runtime.active and 5e8 < self._now_ns - due_ns < 5e9\n"
         "            pause_ns = not is_forgotten and self._handle(shard.entity(key),",
-        4,
+        1,
     ),
     _after(
         "the first merge after a start loses the deletions",
@@ -156,7 +156,7 @@ MUTANTS = (
         "                del table.end_merge\n"
         "                table.replace(file, blocks)\n"
         "            self.table.end_merge = end_merge\n",
-        3,
+        2,
     ),
     # --- steps
     _before(
@@ -178,7 +178,7 @@ MUTANTS = (
         "            from zactor.durability.step_runner import StepEnded, stored_value\n"
         "            ended = StepEnded(step=name, key=step.key, attempt=1, body=stored_value(old.value, name))\n"
         "            return context.effect(context.post, ended)\n",
-        1,
+        3,
     ),
     # --- moves
     _after(
