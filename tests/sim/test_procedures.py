@@ -25,6 +25,8 @@ nemesis:
   - {at: 1s, do: restore, node: kv}
   - {at: 1s, do: lose_host, node: kv}
   - {at: 1s, do: split, node: kv}
+  - {at: 1s, do: cut_journal, node: kv}
+  - {at: 1s, do: flip_copies, node: kv}
 """
 
 ALL = [pytest.param(name, mutant, id=f"{name}: {mutant.name}") for name in MUTANTS for mutant in MUTANTS[name]]
