@@ -55,6 +55,16 @@ CHANGES = {  # the edits, an expression, and its value before and after the upgr
         None,
         200,
     ),
+    **{
+        way: ([HELPER, (VERSION[0], VERSION[1].format(body))], "euros", None, 200)
+        for way, body in {
+            "a helper method": "self.fix()\n    fix = convert",
+            "a property": "self.unit = 1\n    unit = property(None, convert)",
+            "a comprehension": "[convert(self) for _ in 'x']",
+            "another name for self": "me = self; convert(me)",
+            "its locals": "convert(locals()['self'])",
+        }.items()
+    },
     "other row keys": ([(VERSION[0], VERSION[1].format("self.rows[2] = self.rows.pop(1)"))], "row_key", None, 2),
     "a change in place": ([(VERSION[0], VERSION[1].format("self.line.qty += 1"))], "line ->> 'qty'", None, 6),
     "a renamed field": ([("qty: int", "n: int = field(was='qty')")], "line ->> 'n' + value ->> 'n'", 11, 11),
@@ -81,7 +91,7 @@ def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, cha
         stage.ask("t:a", Put(values={}))
         with warnings.catch_warnings(action="ignore", category=QueryWarning):
             rows = stage.query(sql)
-        name = None if "upgrade" in code else "box"
+        name = None if "convert" in code else "box"  # other code than `upgrade` may change anything
         assert rows == [(after, "box"), (before, name), (before, name)]
         assert rows.warnings == ([OUTDATED] if before is None else [])
 

@@ -31,7 +31,7 @@ class _Plan(NamedTuple):
     values: StoredValues
     cells: list[tuple[int, SqlColumn]]  # the place in a row, and the column, of each sent value
     blank_row: list[SqlValue]
-    is_unknown: bool  # an `upgrade` is due, which may change each value
+    unknown: set[str]  # the attributes that a due `upgrade` may change
     is_outdated: bool
 
 
@@ -155,25 +155,29 @@ class LoadedTable:
         self._database.execute(f"alter table {self._loaded} add column c{len(self.columns)}")
         self.columns[attribute] = SqlColumn()
 
+    def _read_attributes(self) -> set[str]:
+        return {self.request.table} if self.request.table else set(self.columns)
+
     def _missing_in(self, form: EntityForm) -> set[str]:
         """Return the attributes that the query reads, and that the entities of a form have never stored."""
-        read = {self.request.table} if self.request.table else set(self.columns)
-        return read.difference(form.columns, form.tables, form.deleted)
+        return self._read_attributes().difference(form.columns, form.tables, form.deleted)
 
     def _plan(self, form: EntityForm, outline: ClassOutline) -> _Plan:
         values = StoredValues(form, self._unknown_fields)
         missing = self._missing_in(form)
         needs_upgrade = outline.has_upgrade and form.version < outline.version
         is_outdated = needs_upgrade or not missing.isdisjoint(outline.started)
-        is_unknown = needs_upgrade and not outline.is_of_save
+        unknown: set[str] = set()
+        if needs_upgrade and not outline.is_of_save:
+            unknown = self._read_attributes().difference(outline.kept_by_upgrade)
         blank_row: list[SqlValue] = [None] * (1 + len(self.columns))
-        if self.request.table or is_unknown:
-            return _Plan(form, values, [], blank_row, is_unknown, is_outdated)
+        if self.request.table:
+            return _Plan(form, values, [], blank_row, unknown, is_outdated)
         places = {name: place for place, name in enumerate(self.columns, 1)}
-        for name in missing.intersection(outline.unchanged):
+        for name in missing.intersection(outline.unchanged) - unknown:
             blank_row[places[name]] = self.columns[name].cell(values.read(decode_any(outline.unchanged[name])))
         cells = [(places[name], self.columns[name]) for name in form.sent]
-        return _Plan(form, values, cells, blank_row, is_unknown, is_outdated)
+        return _Plan(form, values, cells, blank_row, unknown, is_outdated)
 
     def _rows(self, page: ScanPage, plans: list[_Plan]) -> Iterator[list[SqlValue]]:
         for entity in page.entities:
@@ -181,7 +185,7 @@ class LoadedTable:
             plan.values.rows = entity.rows or {}
             plan.values.is_outdated = plan.is_outdated
             try:
-                if plan.is_unknown:
+                if self.request.table in plan.unknown:
                     yield [entity.key, *plan.blank_row[1:]]
                 elif self.request.table:
                     yield from self._table_rows(entity, plan)
@@ -204,6 +208,8 @@ def _row(entity: ScannedEntity, plan: _Plan) -> list[SqlValue]:
     row = plan.blank_row.copy()
     row[0] = entity.key
     stored = decode_any(entity.values)
+    if plan.unknown:
+        stored = [None if name in plan.unknown else value for name, value in zip(plan.form.sent, stored, strict=True)]
     for (place, column), value in zip(plan.cells, stored, strict=True):
         row[place] = column.cell(plan.values.read(value) if value.__class__ is list else value)
     return row

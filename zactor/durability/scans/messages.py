@@ -33,6 +33,7 @@ class ClassOutline(msgspec.Struct, frozen=True):
     has_hidden_start: bool = False  # a start gives `self` to other code, which may set any attribute
     is_of_save: bool = False
     has_upgrade: bool = False
+    kept_by_upgrade: tuple[str, ...] = ()  # it may change all others
     settings: tuple[str, ...] = ()
     unchanged: dict[str, bytes] = {}  # the values of settings and class attributes, until an object stores its own
 

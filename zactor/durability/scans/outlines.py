@@ -3,7 +3,7 @@
 Nobody declares attributes, and the stored state does not show all: a node may have no entity yet, and an attribute of
 new code is in no old entity. To call `on_start` for the names would run the user's code for a key that nobody has. So
 the assignments to `self` are read. The outline misses an attribute of `setattr`, which a scan finds where it is stored.
-The outline never says what an `upgrade` leaves alone: that method may reach each value in ways that no bytecode shows.
+An `upgrade` counts as leaving an attribute alone only if it never names it, and lets no other code see `self`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ from zactor.values.stored import Unkeepable, dumps
 
 _JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
 _ENDS_OF_A_PATH = ("RETURN_", "RAISE_", "RERAISE", "JUMP_FORWARD", "JUMP_BACKWARD")
+_ATTRIBUTE_HOOKS = ("__getattr__", "__getattribute__", "__setattr__", "__delattr__")
+_WAYS_TO_LOCALS = ("locals", "vars", "eval", "exec", "f_locals")
 
 
 class _Uses(msgspec.Struct):
@@ -84,11 +86,34 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
         may_be_started=tuple(started),
         has_hidden_start=start.has_hidden,
         has_upgrade=hasattr(kind, "upgrade"),
+        kept_by_upgrade=_kept_by_upgrade(kind, names),
         settings=tuple(settings),
     )
 
 
 outline_of: Callable[..., ClassOutline] = functools.lru_cache(maxsize=256)(_outline_of)
+
+
+def _kept_by_upgrade(kind: type[Actor], attributes: Iterable[str]) -> tuple[str, ...]:
+    """Return those of the attributes that `upgrade` surely does not change."""
+    upgrade = inspect.getattr_static(kind, "upgrade", None)
+    if not inspect.isfunction(upgrade) or upgrade.__closure__:  # a decorator and `super` each have a closure
+        return ()
+    code = upgrade.__code__
+    if not code.co_argcount or _gives_away(code, code.co_varnames[0]):
+        return ()
+    named = _names_in(code)
+    bases = [base for base in kind.__mro__ if base not in Actor.__mro__]
+    members = [vars(base).get(name) for base in bases for name in (*named, *_ATTRIBUTE_HOOKS)]
+    calls_a_method = any(hasattr(each, "__get__") or hasattr(each, "__set__") for each in members)
+    if calls_a_method or not named.isdisjoint((*_WAYS_TO_LOCALS, *_ATTRIBUTE_HOOKS)):
+        return ()
+    return tuple(name for name in attributes if name not in named)
+
+
+def _names_in(code: CodeType) -> set[str]:
+    inner = (_names_in(each) for each in code.co_consts if isinstance(each, CodeType))
+    return set(code.co_names).union(*inner)
 
 
 def _methods_of(kind: type[Actor]) -> dict[str, list[CodeType]]:
