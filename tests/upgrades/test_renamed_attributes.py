@@ -1,4 +1,4 @@
-"""An attribute that is renamed without a new `version` would lose its value, so the code is refused."""
+"""An attribute that is renamed without a new `version` gets a warning, and its value stays stored."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from tests.nodes.gateway.serving import served
 from zactor import Actor, Table
 from zactor.durability.entries import ATTRIBUTES, CLASS, Entries
-from zactor.upgrades.renamed_attributes import objection_to_rename
+from zactor.upgrades.renamed_attributes import warning_of_rename
 from zactor.values.stored import dumps
 
 
@@ -42,10 +42,10 @@ class Upgraded(Renamed, durable=True, version=2):
 
 
 @pytest.mark.parametrize("kind", [Renamed, RenamedTable, Removed, Added, Dynamic, Upgraded])
-def test_only_an_unused_value_beside_a_new_default_is_refused(kind):
+def test_only_an_unused_value_beside_a_new_default_gets_a_warning(kind):
     entries = Entries({CLASS: (kind.__name__, 1), ATTRIBUTES: dumps({"total": 5})})
 
-    assert bool(objection_to_rename(kind, entries)) == (kind in (Renamed, RenamedTable))
+    assert bool(warning_of_rename(kind, entries)) == (kind in (Renamed, RenamedTable))
 
 
 COUNTERS = """
@@ -67,11 +67,11 @@ class Counter(Actor, durable=True, version=1):
 class Counters(Counter, durable=True, keyed=True, version=1):
     pass
 """
-UPGRADE = "def upgrade(self, version): self.hits = self.total; del self.total"
+UPGRADE = "def upgrade(self, version): self.hits += self.total; del self.total"
 
 
 @pytest.mark.live
-def test_restart_and_up_refuse_the_rename_and_the_advice_keeps_the_value(tmp_path):
+def test_restart_and_up_warn_of_the_rename_and_the_advice_keeps_the_value(tmp_path):
     (tmp_path / "counters.py").write_text(COUNTERS)
     nodes = {"one": {"kind": "./counters.py:Counter"}, "many": {"kind": "./counters.py:Counters", "shards": 1}}
     asks = [f"ask {address} Add --timeout 60s" for address in ("one", "many:a")]
@@ -80,12 +80,13 @@ def test_restart_and_up_refuse_the_rename_and_the_advice_keeps_the_value(tmp_pat
         assert [running.zactor(each) for each in asks] == ["1", "1"]
         file.write_text(COUNTERS.replace("total", "hits"))
 
-        refusals = [running.place.run(f"zactor restart {node}") for node in nodes]
+        warned = [running.place.run(f"zactor restart {node}") for node in nodes]
         running.zactor("down")
-        refusals.append(running.place.run("zactor up served.yaml --dry-run"))
-        for done in refusals:
-            assert (done.code, "no longer uses the stored self.total, and self.hits" in done.err) == (1, True), done
+        warned.append(running.place.run("zactor up served.yaml -d"))
+        for done in warned:
+            assert (done.code, "no longer uses the stored self.total, and self.hits" in done.err) == (0, True), done
+        assert [running.zactor(each) for each in asks] == ["1", "1"]
 
         file.write_text(file.read_text().replace("version=1", "version=2").replace("# upgrade", UPGRADE))
         running.up(nodes)
-        assert [running.zactor(each) for each in asks] == ["2", "2"]
+        assert [running.zactor(each) for each in asks] == ["3", "3"]

@@ -25,7 +25,11 @@ def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Ca
     copies = copies_with_steps(home, topology, list(plain))
     instances = [each for node, each in sharded.items() if folders_of(home, topology, node)]
     instances += [plain[name] for name in copies]
-    objections = apart(_objections, home, topology, instances, copies) if instances else []
+    if not instances:
+        return
+    notes, objections = apart(_tried, home, topology, instances, copies)
+    for note in notes:
+        say(note)
     for instance, objection in zip(instances, objections, strict=True):
         if not objection:
             continue
@@ -37,21 +41,27 @@ def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Ca
             raise Refused(f"nothing was started: {objection}\n{hint}")
 
 
-def _objections(home: Home, topology: Topology, instances: list[Instance], copies: dict[str, bytes]) -> list[str]:
+def _tried(
+    home: Home, topology: Topology, instances: list[Instance], copies: dict[str, bytes]
+) -> tuple[list[str], list[str]]:
+    """Return the warnings, and for each instance an objection or ""."""
     kinds_in(topology.processes, [each.name for each in instances])
-    return [
-        objection_to_copy(topology, each, copies[each.name])
+    notes: list[str] = []
+    objections = [
+        objection_to_copy(topology, each, copies[each.name], notes)
         if each.name in copies
-        else objection_in_folders(home, topology, each)
+        else objection_in_folders(home, topology, each, notes)
         for each in instances
     ]
+    return notes, objections
 
 
-def objection_to_copy(topology: Topology, instance: Instance, copy: bytes) -> str:
-    """Return why the imported code of a durable actor cannot take a copy of its state, or ""."""
-    from zactor.upgrades.stored_state import objection  # it brings the simulator along
+def objection_to_copy(topology: Topology, instance: Instance, copy: bytes, notes: list[str]) -> str:
+    """Return why the imported code of a durable actor cannot take a copy of its state, or "". `notes` gets warnings."""
+    from zactor.upgrades.stored_state import objection, warnings_of  # it brings the simulator along
 
     with within(environment_of(topology, instance)):
+        notes += warnings_of(instance, {"": copy})
         return objection(instance, {"": copy})
 
 
@@ -65,13 +75,16 @@ def folders_of(home: Home, topology: Topology, node: str) -> list[Path]:
     return [own, *(each for each in own.iterdir() if each.name.isdecimal())]  # with replicas or without, as it last ran
 
 
-def objection_in_folders(home: Home, topology: Topology, instance: Instance) -> str:
-    """Return why the imported code of a node with keys or copies does not fit the state in its folders, or ""."""
+def objection_in_folders(home: Home, topology: Topology, instance: Instance, notes: list[str]) -> str:
+    """Return why the imported code of a node with keys or copies does not fit the state in its folders, or "".
+
+    Warnings are added to `notes`.
+    """
     from zactor.upgrades.stored_entities import objection_of_folders  # it brings the simulator along
 
     folders = folders_of(home, topology, instance.node)
     try:
         with within(environment_of(topology, instance)):
-            return objection_of_folders(instance, folders) if folders else ""
+            return objection_of_folders(instance, folders, notes) if folders else ""
     except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
         return ""

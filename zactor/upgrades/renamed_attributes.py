@@ -1,10 +1,11 @@
 """Notices that an attribute of a durable class has a new name, and the class no new `version`.
 
 Rename `self.total` to `self.hits`, and the state still opens: `hits` gets its default, and nobody reads `total`. Each
-half alone is harmless, since an attribute may be added or left unused. So only a state with both halves is refused.
+half alone is harmless, since an attribute may be added or left unused. So only a state with both halves gets a warning.
+It is never refused: two earlier changes may have left it so, and unchanged code has to start.
 
 Nobody declares attributes, so the source says which are in use. A class that hands `self` to other code, as to
-`setattr`, may use any attribute, and is never refused.
+`setattr`, may use any attribute, and gets no warning.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from zactor.durability.steps import STEPS
 from zactor.values.codec import decode_any
 
 
-def objection_to_rename(kind: type[Actor], entries: Entries) -> str:
+def warning_of_rename(kind: type[Actor], entries: Entries) -> str:
     """Return why a class seems to have renamed an attribute of this state, or ""."""
     if not has_defaults(kind) or ATTRIBUTES not in entries.values:
         return ""
@@ -40,7 +41,8 @@ def objection_to_rename(kind: type[Actor], entries: Entries) -> str:
     if not unused:
         return ""
     return (
-        f"{kind.__name__} no longer uses the stored {_listed(unused)}, and {_listed(new)} would begin with a default: "
+        f"{kind.__name__} no longer uses the stored {_listed(unused)}, and {_listed(new)} begins with a default. "
+        "If that is a rename, the old value is still stored; "
         f"give {kind.__name__} version={outline.version + 1} and an `upgrade` that moves or deletes the old value"
     )
 

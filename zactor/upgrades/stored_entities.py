@@ -28,7 +28,7 @@ from zactor.topology.model import Instance
 from zactor.upgrades import stored_state
 from zactor.upgrades.entity_shapes import entities_in, is_feed_in_doubt, is_in_doubt, version_in
 from zactor.upgrades.kept_messages import KeptRows
-from zactor.upgrades.renamed_attributes import has_defaults, objection_to_rename
+from zactor.upgrades.renamed_attributes import has_defaults
 from zactor.upgrades.stored_state import SAMPLE_COUNT, NoStart, refusals_of
 from zactor.values.codec import decode_any
 from zactor.values.text import one_line
@@ -37,8 +37,8 @@ BATCH_COUNT = 1000
 BATCH_SIZE = 16 << 20
 """Entities that are opened in one virtual world, and their bytes. That world keeps all of them in memory."""
 
-RENAME_ROWS = 200
-"""Rows of a node that does not run, in which each start looks for a renamed attribute."""
+WARNING_ROWS = 200
+"""Rows of a node that does not run, in which each start looks for values that would stay unread."""
 
 UNKNOWN = ""
 """Stands for the name of the shared entries of an entity that was too large for a page."""
@@ -152,11 +152,11 @@ async def objection_of_running(client: TopologyClient, instance: Instance, timeo
         return str(problem)
 
 
-def objection_of_folders(instance: Instance, folders: list[Path]) -> str:
+def objection_of_folders(instance: Instance, folders: list[Path], notes: list[str]) -> str:
     """Do as `objection_of_running` for the folders of a node that does not run. Raises `Corrupt` and OSError.
 
-    It also tries the outboxes and kept answers. Of a node without keys it tries only those, renamed attributes, and
-    the unfinished steps.
+    It also tries the outboxes and kept answers. Of a node without keys it tries only those, and the unfinished steps.
+    Warnings are added to `notes`.
     """
     from zactor.launchers.state.files import shard_files  # slow to import
 
@@ -179,8 +179,7 @@ def objection_of_folders(instance: Instance, folders: list[Path]) -> str:
         deque(kept.passed(every_row()), 0)
     if objection := kept.objection(time.time_ns()):
         return objection
-    if objection := _objection_to_renames(instance, every_row(), shared):
-        return objection
+    notes += _warnings(instance, every_row(), shared)
     if not is_keyed:
         return _objection_to_steps(instance, _rows_of_entities(every_row()), shared)
     trial = EntityTrial(instance, shared, None)
@@ -198,16 +197,13 @@ def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[by
     return itertools.takewhile(lambda each: each[0].startswith(ENTITY), found)
 
 
-def _objection_to_renames(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> str:
-    """Look for a renamed attribute in the first entities. No shape shows one."""
+def _warnings(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> list[str]:
+    """Look in the first entities for values that the code would leave unread. No shape shows those."""
     kind = registry.find(instance.kind, Path(instance.folder))
     if not has_defaults(kind):  # then no shard has to be opened again
-        return ""
-    for key, _, copy in entities_in(itertools.islice(_rows_of_entities(found), RENAME_ROWS), shared):
-        if because := objection_to_rename(kind, read_copy(copy)):
-            address = one_line(f"{instance.node}:{key}") if key else instance.node
-            return f"the code of {instance.node} cannot take the state of {address}: {because}"
-    return ""
+        return []
+    first = entities_in(itertools.islice(_rows_of_entities(found), WARNING_ROWS), shared)
+    return stored_state.warnings_of(instance, {key: copy for key, _, copy in first})
 
 
 def _objection_to_steps(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> str:

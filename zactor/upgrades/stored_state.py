@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+from collections.abc import Mapping
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -21,10 +23,11 @@ from zactor.entities.runtime import runtime_in
 from zactor.errors import Refused
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
+from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.upgrades.renamed_attributes import objection_to_rename
+from zactor.upgrades.renamed_attributes import warning_of_rename
 from zactor.values.text import one_line
 
 SAMPLE_COUNT, SAMPLE_SIZE_MAX = 1000, 128 << 20
@@ -79,6 +82,17 @@ def objection(instance: Instance, copies: dict[str, bytes]) -> str:
     return f"the code of {name} cannot take the state of {one_line(f'{name}:{key}')} ({share}): {because}"
 
 
+def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
+    """Return a warning for the first of these copies whose values the code of a node would leave unread."""
+    kind = registry.find(instance.kind, Path(instance.folder))
+    name = instance.node if instance.sharding else instance.name
+    for key in sorted(copies):
+        if because := warning_of_rename(kind, read_copy(copies[key])):
+            address = one_line(f"{name}:{key}") if key else name
+            return [f"{address}: {because}"]
+    return []
+
+
 def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
     """Return why the code of a node cannot open some of these copies, by their keys. Nothing that it sends leaves.
 
@@ -113,8 +127,6 @@ def _is_loaded(cell: Cell) -> bool:
 
 def _restore(cell: Cell, key: str, entries: Entries) -> None:
     """Give a node, or one of its entities, the state of a copy, and check its steps. Raises `Refused`."""
-    if because := objection_to_rename(cell.kind, entries):
-        raise Refused(because)
     if isinstance(cell.durable, JournaledActor):
         cell.durable.restore(entries)
         check_steps(cell.actor)

@@ -65,7 +65,7 @@ def try_stopped_workflow(home: Home, topology: Topology, instance: Instance) -> 
 
 def _objection_when_stopped(home: Home, topology: Topology, instance: Instance) -> str:
     kinds_in(topology.processes, [instance.name])
-    return objection_in_folders(home, topology, instance)
+    return objection_in_folders(home, topology, instance, notes=[])
 
 
 async def _whole_verdict(
@@ -76,7 +76,7 @@ async def _whole_verdict(
     if verdict.objection or verdict.unread:
         return verdict
     if not _serves(client, instance.node, idle):
-        return replace(verdict, objection=objection_in_folders(home, topology, instance))
+        return replace(verdict, objection=objection_in_folders(home, topology, instance, notes=[]))
     with within(environment_of(topology, instance)):
         return replace(verdict, objection=await stored_entities.objection_of_running(client, instance, timeout_s))
 
@@ -198,6 +198,7 @@ class _StateTrial:
             copies = await stored_state.sample_of(self._client, instance.node, self._shard_s)
         except UserError as problem:  # it was stopped meanwhile
             raise Refused(str(problem)) from None
+        self.notes += stored_state.warnings_of(instance, copies)
         return stored_state.objection(instance, copies)
 
     def _is_old(self, node: str) -> bool:
@@ -206,7 +207,7 @@ class _StateTrial:
         return any(each.startswith(("0.1.", "0.2.")) for each in versions if each)
 
     def _try_folders(self, instance: Instance) -> str:
-        return objection_in_folders(self._home, self._topology, instance)
+        return objection_in_folders(self._home, self._topology, instance, self.notes)
 
     async def _try_durable(self, instance: Instance) -> str:
         name = instance.name
@@ -215,7 +216,7 @@ class _StateTrial:
             return ""
         if name in book.stopped or name in self._idle:
             if copies := copies_with_steps(self._home, self._topology, [name]):
-                return objection_to_copy(self._topology, instance, copies[name])
+                return objection_to_copy(self._topology, instance, copies[name], self.notes)
             if name not in book.stopped:
                 self.untried.append(f"{name} is {self._idle[name]}, so its code was not tried on its state")
             return ""
@@ -229,4 +230,5 @@ class _StateTrial:
             self._idle |= {row["node"]: "silent" for row in self._rows if row["process"] == book.nodes[name]}
             return ""
         with within(environment_of(self._topology, instance)):
+            self.notes += stored_state.warnings_of(instance, {"": content})
             return objection or stored_state.objection(instance, {"": content})
