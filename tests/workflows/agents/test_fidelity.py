@@ -1,5 +1,6 @@
 """An agent in a run gives what it gives without zactor, also in a replay and in the feed; or the log says why not."""
 
+import contextlib
 import dataclasses
 import datetime
 import threading
@@ -62,6 +63,32 @@ def test_a_replay_gives_the_messages_their_old_times(ai, talks):
     talks.begin(ask)
     talks.replayed_result()
 
+    assert len(transcripts) > len(set(transcripts)) == 1
+
+
+@pytest.mark.parametrize("way", ["run", "run_stream", "failure"])
+def test_a_later_question_has_stable_times_and_leaves_the_earlier_ones(ai, talks, way):
+    last = {"divide": {}} if way == "failure" else {"final_result": {"response": 2}}
+    tools = [ai.Tool(lambda: 1 / 0, name="divide")]
+    agent = talks.agent({"final_result": {"response": 1}}, {"unknown": {}}, last, output_type=int, tools=tools)
+    agent.system_prompt(dynamic=True)(lambda: "Be kind.")
+    transcripts = []
+
+    async def converse(workflow):
+        earlier = (await agent.run("Hello")).all_messages()
+        await workflow.sleep(5)
+        with ai.capture_run_messages() as messages, contextlib.suppress(ZeroDivisionError):
+            if way == "run_stream":
+                async with agent.run_stream("Go on", message_history=earlier) as stream:
+                    await stream.get_output()
+            else:
+                await agent.run("Go on", message_history=earlier)
+        transcripts.append(ai.ModelMessagesTypeAdapter.dump_json(messages))
+        return (messages[-1].timestamp - messages[0].timestamp).total_seconds()
+
+    talks.begin(converse)
+
+    assert 5 <= talks.replayed_result() < 6
     assert len(transcripts) > len(set(transcripts)) == 1
 
 

@@ -5,7 +5,6 @@ The agent's own loop is code of the run, and is replayed. `steps.py` has all tha
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any, NoReturn
@@ -19,7 +18,7 @@ try:
         conversation_id_from_run_id,
         replay_scope,
     )
-    from pydantic_ai.models import Model
+    from pydantic_ai.models import Model, ModelRequestContext
 except ImportError as problem:
     raise ImportError(f"ZactorDurability needs: pip install 'pydantic-ai-slim>=2.82,<3' ({problem})") from problem
 
@@ -30,6 +29,7 @@ from zactor.workflows.agents.results import ResultCodec
 from zactor.workflows.agents.running import is_in_run, new_id, running_workflow
 from zactor.workflows.agents.shown import emitted_text, is_shown, shown_marks
 from zactor.workflows.agents.steps import StepBackend
+from zactor.workflows.agents.timestamps import stamp, stamping
 from zactor.workflows.agents.waiting import SignalWaiter, approvals_for
 from zactor.workflows.loop.inline import InlineExecutor
 
@@ -110,8 +110,7 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         self, ctx: ai.RunContext[object], *, handler: Callable[[], Awaitable[ai.AgentRunResult[object]]]
     ) -> ai.AgentRunResult[object]:
         """Call plain instructions and validators without a thread, and keep replays out of traces."""
-        clock = self.get_run_clock()
-        if clock is None:
+        if not is_in_run():
             return await handler()
         if getattr(ctx.agent, "_concurrency_limiter", None) is not None:  # no public name tells of it
             hint = "remove it, and write `with model_steps(limit=...)`"
@@ -120,13 +119,20 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         with (
             ai.Agent.using_thread_executor(InlineExecutor()),
             replay_scope(is_replaying=lambda: execution.is_silent),
-            _stamping_by(clock),
+            stamping(ctx),
         ):
             result = await super().wrap_run(ctx, handler=handler)
         if fields := sorted(set(varying_defaults(result.output))):
             fix = "each replay makes these defaults again: set them in the run, from self.rng or self.wall_ns()"
             running_workflow().log.warning("output_not_replayable", found=fields, fix=fix)
         return result
+
+    async def before_model_request(
+        self, ctx: ai.RunContext[object], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        """Give the new request the time of the history."""
+        stamp(ctx)
+        return await super().before_model_request(ctx, request_context)
 
     def get_wrapper_toolset(self, toolset: ai.AbstractToolset[object]) -> ai.AbstractToolset[object] | None:
         """Refuse a toolset of which pydantic-ai would make no steps."""
@@ -186,6 +192,7 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
 
     async def before_node_run(self, ctx: ai.RunContext[object], *, node: Any) -> object:
         """Correct the feed if a hook has changed or replaced the response, and warn of a stream without an end."""
+        stamp(ctx)
         is_answered = isinstance(node, ai.CallToolsNode) and node.model_response.run_id == ctx.run_id
         if is_answered and self._emits_to_feed and is_in_run():
             _correct_feed(ctx, node.model_response)
@@ -199,11 +206,6 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
             await self._handler_of_user(ctx, events)
         async for _ in events:
             pass
-
-
-def _stamping_by(clock: Callable[[], datetime.datetime]) -> Any:
-    """Return a context in which messages get their times from a clock. pydantic-ai has no public name for this yet."""
-    return getattr(ai._utils, "override_now_utc", contextlib.nullcontext)(clock)
 
 
 def _takes_approvals() -> bool:

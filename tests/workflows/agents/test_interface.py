@@ -1,0 +1,44 @@
+"""The adapter keeps to the public interface of pydantic-ai, since any release may change the rest."""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+from zactor.workflows import agents
+
+
+def private_names(source):
+    """Return the private names that a source imports from the library, or reaches through an imported name."""
+    nodes = list(ast.walk(ast.parse(source)))
+    imports = []
+    for node in nodes:
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            imports += [(each.asname or each.name.partition(".")[0], prefix + each.name) for each in node.names]
+    paths = [path for _, path in imports if path.startswith("pydantic_ai")]
+    roots = {name for name, path in imports if path in paths}
+    attributes = [ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)]
+    paths += [each for each in attributes if each.partition(".")[0] in roots]
+    return [each for each in paths if re.search(r"\._[^_]", each)]
+
+
+def test_the_adapter_imports_no_private_name_of_the_library():
+    sources = [each.read_text() for each in Path(agents.__file__).parent.glob("*.py")]
+
+    assert sources
+    assert [name for source in sources for name in private_names(source)] == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import pydantic_ai._utils",
+        "from pydantic_ai import _utils",
+        "from pydantic_ai._utils import now_utc",
+        "import pydantic_ai as ai; ai._utils",
+    ],
+)
+def test_a_private_name_is_found(source):
+    assert private_names(source)
