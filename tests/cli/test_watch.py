@@ -153,9 +153,9 @@ class Watching:
     def __init__(self, place: Place, words: str = "") -> None:
         self._place = place
         self.process = place.start(f"exec zactor up --watch {words} 2>&1")
-        self._until("watching ")
+        self.until("watching ")
 
-    def _until(self, *beginnings: str) -> str:
+    def until(self, *beginnings: str) -> str:
         lines = lines_until(self.process, lambda lines: lines[-1].startswith(beginnings))
         print(*lines, sep="\n")
         assert lines[-1].startswith(beginnings)
@@ -171,7 +171,7 @@ class Watching:
         draft = write(path.with_name("draft"), text)
         shutil.copystat(path, draft)  # as if it were saved within the same second
         os.replace(draft, path)
-        said = self._until("up to date", "not loaded")
+        said = self.until("up to date", "not loaded")
         assert re.findall(r"saved: (?:\S*/)?(.*)", said) == [path.name]
         assert ("up to date" in said) == is_loaded
         return said
@@ -328,5 +328,35 @@ def test_another_package_of_the_project_is_checked_and_loaded(place: Place) -> N
     save('WORD = "two')
     assert "common/__init__.py:1: SyntaxError" in place.shell("zactor restart --changed").err
     save('WORD = "two"')
+    assert "teller: restarted" in place.shell("zactor restart --changed --timeout 50s").out
+    assert said_by(place) == "two."
+
+
+@pytest.mark.live
+def test_a_new_package_that_hides_a_module_is_checked_and_loaded(place: Place) -> None:
+    write(place.folder / "teller.py", "import early" + TELLER.replace('"one"', 'early.WORD + __import__("late").WORD'))
+    write(place.folder / "early.py", 'WORD = "a"')
+    write(place.folder / "late.py", 'WORD = "b"')
+    watching = Watching(place)
+
+    write(place.folder / "late/__init__.py", 'WORD = "B')
+    assert "late/__init__.py:1: SyntaxError" in watching.until("up to date", "not loaded")
+    watching.edit("late/__init__.py", '"B', '"B"')
+    assert said_by(place) == "aB."
+
+    write(place.folder / "early/__init__.py", 'WORD = "A"')
+    watching.until("up to date", "not loaded")
+    assert said_by(place) == "AB."
+    assert "restarted" not in watching.edit("early.py", '"a"', '"hidden"')
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_the_first_init_file_of_a_folder_is_loaded(place: Place) -> None:
+    write(place.folder / "teller.py", "import words.a" + TELLER.replace('"one"', 'getattr(words, "WORD", "one")'))
+    write(place.folder / "words/a.py")
+    assert place.shell("zactor up -d").code == 0
+
+    write(place.folder / "words/__init__.py", 'WORD = "two"')
     assert "teller: restarted" in place.shell("zactor restart --changed --timeout 50s").out
     assert said_by(place) == "two."

@@ -21,6 +21,7 @@ UNKNOWN = -1
 """Stands for the checksum of a file that may have changed since its import. It equals none."""
 
 _files: dict[str, int] = {}  # as `checksums`, by their paths
+_absent: set[str] = set()  # the files that an import would have read, had they been there
 _kinds: set[type] = set()
 _places: set[tuple[Path | None, str]] = set()  # the projects and packages whose modules are noted
 _looked_at: set[str] = set()  # the modules that `loaded_files` has seen
@@ -55,22 +56,44 @@ def note_modules(project: Path | None, package: str = "") -> None:
         if (checksum := checksum_of(file)) is not None:  # else it is in an archive
             checksums[name] = checksum
             _files[file] = checksum
+            _absent.update(each for each in _looked_for(name, file) if not os.path.exists(each))
 
 
-def loaded_files(started_ns: int) -> dict[str, int]:
+def loaded_files(started_ns: int) -> dict[str, int | None]:
     """Return the checksum of each file at its import, by its path. `started_ns` is when this process began.
 
     Handlers, steps and apps import further modules later, which are found here. The content of such a file is known
-    only if it has not changed since the process began.
+    only if it has not changed since the process began. None stands for a file that an import has looked for in vain.
     """
     later = sys.modules.keys() - _looked_at
     _looked_at.update(later)
     for project, package in _places:
-        for _, file in _modules_in(later, project, package):
+        for name, file in _modules_in(later, project, package):
             if file not in _files and (checksum := checksum_of(file)) is not None:
                 with contextlib.suppress(OSError):
                     _files[file] = checksum if os.stat(file).st_ctime_ns < started_ns else UNKNOWN
-    return dict(_files)
+                _absent.update(each for each in _looked_for(name, file) if not _was_there(each, started_ns))
+    return {**_files, **dict.fromkeys(_absent)}
+
+
+def _looked_for(module: str, file: str) -> Iterator[str]:
+    """Yield the files that Python prefers: a package to a module, and both to a folder without `__init__.py`."""
+    if os.path.basename(file) != "__init__.py":
+        yield os.path.join(file.removesuffix(".py"), "__init__.py")
+    package = module
+    while package := package.rpartition(".")[0]:
+        if not _file_of(package):
+            for folder in getattr(sys.modules.get(package), "__path__", ()):
+                yield os.path.join(folder, "__init__.py")
+                yield f"{folder}.py"
+
+
+def _was_there(file: str, at_ns: int) -> bool:
+    """Return whether a file was surely there at that time. It may also have come with a folder that was renamed."""
+    try:
+        return all(os.stat(each).st_ctime_ns < at_ns for each in (file, os.path.dirname(file)))
+    except OSError:
+        return False
 
 
 def checksum_of(file: str) -> int | None:

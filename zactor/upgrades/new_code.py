@@ -93,7 +93,7 @@ def changed_processes(survey: CodeSurvey, topology: Topology) -> dict[str, list[
 
 def changed_paths(survey: CodeSurvey, topology: Topology, names: Collection[str]) -> list[str]:
     """Return the paths of the files that the processes of these instances have imported with other content."""
-    imported: set[tuple[str, int]] = set()
+    imported: set[tuple[str, int | None]] = set()
     for process in topology.processes:
         if any(each.name in names for each in process.instances):
             imported.update(_files_here(process, survey.reports.get(process.name, {})).items())
@@ -119,9 +119,9 @@ def syntax_errors(paths: Collection[str]) -> Iterator[str]:
             yield f"{path}: {error}"
 
 
-def _files_here(process: Process, report: dict[str, Any]) -> dict[str, int]:
+def _files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None]:
     """Return the checksums of the files that a process has imported, by the paths that they have on this computer."""
-    files: dict[str, int] = report.get("files", {})
+    files: dict[str, int | None] = report.get("files", {})
     if not process.host:
         return files
     folders = report.get("folders", {})

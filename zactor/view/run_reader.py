@@ -73,7 +73,8 @@ class RunReader:
         async with ViewerClient(self._home) as client:
             entries = read_copy(await copy_of(client, address, TIMEOUT_S))
             with contextlib.suppress(Failure):  # the run is shown without its code
-                files = (await client.inspect(client.book.nodes[client.names(node)[0]])).get("files", {})
+                report = await client.inspect(client.book.nodes[client.names(node)[0]])
+                files = {path: checksum for path, checksum in report.get("files", {}).items() if checksum is not None}
         run = run_of(address, entries)
         if run is None:
             raise UserError(f"There is no run {address}.")

@@ -112,6 +112,7 @@ class _Reload:
             yield from (str(path_in(self._running.folder, name)) for layer in process.env for name in layer.files)
             if not process.host:
                 imported.update(survey.reports.get(process.name, {}).get("files", ()))
+        yield from imported  # also those that would hide a module, and are not there yet
         for folder in set(map(os.path.dirname, imported)):  # new code may have failed on a neighbour of those files
             yield from map(str, Path(folder).glob("[!.]*.py"))
         given = given_file(Path(self._order.file), self._order.overrides)
