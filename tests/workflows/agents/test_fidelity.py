@@ -187,6 +187,44 @@ def test_status_and_feed_follow_an_approval_that_races_against_a_signal(ai, talk
     assert talks.items() == [needed, ToolEnded(call=needed.call, tool="refund", outcome="interrupted")]
 
 
+def test_an_approved_call_keeps_the_defaults_that_were_shown(ai, talks):
+    def agent_with(default):
+        class Line(pydantic.BaseModel):
+            fee: int = pydantic.Field(default, alias="feeCents")
+            note: str = "same"
+
+        def refund(lines: list[Line | None], cents: int = default) -> str:
+            return f"{cents} {[each.model_dump(exclude_unset=True) for each in lines]}"
+
+        call = {"refund": {"lines": [{}, {"feeCents": 1}]}}
+        return talks.agent(call, "{}", tools=[ai.Tool(refund, requires_approval=True)])
+
+    talks.begin(agent_with(100))
+    needed = next(talks.approvals())
+    talks.deploy(agent_with(99999))
+    assert not talks.objection()
+    talks.shards.crash()
+    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+    talks.until_answered()
+    talks.deploy(agent_with(100))
+
+    assert not talks.objection()
+    assert talks.replayed_result() == "100 [{'fee': 100}, {'fee': 1}]"
+    assert needed.arguments == {"cents": 100, "lines": [{"feeCents": fee, "note": "same"} for fee in (100, 1)]}
+
+
+def test_an_approval_whose_history_lacks_its_arguments_goes_on(ai, talks, monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr("zactor.workflows.execution.Execution.patched", lambda *_: False)
+        tool = ai.Tool(lambda cents=100: cents, name="refund", requires_approval=True)
+        talks.begin(talks.agent({"refund": {}}, "{}", tools=[tool]))
+        needed = next(talks.approvals())
+    talks.shards.crash()
+    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+
+    assert talks.replayed_result() == "100"
+
+
 def test_a_conversation_takes_a_renamed_tool_at_its_next_question(ai, talks):
     old = talks.agent({"old": {}}, "{}", tools=[ai.Tool(lambda: "old", name="old", requires_approval=True)])
     new = talks.agent({"new": {}}, "{}", tools=[ai.Tool(lambda: "new", name="new")])

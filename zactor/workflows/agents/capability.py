@@ -153,11 +153,11 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         return SignalWaiter(self.name)
 
     async def handle_deferred_tool_calls(
-        self, _ctx: ai.RunContext[object], *, requests: ai.DeferredToolRequests
+        self, ctx: ai.RunContext[object], *, requests: ai.DeferredToolRequests
     ) -> ai.DeferredToolResults | None:
         """Wait for the signal `Approval`, if the workflow has that signal."""
         if is_in_run() and requests.approvals and _takes_approvals():
-            return await approvals_for(requests)
+            return await approvals_for(self.name, requests, ctx.tools)
         return None
 
     async def on_run_error(self, _ctx: ai.RunContext[object], *, error: BaseException) -> NoReturn:

@@ -31,7 +31,10 @@ class TextRejected(Message[None]):
 class ApprovalNeeded(Message[None]):
     """The `call` of a `tool` waits for the signal `Approval` with this `token`.
 
-    `arguments` are those of the model, without the defaults of the tool. `metadata` is that of `ApprovalRequired`.
+    `arguments` are those of the model, with the defaults in the tool's JSON schema. The call keeps these through a
+    deploy. That leaves out a `default_factory`, and the defaults within a union of which several members fit.
+
+    `metadata` is that of `ApprovalRequired`.
     If the agent is cancelled meanwhile, a `ToolEnded` with the outcome "interrupted" follows.
     """
 

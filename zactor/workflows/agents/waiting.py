@@ -13,27 +13,36 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import Any, Generic, Self, TypeVar
 
-from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolApproved, ToolDefinition, ToolDenied
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
+from zactor.workflows.agents.defaults import JsonObject, with_changed_defaults, with_defaults
 from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent, ToolEnded
 from zactor.workflows.agents.running import in_foreground, new_id, running_workflow
 from zactor.workflows.agents.steps import make_step
 
 S = TypeVar("S", Approval, ExternalEvent)
 
+_KEEPS_DEFAULTS = "$defaults"
+"""The mark of a history that has a step with the arguments before each wait for approvals."""
 
-async def approvals_for(requests: DeferredToolRequests) -> DeferredToolResults:
+
+async def approvals_for(
+    agent: str, requests: DeferredToolRequests, tools: dict[str, ToolDefinition]
+) -> DeferredToolResults:
     """Show each call that needs approval in the feed, and wait until signals have decided on all of them."""
     workflow = running_workflow()
     calls = {new_id(): call for call in requests.approvals}
+    schemas = {name: tool.parameters_json_schema for name, tool in tools.items()}
+    of_today = [with_defaults(call.args_as_dict(), schemas.get(call.tool_name, {})) for call in calls.values()]
+    shown = dict(zip(calls, await _recorded(agent, of_today), strict=True))
     with _TokenWait(Approval, list(calls)) as wait:
         for token, call in calls.items():
             needed = ApprovalNeeded(
                 token=token,
                 call=call.tool_call_id,
                 tool=call.tool_name,
-                arguments=call.args_as_dict(),
+                arguments=shown[token],
                 metadata=requests.metadata.get(call.tool_call_id, {}),
             )
             workflow.emit(needed)
@@ -43,14 +52,28 @@ async def approvals_for(requests: DeferredToolRequests) -> DeferredToolResults:
             for call in calls.values():
                 workflow.emit(ToolEnded(call=call.tool_call_id, tool=call.tool_name, outcome="interrupted"))
             raise
-    decisions = {call.tool_call_id: _decision(signals[token]) for token, call in calls.items()}
+    decisions = {}
+    for token, call in calls.items():
+        kept = with_changed_defaults(call.args_as_dict(), schemas.get(call.tool_name, {}), shown[token])
+        decisions[call.tool_call_id] = _decision(signals[token], None if kept == call.args_as_dict() else kept)
     return requests.build_results(approvals=decisions)
 
 
-def _decision(signal: Approval) -> bool | ToolDenied:
-    if signal.reason and not signal.is_approved:
-        return ToolDenied(signal.reason)
-    return signal.is_approved
+async def _recorded(agent: str, arguments: list[JsonObject]) -> list[JsonObject]:
+    """Return the arguments of some calls through a step, so that a replay by new code gets the old ones."""
+
+    async def give() -> list[JsonObject]:
+        return arguments
+
+    if not running_workflow()._execution.patched(_KEEPS_DEFAULTS, ""):
+        return arguments
+    return list(await make_step(f"{agent}:approval", give, (), {}))
+
+
+def _decision(signal: Approval, arguments: JsonObject | None) -> ToolApproved | ToolDenied:
+    if signal.is_approved:
+        return ToolApproved(override_args=arguments)
+    return ToolDenied(signal.reason) if signal.reason else ToolDenied()
 
 
 class SignalWaiter(ExternalEventWaiter):
