@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .copy import ShardCopy
 
 SHARD_SIZE_MAX = 1 << 30
-"""The advised bound of a shard's file.
+"""The advised bound of a shard's sorted file and journal together.
 
 With a larger file, the journal in memory exceeds 64 MiB, and moves take long.
 """
@@ -92,8 +92,9 @@ class CopyCondition:
 
     @property
     def oversize(self) -> str:
-        """The warning for a file above `SHARD_SIZE_MAX`, or "". Nothing is refused for the size."""
-        size = self._copy.storage.snapshot_size
+        """The warning for files above `SHARD_SIZE_MAX`, or "". Nothing is refused for the size."""
+        storage = self._copy.storage
+        size = storage.snapshot_size + storage.grown  # a burst of writes may end long before the next merge
         if size <= SHARD_SIZE_MAX:
             return ""
         limit = format_size(SHARD_SIZE_MAX)

@@ -129,10 +129,11 @@ def test_a_shard_that_has_lost_both_copies_of_its_timers_stops_alone_and_says_wh
 
 
 def test_a_shard_above_its_limit_goes_on_with_a_warning(virtual, monkeypatch):
-    monkeypatch.setattr(condition, "SHARD_SIZE_MAX", 100)
     virtual.add("carts", Cart, shards=1)
     virtual.ask("carts:ada", Add())
     assert copy_in(virtual, "carts").condition.oversize == ""
+    monkeypatch.setattr(condition, "SHARD_SIZE_MAX", 100)
+    assert "deal the keys to more shards" in copy_in(virtual, "carts").condition.oversize  # by its journal alone
     virtual.ask("carts/shards/0", TakeSnapshotNow())
     assert "deal the keys to more shards" in copy_in(virtual, "carts").condition.oversize
     assert virtual.ask("carts:ada", Add()) == 2
