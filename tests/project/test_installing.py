@@ -15,7 +15,7 @@ from packaging.utils import canonicalize_name
 from tests.bench.peers.newer import pythons
 from tests.cli.transcript import Place
 from tests.docs.pages import DOCS, ROOT, examples
-from tests.docs.reader import Reader
+from tests.docs.reader import Reader, commands, edit, fits
 from tests.docs.test_tutorial import ON_ONE_COMPUTER
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -96,6 +96,18 @@ def try_examples(place):
         said(place, "zactor down")
 
 
+def try_recipes(place):
+    """Run the tests of the recipes, and type their commands. The page leaves out what pip prints."""
+    for example in examples(DOCS / "recipes.md"):
+        edit(example, place.folder)
+        if example.is_test:
+            (place.folder / f"test_{example.section.replace('-', '_')}.py").write_text(example.text)
+        for _, line, shown in commands(example):
+            output = Reader(place.folder, place.environment).type("", line.replace("bin/zactor", "zactor"), [])
+            assert line.startswith("pip ") or fits(shown.replace("bin/zactor", "zactor"), output), (line, output)
+    said(place, "python -m pytest -q")
+
+
 def try_wheel(python, folder, *versions):
     """Build the wheel by a Python, install it with these versions, and run, show and simulate examples."""
     pip = pip_in(python, folder)
@@ -110,7 +122,7 @@ def try_wheel(python, folder, *versions):
 @pytest.mark.extra
 @pytest.mark.live
 @pytest.mark.parametrize("source", ["wheel", "git"])
-def test_an_installed_zactor_runs_the_tour_and_the_tutorial(source, tmp_path):
+def test_an_installed_zactor_runs_the_tour_the_recipes_and_the_tutorial(source, tmp_path):
     """git installs the last commit, without later changes. The pip of Python 3.11 wants a host in its URL."""
     pip = pip_in(sys.executable, tmp_path)
     wanted = f"zactor[http] @ git+file://localhost{ROOT}" if source == "git" else f"{wheel_by(pip, tmp_path)}[http]"
@@ -119,6 +131,8 @@ def test_an_installed_zactor_runs_the_tour_and_the_tutorial(source, tmp_path):
     with empty_place(tmp_path) as place:
         try_examples(place)
         Reader(place.folder, place.environment).follow(ON_ONE_COMPUTER)
+    with empty_place(tmp_path) as place:  # last, since a recipe installs its package
+        try_recipes(place)
 
 
 @pytest.mark.extra
