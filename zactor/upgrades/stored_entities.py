@@ -28,6 +28,7 @@ from zactor.topology.model import Instance
 from zactor.upgrades import stored_state
 from zactor.upgrades.entity_shapes import entities_in, is_feed_in_doubt, is_in_doubt, version_in
 from zactor.upgrades.kept_messages import KeptRows
+from zactor.upgrades.orphaned_entities import may_have_orphans
 from zactor.upgrades.renamed_attributes import has_defaults
 from zactor.upgrades.stored_state import SAMPLE_COUNT, NoStart, refusals_of
 from zactor.values.codec import decode_any
@@ -200,7 +201,7 @@ def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[by
 def _warnings(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> list[str]:
     """Look in the first entities for values that the code would leave unread. No shape shows those."""
     kind = registry.find(instance.kind, Path(instance.folder))
-    if not has_defaults(kind):  # then no shard has to be opened again
+    if not has_defaults(kind) and not may_have_orphans(kind, shared.values()):  # then no shard has to be opened again
         return []
     first = entities_in(itertools.islice(_rows_of_entities(found), WARNING_ROWS), shared)
     return stored_state.warnings_of(instance, {key: copy for key, _, copy in first})

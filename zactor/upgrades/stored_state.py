@@ -27,6 +27,7 @@ from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
+from zactor.upgrades.orphaned_entities import warning_of_orphan
 from zactor.upgrades.renamed_attributes import warning_of_rename
 from zactor.values.text import one_line
 
@@ -87,7 +88,8 @@ def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
     kind = registry.find(instance.kind, Path(instance.folder))
     name = instance.node if instance.sharding else instance.name
     for key in sorted(copies):
-        if because := warning_of_rename(kind, read_copy(copies[key])):
+        entries = read_copy(copies[key])
+        if because := warning_of_orphan(kind, entries) or warning_of_rename(kind, entries):
             address = one_line(f"{name}:{key}") if key else name
             return [f"{address}: {because}"]
     return []

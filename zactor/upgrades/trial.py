@@ -118,7 +118,7 @@ def _tried(
         if is_strict and trial.untried and not objection:
             hint = f"try again; or, to restart all the same, name the nodes: {command_name()} restart NODE..."
             return trial.notes, "nothing was changed: " + "\n".join([*trial.untried, hint])
-        return [*trial.untried, *trial.notes], objection and f"nothing was changed: {objection}"
+        return [*trial.untried, *dict.fromkeys(trial.notes)], objection and f"nothing was changed: {objection}"
 
     return asyncio.run(work())
 
@@ -169,6 +169,7 @@ class _StateTrial:
             if verdict.objection or verdict.unread:
                 return verdict.objection
             if not serves:
+                await self._warn_of_actors(instance)
                 return self._try_folders(instance)
         if node not in client.book.sharded:
             return self._try_folders(instance)
@@ -184,6 +185,18 @@ class _StateTrial:
         except Failure as problem:
             self.untried.append(f"{node} gives no copy of its state, so its code was not tried: {problem}")
             return ""
+
+    async def _warn_of_actors(self, instance: Instance) -> None:
+        """Warn if a workflow replaces a keyed actor that runs. Its folders may be on other hosts."""
+        node = instance.node
+        if not self._client.book.sharded.get(node) or waiting_runs.is_workflow(self._client, node):
+            return
+        try:
+            copies = await stored_state.sample_of(self._client, node, self._shard_s)
+        except (Failure, UserError):
+            self.notes.append(f"{node} becomes a workflow, so any entities that it has will be out of reach")
+        else:
+            self.notes += stored_state.warnings_of(instance, copies)
 
     async def _try_entities(self, instance: Instance) -> str:
         ask = partial(self._client.ask, timeout_s=self._shard_s)

@@ -1,0 +1,47 @@
+"""`up` warns when a keyed actor becomes a workflow, or the other way round."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.nodes.gateway.serving import served
+
+HEAD = """
+from zactor import Actor, Message, Workflow, on
+
+class Add(Message[int]):
+    pass
+"""
+ACTOR = f"""{HEAD}
+class Order(Actor, durable=True, keyed=True):
+    @on
+    def add(self, message: Add) -> int:
+        self.total = getattr(self, "total", 0) + 1
+        return self.total
+"""
+WORKFLOW = f"""{HEAD}
+class Order(Workflow):
+    async def run(self, message: Add) -> int:
+        return 7
+"""
+
+
+@pytest.mark.live
+def test_up_warns_of_entities_that_are_out_of_reach_and_the_old_class_finds_them_again(tmp_path):
+    (tmp_path / "orders.py").write_text(ACTOR)
+    with served({"orders": {"kind": "./orders.py:Order", "shards": 1}}, tmp_path / "orders.py") as running:
+
+        def up(source: str, option: str = "-d") -> str:
+            (running.place.folder / "orders.py").write_text(source)
+            done = running.place.run(f"zactor up served.yaml {option} --timeout 60s")
+            assert done.code == 0, done
+            return done.err
+
+        assert running.zactor("ask orders:old Add --timeout 60s") == "1"
+        assert "orders:old: a keyed actor stored it" in up(WORKFLOW)
+        assert running.zactor("ask orders:new Add --timeout 60s") == "7"
+        running.zactor("down")
+
+        assert "orders:old: a keyed actor stored it" in up(WORKFLOW, "--dry-run")
+        assert "orders:new: it is a run" in up(ACTOR)
+        assert running.zactor("ask orders:old Add --timeout 60s") == "2"
