@@ -279,3 +279,16 @@ async def test_a_save_names_a_shard_that_was_damaged(operator: Operator) -> None
         await saved(operator, carts(shards=1))
 
     assert "keep an earlier save: carts, shard 0: snapshot." in said.getvalue()
+
+
+@story
+async def test_was_is_not_suggested_where_it_would_be_refused(operator: Operator) -> None:
+    await operator.up(carts(links={"next": "ledger"}) | {"ledger": node("Ledger")})
+
+    await operator.up(carts(links={"next": "books"}) | {"books": node("Ledger")})
+    assert operator.has_said("ledger: not in the file")
+    assert not operator.has_said("`was")
+
+    await operator.up({"bags": node("Cart", shards=2), "books": node("Ledger")})
+    assert operator.has_said("carts: not in the file")
+    assert not operator.has_said("`was")

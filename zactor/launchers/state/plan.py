@@ -16,7 +16,7 @@ from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
-from zactor.launchers.state.sorts import misfits, stored_kind
+from zactor.launchers.state.sorts import is_free_to_rename, misfits, stored_kind
 from zactor.live.stamps import hint_text, trouble_text
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import NodeSpec, Topology
@@ -364,5 +364,6 @@ class _Planner:
         ]
         if kept:
             whole = [name for name in kept if name.partition("/")[0] not in self._wanted.nodes]
-            was = f"; `was: {whole[0].partition('/')[0]}` gives it to another node" if whole else ""
+            free = [name for name in whole if is_free_to_rename(self._records[name], self._wanted)]
+            was = f"; `was: {free[0].partition('/')[0]}` gives it to another node" if free else ""
             self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")

@@ -24,6 +24,14 @@ def misfits(records: Mapping[str, Record], wanted: Topology) -> Iterator[tuple[s
             yield name, because
 
 
+def is_free_to_rename(record: Record, wanted: Topology) -> bool:
+    """Return whether no keys or copies stand against a `was` for a state, whichever node of its sort takes it."""
+    if not record.is_durable:
+        return not stored_shards(record.kind)
+    heirs = (node for node in wanted.nodes.values() if node.durable and not node.sharding)
+    return not any(_sharded_partner(node, wanted) for node in heirs)
+
+
 def _misfit(name: str, record: Record, node: NodeSpec, wanted: Topology) -> str:
     stem, stored = name.partition("/")[0], stored_kind(record)
     if record.is_released and name not in node.instances():
