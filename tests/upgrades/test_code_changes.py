@@ -550,6 +550,38 @@ def test_a_result_has_to_fit_only_a_type_that_has_changed(trips: Trips, old: str
     assert bool(trips.objection(edited(source, ("-> int", new)))) == is_refused
 
 
+OFFERS = """
+from typing import NotRequired, TypedDict
+
+class Offer(TypedDict):
+    KEYS
+
+def offers() -> dict[str, list[Offer | None]]:
+    return {"rome": [None, {"cents": 1990}]}
+
+class Trip("""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_refused"),
+    [
+        ("cents: int", "price: int", True),
+        ("cents: int", "cents: int; price: int", True),
+        ("cents: NotRequired[int]", "price: NotRequired[int]", True),
+        ("cents: int", "cents: NotRequired[int]; price: 'NotRequired[int]'", False),
+        ("cents: int", "cents: int; better: NotRequired['Offer']", False),
+        ("price: int", "price: int", False),
+    ],
+)
+def test_a_result_needs_the_keys_of_a_changed_typed_dict(trips: Trips, old: str, new: str, is_refused: bool) -> None:
+    source = edited(source_of(made("offers")), ("class Trip(", OFFERS))
+    trips.begin(edited(source, ("KEYS", old)))
+
+    objection = trips.objection(edited(source, ("KEYS", new)))
+
+    assert "is stored without the key 'price'" in objection if is_refused else not objection
+
+
 PRICES = """
 class Price(Message[int]):
     pass
