@@ -19,7 +19,15 @@ from pathlib import Path
 from typing import Any, Literal, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
-from zactor.clients.connection import AskFuture, RoutedAskFuture, RunConnection, SessionAskFuture, SharedAskFuture
+from zactor.clients.awaitables import marked_async
+from zactor.clients.connection import (
+    AskFuture,
+    RetriedAskTask,
+    RoutedAskFuture,
+    RunConnection,
+    SessionAskFuture,
+    SharedAskFuture,
+)
 from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of, without_key
 from zactor.clients.erasure import Erasure
 from zactor.clients.feeds import FeedCursor, FeedPolls, async_items
@@ -196,6 +204,7 @@ class AsyncClient(AsyncRunCalls):
         await asyncio.gather(self._joined.close(), *self._retiring)
 
     # --- what a program does
+    @marked_async
     def ask(
         self,
         node: str | Ref[Any],
@@ -239,7 +248,7 @@ class AsyncClient(AsyncRunCalls):
         if retry:
             check_repeatable(message)
             first = asyncio.ensure_future(self.ask(target, message, timeout_s))
-            task = asyncio.create_task(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
+            task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
             task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
             return task
         return self._answer(joined, joined.kernel.ask(joined.cell, target, message, to_ns(timeout_s)))
@@ -370,6 +379,7 @@ class AsyncClient(AsyncRunCalls):
 
         return SharedAskFuture(loop, joined, joined.caller.ask_soon(aimed, to_ns(timeout_s)), self._unsettled)
 
+    @marked_async
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
 
@@ -596,7 +606,10 @@ class AsyncClient(AsyncRunCalls):
         is_here = loop is not None and self._place == (threading.get_ident(), _forks) and loop.is_running()
         if joined is None or self._closed or not is_here:
             self._here()
-            raise RuntimeError("an AsyncClient is used in the loop in which it was entered; other threads use a Client")
+            raise RuntimeError(
+                "an AsyncClient is used in the loop in which it was entered; other threads use a Client. "
+                "In a web app, write this route or background task as `async def`"
+            )
         if not joined.kernel.armed and (joined.is_over or time.monotonic_ns() > self._looked_ns + STALE_NS):
             self._look_safely()
             return self._here()

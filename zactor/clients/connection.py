@@ -16,6 +16,7 @@ from typing import Any, Self
 import msgspec
 
 from zactor.actor import Actor, Down, Up, on
+from zactor.clients.awaitables import with_task_hint
 from zactor.clients.entities import node_of
 from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import ConnectionLost, Forbidden
@@ -61,6 +62,9 @@ class AskFuture(asyncio.Future[Any]):
     _joined: RunConnection
     _unsettled: set[AskFuture | SharedAskFuture]
     _waiting: Wait
+
+    def __repr__(self) -> str:
+        return with_task_hint(super().__repr__())
 
     def begin(self, joined: RunConnection, wait: Wait, unsettled: set[AskFuture | SharedAskFuture]) -> Self:
         """Wait for it, in a set of all that do."""
@@ -206,6 +210,13 @@ class RoutedAskFuture(AskFuture):
         if not self.done() and self._waiting is attempt:  # else a later attempt has its own deadline
             self._unsettled.discard(self)
             super()._take(attempt)
+
+
+class RetriedAskTask(asyncio.Task[Any]):
+    """The future of an ask with `retry`."""
+
+    def __repr__(self) -> str:
+        return with_task_hint(super().__repr__())
 
 
 class SharedAskFuture:

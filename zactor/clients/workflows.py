@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any
 
+from zactor.clients.awaitables import marked_async
 from zactor.message import Message, Ref
 from zactor.units import TimeSpan
 from zactor.workflows.messages import CancelRun, GetResult, GetStatus, RetryRun, RunStatus, start_of
@@ -78,6 +79,7 @@ class AsyncRunCalls:
     if TYPE_CHECKING:
         ask: Any
 
+    @marked_async
     def start(
         self,
         run: str | Ref[Any],
@@ -93,21 +95,25 @@ class AsyncRunCalls:
         )
         return status
 
+    @marked_async
     def result(self, run: str | Ref[Any], timeout_s: TimeSpan = NO_END_S) -> Awaitable[Any]:
         """Wait for the result of a run, as `Client.result` does. To cancel this does not cancel the run."""
         result: Awaitable[Any] = self.ask(run, GetResult(), timeout_s)
         return result
 
+    @marked_async
     def status(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
         """Return the status of a run, as `Client.status` does."""
         status: Awaitable[RunStatus] = self.ask(run, GetStatus(), timeout_s)
         return status
 
+    @marked_async
     def cancel(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
         """Raise `Cancelled` at the await of a run, as `Client.cancel` does."""
         status: Awaitable[RunStatus] = self.ask(run, CancelRun(), timeout_s)
         return status
 
+    @marked_async
     def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
         """Let a parked run go on, as `Client.retry` does."""
         status: Awaitable[RunStatus] = self.ask(run, RetryRun(), timeout_s)
