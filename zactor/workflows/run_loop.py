@@ -28,6 +28,7 @@ from zactor.workflows.loop.frames import PRIMITIVE_MODULES, asyncio_function, wa
 from zactor.workflows.loop.inline import InlineExecutor
 from zactor.workflows.loop.set_order import has_fixed_order
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
+from zactor.workflows.plain_agents import plain_agent_hint
 from zactor.workflows.useless_locks import LOCKS, begun_argument, held_global
 from zactor.workflows.user_code import first_place, global_name_of, place_of, place_of_caller
 
@@ -168,6 +169,7 @@ class RunLoop(DrivenLoop):
     def refusal(self, what: str) -> BaseException:
         """Park the run, which has reached for the outside."""
         hint = "move that call into a function, and give the function to self.step"
+        hint = plain_agent_hint(self.tasks.values()) or hint
         return self._refuse(f"a run cannot use {what}, since no replay could repeat that: {hint}")
 
     def run_in_executor(self, executor: object, function: Callable[..., object], /, *values: object) -> object:
@@ -265,6 +267,7 @@ class RunLoop(DrivenLoop):
         error = future._exception
         if isinstance(error, RuntimeError) and "is bound to a different event loop" in str(error):
             hint = "make locks, events and queues in `run`, and give none to a step"
+            hint = plain_agent_hint(self.tasks.values()) or hint
             self.fail(RuntimeError(f"{error}: {hint}"), place_of(error, self.module))
         if not isinstance(error, CancelledError):
             if not isinstance(self.new_errors, list):

@@ -313,6 +313,44 @@ def test_a_wrong_option_is_named(options, text):
         pass
 
 
+@pytest.mark.parametrize("way", ["run", "run_stream"])
+@pytest.mark.parametrize("connection", ["new", "pooled"])
+def test_an_agent_without_the_capability_is_named_with_the_fix(ai, talks, way, connection):
+    from pydantic_ai.models.function import FunctionModel
+
+    async def connect():
+        if connection == "pooled":
+            raise RuntimeError("<Event> is bound to a different event loop")
+        await asyncio.get_running_loop().sock_recv(None, 1)
+
+    async def request(*_):
+        await asyncio.create_task(connect())
+
+    async def stream(*_):
+        yield await request()
+
+    agent = ai.Agent(FunctionModel(request, stream_function=stream), name="plain")
+
+    async def ask(_workflow):
+        async with agent.run_stream("Hello"):
+            pass
+
+    talks.begin(agent if way == "run" else ask)
+    error = talks.until_answered().error
+
+    assert "the agent `plain` has no ZactorDurability" in error
+    assert "capabilities=[ZactorDurability()]" in error
+
+
+def test_an_agent_with_the_capability_is_not_blamed_for_a_thread(talks):
+    async def instructions():
+        return await asyncio.to_thread(str)
+
+    talks.begin(talks.agent("Hi", instructions=instructions))
+
+    assert "give the function to self.step" in talks.until_answered().error
+
+
 def test_max_concurrency_is_refused(talks):
     talks.begin(talks.agent("Hi", max_concurrency=1))
 
