@@ -162,16 +162,19 @@ def soak(folder: Path, minutes: float) -> bool:
     ports = [free_port() for _ in range(3)]
     shutil.copytree(ROOT / "configs", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".zactor"))
     source = folder / "shop/shop.py"
-    source.write_text(
-        re.sub(r"(keyed=True|\(Workflow)\):", rf"\1, snapshot_bytes={JOURNAL_BYTES}):", source.read_text())
-    )
+    source.write_text(re.sub(r"keyed=True|\(Workflow", rf"\g<0>, snapshot_bytes={JOURNAL_BYTES}", source.read_text()))
 
     def launched(file: Path, *changes: str) -> Launched:
         return Launched(file.parent, file.read_text(), *(f"--set={change}" for change in changes))
 
     with (
         launched(
-            folder / "shop/shop.yaml", f"port={ports[0]}", "replicas=3", "copies=3", "checkouts.retention=20s"
+            folder / "shop/shop.yaml",
+            f"port={ports[0]}",
+            "replicas=3",
+            "copies=3",
+            "checkouts.retention=20s",
+            "carts.active=200",  # an erased cart keeps its place, and the usual 10,000 places take hours to fill
         ) as shop,
         launched(folder / "tour.yaml", f"http_port={ports[1]}", f"zeromq_port={ports[2]}") as tour,
         Launched(folder / "jobs", soak_jobs.TOPOLOGY) as jobs,

@@ -10,6 +10,7 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
+from nodes.entities.limit.actor import StepLimiter
 from zactor import Actor, AsyncClient, Attempt, Cron, Keyed, Limit, Message, Reset, Workflow, on
 
 AT_ONCE = 2
@@ -22,8 +23,8 @@ JOURNAL_BYTES = 64 << 10
 TOPOLOGY = f"""\
 name: jobs
 nodes:
-  crm: {{kind: entities.limit, settings: {{at_once: {AT_ONCE}, rate: 10/s, each_key: {{rate: 1/s}}}}}}
-  calm: {{kind: entities.limit, settings: {{each_key: {{at_once: 1, rate: 1/s}}}}}}
+  crm: {{kind: "{__name__}:Limiter", settings: {{at_once: {AT_ONCE}, rate: 10/s, each_key: {{rate: 1/s}}}}}}
+  calm: {{kind: "{__name__}:Limiter", settings: {{each_key: {{at_once: 1, rate: 1/s}}}}}}
   boards: {{kind: "{__name__}:Board", shards: 1}}
   jobs: {{kind: "{__name__}:Writer", replicas: 2, shards: 4, links: {{crm: crm, calm: calm, boards: boards}}}}
 """
@@ -52,6 +53,10 @@ def write(job: Write, attempt: Attempt) -> bool:
 
 async def rest() -> None:
     pass
+
+
+class Limiter(StepLimiter, snapshot_bytes=JOURNAL_BYTES):
+    """`entities.limit` with a short journal."""
 
 
 class Board(Actor, durable=True, keyed=True, feed_items=200, snapshot_bytes=JOURNAL_BYTES):
