@@ -157,3 +157,10 @@ def test_what_is_not_answered_times_out(virtual: Stage) -> None:
 def test_what_a_kind_does_not_have_is_refused(virtual: Stage, given: dict[str, str], text: str) -> None:
     with pytest.raises(TypeError, match=text):
         virtual.add("greeter", Greeter, **given)
+
+
+def test_a_kind_can_be_added_by_its_name(virtual):
+    virtual.add("bank", "entities.limit", at_once=2, rate="2/s")
+    virtual.run(1)
+
+    assert virtual.actor("bank").at_once == 2

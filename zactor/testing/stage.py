@@ -27,7 +27,7 @@ from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Keyed, Message, Ref, Stream
-from zactor.plugins.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean, find
 from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
@@ -104,10 +104,11 @@ class Stage(ClientCalls):
         return self._backend.heap.now_ns
 
     # --- who is there
-    def add(self, name: str, kind: type[Actor], *, process: str = "", **given: Any) -> Any:
+    def add(self, name: str, kind: type[Actor] | str, *, process: str = "", **given: Any) -> Any:
         """Add an actor, and return a ref to it. It starts with the next call that lets time pass.
 
         Args:
+            kind: Its class, or a kind as a topology names it, such as `"entities.limit"`.
             process: The process that runs it. By default it has one of its own, so its messages are really encoded.
             given: Its settings and links. A setting may be written as in a topology, such as `"30d"`. A link takes
                 names, refs or probes. As in a topology, a durable class also takes `copies`, `repair_after` and
@@ -120,6 +121,8 @@ class Stage(ClientCalls):
             TypeError: The class has no such setting or link, or a setting has another type.
             ValueError: The name is taken, or the process runs already.
         """
+        if isinstance(kind, str):
+            kind = find(kind, Path.cwd())
         about = describe(kind)
         known = about.settings.keys() | about.links.keys()
         keys = {word: given.pop(word) for word in sorted(entities.node_keys(kind) - known) if word in given}
