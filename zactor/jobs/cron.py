@@ -61,7 +61,7 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     - cronsim reads the line, and names such as `@daily` work. As a setting, which `zactor check` checks, write
       `{line: "0 6 * * *", zone: Europe/Berlin}`.
-    - As in any cron, `*/45` counts anew in each hour, and so means the minutes 0 and 45. `*/90` is refused.
+    - As in any cron, `*/45` begins again in each hour, and so means the minutes 0 and 45. `*/90` is refused.
     - Leave `due` None: a value of your own raises ValueError. After missed times it has the last of them.
     - When summer time begins, 02:30 fires at 03:00. When it ends, the first 02:30 fires. croniter fires at both, and
       otherwise has the same times in Berlin, New York and Lord Howe. A line for all hours, such as `*/5 * * * *`, just
@@ -212,7 +212,7 @@ def _is_for_all_hours(line: str) -> bool:
 
 
 def _check_strides(line: str) -> None:
-    """Refuse `*/90` for minutes: cron counts anew in each hour, so that line would fire each 60 minutes."""
+    """Refuse `*/90` for minutes: cron begins again in each hour, so that line would fire each 60 minutes."""
     for (name, size), field in zip(_FIELD_SIZES.items(), reversed(line.split()), strict=False):
         for stride in re.findall(r"/([0-9]+)", field):
             if int(stride) > size:
