@@ -235,7 +235,7 @@ def test_it_watches_a_topology_that_runs_already_until_that_stops(place: Place) 
 def test_a_typo_that_is_saved_during_the_checks_is_not_loaded(place: Place) -> None:
     watching = Watching(place)
 
-    said = watching.edit("teller.py", "import os", "import os; print('(', file=open(__file__, 'a'))", is_loaded=False)
+    said = watching.edit("teller.py", "import os", "import os; print('x', file=open(__file__, 'a'))", is_loaded=False)
 
     assert "teller.py has changed again" in said
     assert said_by(place) == "one."

@@ -53,7 +53,7 @@ def test_no_two_pages_have_the_same_title():
 def test_a_limit_stands_in_one_page(pattern, home):
     pages = [page for page in TEXTS if re.search(pattern, unlinked(page.read_text()))]
 
-    assert [page.name for page in pages if page.name != "commands.md"] == [home]
+    assert [page.name for page in pages if page.stem not in ("commands", "performance")] == [home]
 
 
 def test_a_terminal_can_show_every_page():

@@ -69,7 +69,7 @@ MUTANTS = (
         RECORDS,
         "        if no_space is not None:\n",
         "            self._changes = {} if len(self._dones) > 2 else self._changes\n",
-        13,
+        71,
     ),
     Mutant(
         "messages are numbered by the name of the leader's cell",

@@ -77,7 +77,7 @@ def test_the_crawler_repeats_only_the_fetches_that_a_kill_has_cut(site):
         assert api.post("/v1/crawls:1/Progress").json() == 200
         cut = [number for count in KILLS for number in range(count, count + 8)]
         assert site.fetches == collections.Counter([*range(200), *cut])
-        history = json.loads(running.zactor("state get crawls:1"))["history"]
+        history = json.loads(running.zactor("state get crawls:1 --all"))["history"]
         assert {(each["did"], each["place"]) for each in history[1:]} == {
             ("timeout", "crawler.py:31"),
             ("fetch", "crawler.py:32"),

@@ -109,7 +109,7 @@ def test_a_history_that_is_larger_than_a_page_is_listed_shown_and_checked(shop, 
 
     (counts,) = map(json.loads, shop.zactor("state list jobs --prefix long --json").splitlines())
     assert (counts["runs"], counts["waits_for"]) == (1, "receive Proceed")
-    assert len(json.loads(shop.zactor("state get jobs:long"))["history"]) == 1504
+    assert len(json.loads(shop.zactor("state get jobs:long --all"))["history"]) == 1504
     source = shop.place.folder / "jobs.py"
     source.write_text((before := source.read_text()).replace("1500", "1501"))
     other = json.loads((shop.place.folder / "served.yaml").read_text())
