@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from zactor.cli.common import find_running
 from zactor.errors import UserError
 from zactor.home import folders
 from zactor.home.discovery import running
@@ -91,23 +90,6 @@ def test_a_file_that_is_replaced_is_never_half_there(tmp_path: Path) -> None:
 
 
 # --- who runs it
-def test_of_several_a_command_means_that_of_this_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    homes = [home(tmp_path, name) for name in ("other", "topology")]
-    for each in homes:
-        each.acquire(f"run-{each.name}", str(tmp_path / f"{each.name}.yaml"))
-    try:
-        monkeypatch.chdir(tmp_path)
-        assert find_running(None, None)[0].name == "topology"
-        assert find_running("other", None)[0].name == "other"
-
-        monkeypatch.chdir(tmp_path / ".zactor")
-        with pytest.raises(UserError, match="several topologies"):
-            find_running(None, tmp_path / ".zactor")
-    finally:
-        for each in homes:
-            each.release()
-
-
 def test_whoever_runs_a_topology_is_found_until_it_stops(tmp_path: Path) -> None:
     made = home(tmp_path)
     assert made.running() is None

@@ -105,7 +105,7 @@ def find_running(topology: str | None, folder: Path | None) -> tuple[Home, LockF
     """Return the running topology for `-t` and `--dir`. Raises `NotRunning`, or `UserError` when there are several."""
     if topology == str(STANDARD):
         topology = given_file(STANDARD).named().name
-    return discovery.find_running(topology, folder, "-t NAME or -t FILE", DEFAULT_FILE)
+    return discovery.find_running(topology, folder, "-t NAME or -t FILE")
 
 
 def home_for(topology: Topology, folder: Path | None) -> Home:

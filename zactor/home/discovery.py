@@ -24,14 +24,11 @@ from zactor.home.folders import (
 )
 
 
-def find_running(
-    topology: str | None, folder: Path | None, hint: str, preferred: Path | None = None
-) -> tuple[Home, LockFile]:
+def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[Home, LockFile]:
     """Find the running topology of that name or file, or the only one.
 
     `folder` is where its home must be, if that matters. Raises `NotRunning`, or UserError when there are several;
-    `hint` says in that error how to choose one. `topology` may also be the key file of a client. If none is
-    named and several run, that of the file `preferred` is meant.
+    `hint` says in that error how to choose one. `topology` may also be the key file of a client.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
         from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
@@ -49,8 +46,6 @@ def find_running(
             found = [each for each in found if Path(each[1].file) == Path(topology).resolve()]
         else:
             found = [each for each in found if each[0].name == topology]
-    elif preferred is not None:
-        found = [each for each in found if Path(each[1].file) == preferred.resolve()] or found
     if not found:
         if topology is None:
             raise NotRunning(f"no topology is running; start one with: {command_name()} up FILE")

@@ -185,11 +185,10 @@ def _values(parameter: Any, line: CompletionLine) -> list[str]:
 # --- what there is
 def _running(line: CompletionLine) -> tuple[Any, Any]:
     """The home of the topology that is meant, and its lock."""
-    from zactor.cli.common import DEFAULT_FILE
     from zactor.home.discovery import find_running
 
     folder = line.get("DIR")
-    return find_running(line.get("NAME|FILE"), None if folder is None else Path(folder), "-t", DEFAULT_FILE)
+    return find_running(line.get("NAME|FILE"), None if folder is None else Path(folder), "-t")
 
 
 def _topologies(_line: CompletionLine) -> list[str]:
