@@ -44,7 +44,7 @@ fi
 exec {sys.executable} -P -m zactor.cli.main "$@"
 """
 
-_IMPORTING = re.compile(r"zactor (check|key|replay|restore|workflow check) ")
+_IMPORTING = re.compile(r"zactor (check|key|replay|restart|restore|start|state upgrade|workflow check) ")
 _SHELL_SIGNS = re.compile(r"[|<>;&$]")
 
 _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
