@@ -27,6 +27,7 @@ from zactor.durability import ordered_sessions as sessions
 from zactor.durability.messages import GiveBack, ListAside
 from zactor.entities import entity, rows, runtime
 from zactor.entities.messages import CountShard, EraseEntity, ListKeys
+from zactor.entities.shard import Shard
 from zactor.kernel.addresses import Sharding, shard_of, slot_of
 
 
@@ -209,6 +210,28 @@ def test_reading_stores_nothing_and_erasing_leaves_nothing(virtual, world):
     assert virtual.ask("carts:ada", Items()) == []
     virtual.run(10)
     assert world.rows(b"e") + world.rows(rows.DUE) + world.rows(rows.OUTBOX) == []
+
+
+def test_erased_entities_and_ended_terms_leave_memory(virtual, world):
+    def alive(kind):
+        gc.collect()
+        return sum(type(each) is kind and id(each) not in before for each in gc.get_objects())
+
+    others = [each for each in gc.get_objects() if type(each) in (entity.Entity, Shard)]
+    before = set(map(id, others))
+    virtual.add("carts", Cart)
+    for number in range(20):
+        virtual.ask(f"carts:{number}", Add(item="tea"))
+        virtual.ask(f"carts:{number}", Clear())
+    virtual.run(1)
+    assert alive(entity.Entity) <= 1  # that of the last turn
+
+    virtual.ask("carts:ada", Later(seconds=86_400))
+    shards = alive(Shard)
+    for _ in range(3):
+        world.new_terms()
+        virtual.run(1)
+    assert alive(Shard) == shards
 
 
 def test_timers_of_passive_entities_fire_once(virtual, world, monkeypatch):

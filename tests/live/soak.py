@@ -163,9 +163,7 @@ def soak(folder: Path, minutes: float) -> bool:
     shutil.copytree(ROOT / "configs", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".zactor"))
     source = folder / "shop/shop.py"
     source.write_text(re.sub(r"keyed=True|\(Workflow", rf"\g<0>, snapshot_bytes={JOURNAL_BYTES}", source.read_text()))
-    # An erased cart keeps its place in memory, and the usual 10,000 places would take hours to fill.
     topology = folder / "shop/shop.yaml"
-    topology.write_text(topology.read_text().replace(":Cart,", ":Cart, active: 200,"))
 
     def launched(file: Path, *changes: str) -> Launched:
         return Launched(file.parent, file.read_text(), *(f"--set={change}" for change in changes))

@@ -13,6 +13,7 @@ taken a result or has withdrawn the step. An attempt goes through `add`, `_admit
 from __future__ import annotations
 
 import functools
+import weakref
 from collections import deque
 from collections.abc import Callable
 from typing import Any
@@ -454,7 +455,13 @@ class StepRunner:
 
     def _look_at(self, deadline_ns: int) -> None:
         self._look_ns = deadline_ns
-        self._kernel.waits.at(deadline_ns, functools.partial(self._look, deadline_ns))
+        method = weakref.WeakMethod(self._look)  # a closed runner, and so its shard, need not stay until the deadline
+
+        def look() -> None:
+            if (alive := method()) is not None:
+                alive(deadline_ns)
+
+        self._kernel.waits.at(deadline_ns, look)
 
     def _look(self, look_ns: int) -> None:
         """End the attempts whose time is over. A recording has the timeout as the result of the operation."""

@@ -37,9 +37,8 @@ class WaitingAskers:
             now_ns = self._shard.cell.kernel.now_ns
             waiting[:] = [each for each in waiting if each.mail.ask is not None and each.mail.ask.deadline_ns > now_ns]
         if not self._has_alarm:
-            cell = self._shard.cell
             self._has_alarm = True
-            cell.kernel.waits.sleep(cell, HOLD_NS).notify = self._give_back
+            self._shard.later(HOLD_NS, self._give_back)
 
     def wake(self, key: str) -> None:
         """Have the asks for an entity handled again."""
@@ -52,7 +51,7 @@ class WaitingAskers:
         self._requests = {}
         return [each for waiting in requests.values() for each in waiting]
 
-    def _give_back(self, _wait: object) -> None:
+    def _give_back(self) -> None:
         self._has_alarm = False
         for request in self.take_all():
             self._shard.shell.answer(request.mail.ask, None, NotYet("ask again"))

@@ -605,6 +605,7 @@ class Entity(DurableContext):
                 shard.waiting.add(self.slot, -1)
             shard.shell.must_write = True
             self.record = shard.commits.next_record
+            self.release()  # not at once: until the commit, the store still has the rows
         if shard.shell.must_write:
             shard.erasures.keys.append(self.key)
         self.grow(-self.size)

@@ -89,7 +89,7 @@ class ErasedSteps:
             return None
         return row
 
-    def _look(self, name: str, _pause: object = None) -> None:
+    def _look(self, name: str, *, has_paused: bool = False) -> None:
         """Make the next attempt of a step, or wait for the end of the pause. No attempt of the step is running."""
         if not self._shard.is_running or (row := self._row(name)) is None:
             return
@@ -97,7 +97,7 @@ class ErasedSteps:
         left_ns = min(
             entry.due_ns - (self._kernel.hlc & WALL_MASK), StepOptions(*row["options"]).pause_after(entry.attempt)
         )
-        if left_ns > 0 and _pause is None:
+        if left_ns > 0 and not has_paused:
             self._look_after(name, left_ns)
             return
         runner = self._shard.shell.step_runner()
@@ -114,7 +114,7 @@ class ErasedSteps:
             self._attempt(name)
 
     def _look_after(self, name: str, span_ns: int) -> None:
-        self._kernel.waits.sleep(self._shard.cell, span_ns).notify = partial(self._look, name)
+        self._shard.later(span_ns, partial(self._look, name, has_paused=True))
 
     def _owner(self, entry: _Entry) -> str:
         return f"{self._shard.node}:{entry.key}"

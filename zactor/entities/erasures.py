@@ -149,31 +149,26 @@ class ShardErasures:
         self._has_timer = True
         span_ns = min(span_ns, self._part_ns)
         if span_ns > AFTER_START_NS and self._may_have_older():
-            look = partial(self._look_for_upgrade, span_ns - AFTER_START_NS)
-            self._kernel.waits.sleep(self._shard.cell, AFTER_START_NS).notify = look
+            self._shard.later(AFTER_START_NS, partial(self._look_for_upgrade, span_ns - AFTER_START_NS))
         else:
-            self._kernel.waits.sleep(self._shard.cell, span_ns).notify = self._on_timer
+            self._shard.later(span_ns, self._on_timer)
 
-    def _look_for_upgrade(self, left_ns: int, _wait: object) -> None:
+    def _look_for_upgrade(self, left_ns: int) -> None:
         """Sweep soon after the last older process was restarted: only that completes the start of the node."""
-        if not self._shard.is_running:
-            return
         if self._may_have_older():
             self._set_timer(left_ns)
         else:
             self._next = self._collect(Residue.OVERDUE)
             self._set_timer(AFTER_START_NS)
 
-    def _on_timer(self, _wait: object) -> None:
-        if not self._shard.is_running:
-            return
+    def _on_timer(self) -> None:
         if self._next is not None and rows.ALL_MARKED not in self._entries.values and not self._may_have_older():
             self._unsearched = self._answers.entities()
             self._search()
         else:
             self._sweep_and_collect()
 
-    def _search(self, _wait: object = None) -> None:
+    def _search(self) -> None:
         """Find the answers of entities that are not stored: an older version has erased without leaving marks."""
         shard = self._shard
         if not shard.is_running:
@@ -193,7 +188,7 @@ class ShardErasures:
                 pass  # the entity may be stored, so its answers stay
             self._unsearched.pop()
         if self._unsearched:
-            self._kernel.waits.sleep(shard.cell, SEARCH_PAUSE_NS).notify = self._search
+            shard.later(SEARCH_PAUSE_NS, self._search)
             return
         self._entries.put(rows.ALL_MARKED, 1)
         self._sweep_and_collect()

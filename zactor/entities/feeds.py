@@ -77,7 +77,7 @@ class ShardFeeds:
         shard.shell.feed_readers().read(entity, ask, message)
         if message.waits and not self._has_alarm:
             self._has_alarm = True
-            shard.cell.kernel.waits.sleep(shard.cell, HOLD_NS).notify = self._give_back
+            shard.later(HOLD_NS, self._give_back)
 
     def erasing(self, entity: Entity) -> None:
         """End the feed of an entity that is about to be erased. Its slot remembers how far offsets have come."""
@@ -101,6 +101,6 @@ class ShardFeeds:
             raise error
         return entity
 
-    def _give_back(self, _wait: object) -> None:
+    def _give_back(self) -> None:
         self._has_alarm = False
         self._shard.shell.feed_readers().give_back(None)

@@ -38,10 +38,9 @@ class KeylessStart:
         if not self._shard.runtime.is_keyed and not self._is_pausing:
             self._is_pausing = True
             self._pause_ns = START_PAUSES_NS.after(self._pause_ns)
-            cell = self._shard.cell
-            cell.kernel.waits.sleep(cell, self._pause_ns).notify = self._end_pause
+            self._shard.later(self._pause_ns, self._end_pause)
 
-    def _end_pause(self, _pause: object) -> None:
+    def _end_pause(self) -> None:
         self._is_pausing = False
         self.soon()
 

@@ -51,8 +51,7 @@ class OldRuns:
             self._pause()
 
     def _pause(self) -> None:
-        cell = self._shard.cell
-        cell.kernel.waits.sleep(cell, PAUSE_NS).notify = lambda _pause: self._go_on()
+        self._shard.later(PAUSE_NS, self._go_on)
 
     def _go_on(self) -> None:
         shard = self._shard

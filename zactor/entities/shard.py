@@ -42,7 +42,7 @@ from zactor.entities.store import NotCached, RowChanges, ShardStore
 from zactor.entities.timers import ShardTimers
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import SLOTS, WAITING, NotServed, NotYet, OutOfOrder, channel_of, slot_of
-from zactor.kernel.cell import Cell, Mail
+from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, encode
@@ -127,6 +127,7 @@ class Shard:
         self._fetches = 0
         self._fetched: list[Callable[[], None]] = []
         self._is_writing_soon = False
+        self._later: dict[int, Callable[[], None]] = {}  # by the token of the kernel's timer
 
     # --- the term
     def _load(self) -> None:
@@ -171,6 +172,14 @@ class Shard:
         for request in (*self._waiting, *self.askers.take_all()):
             self.shell.answer(request.mail.ask, None, NotServed(text))
         self._waiting = deque()
+        self._later.clear()
+
+    def later(self, span_ns: int, function: Callable[[], None]) -> None:
+        """Call a function after that time, if the term lasts. The timer does not keep an ended shard in memory."""
+        if self.is_running:
+            wait = self._kernel.waits.sleep(self.cell, span_ns)
+            self._later[wait.id] = function
+            wait.notify = partial(_call_if_wanted, self._later)
 
     def wake(self) -> None:
         """Give the shard a turn soon, from any turn."""
@@ -433,10 +442,10 @@ class Shard:
         """
         if not self._is_writing_soon:
             self._is_writing_soon = True
-            self._kernel.waits.sleep(self.cell, WRITE_NS).notify = self._write_now
+            self.later(WRITE_NS, self._write_now)
         self.wake()
 
-    def _write_now(self, _wait: object) -> None:
+    def _write_now(self) -> None:
         self._is_writing_soon = False
         if self._changes:
             self.shell.must_write = True
@@ -534,3 +543,8 @@ class Shard:
         # Both need another turn. While blocks are being read, `_has_fetched` wakes the shard for the messages.
         if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):
             self.wake()
+
+
+def _call_if_wanted(functions: dict[int, Callable[[], None]], wait: Wait) -> None:
+    if (function := functions.pop(wait.id, None)) is not None:
+        function()

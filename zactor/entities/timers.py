@@ -27,7 +27,7 @@ from zactor.entities.store import NotCached
 from zactor.entities.timer_clock import TimerClock
 from zactor.errors import Corrupt, Failure
 from zactor.jobs.cron import LOOK_NS, STAMP_NS, corrected_ns
-from zactor.kernel.cell import Mail, Wait
+from zactor.kernel.cell import Mail
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import encode
 from zactor.values.codec import decode_any
@@ -292,9 +292,9 @@ class ShardTimers:
         # Two readings of the offset differ a little, and that is no reason for another alarm.
         if not self._alarms or steady_ns < self._alarms[-1] - JITTER_NS:
             self._alarms.append(steady_ns)
-            self._kernel.waits.sleep(self._shard.cell, due_ns - self._now_ns).notify = partial(self._ring, steady_ns)
+            self._shard.later(due_ns - self._now_ns, partial(self._ring, steady_ns))
 
-    def _ring(self, steady_ns: int, _wait: Wait) -> None:
+    def _ring(self, steady_ns: int) -> None:
         self._alarms.remove(steady_ns)
         self.is_due = True
         self._shard.wake()
