@@ -75,7 +75,7 @@ def test_the_copies_need_computers_and_the_pods_do_not(project):
 PODS = """
 pod counters-0 10; pod counters-1 11; pod counters-2 12; launcher; ready 1 10 11 12
 zactor key new app -o app.key >&2; mkfifo lines
-python code/counters.py app.key <lines >seen & exec 3>lines
+python code/counters.py app.key >seen <lines & exec 3>lines
 check() { n=$(wc -l <seen); echo >&3; until [ $(wc -l <seen) -gt $n ]; do sleep 0.3; done; tail -1 seen; }
 resize() { delete launcher; sed -i "s/n: [0-9]/n: $1/" $file; launcher; }
 copies() { ls $1/t/state/counters/*/@shards/@*/journal.* 2>/dev/null | grep -c . || true; }
