@@ -121,6 +121,8 @@ REFUSED = {
     "a user in the address": (get(b"http://a@localhost/"), 400),
     "two hosts of a WebSocket": (get(more=HOST + UPGRADE), 400),
     "a tunnel": (b"CONNECT localhost:1 HTTP/1.1\r\n%b\r\n" % HOST, 400),
+    "no version": (get().replace(b" HTTP/1.1", b""), 400),
+    "no space before the version": (get().replace(b" HTTP/1.1", b"HTTP/1.1"), 400),
     "another version": (get().replace(b"1.1", b"2.0"), 505),
     "another coding": (get(more=b"Transfer-Encoding: gzip, chunked\r\n" + CHUNKS), 501),
     "two lines of codings": (get(more=b"Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n" + CHUNKS), 501),

@@ -78,6 +78,8 @@ def long_head(target: bytes) -> HttpFault:
 
 def check_head(version: str, headers: HeaderPairs) -> None:
     """Raise `HttpFault` for a head whose host or whose body two servers could read differently."""
+    if version == "0.9":  # the parser's name for a line without a version, which RFC 9112 3 calls invalid
+        raise HttpFault("not_http", "the first line of a request ends with its version, such as HTTP/1.1")
     if version not in ("1.0", "1.1"):
         raise HttpFault("version", f"this server speaks the versions 1.0 and 1.1 of HTTP, and not {version}")
     hosts = [value for name, value in headers if name == b"host"]
