@@ -61,6 +61,11 @@ class HttpExchange:
 
     async def begin(self, status: int, lines: list[tuple[bytes, bytes]], size: int | None) -> None:
         """Send the head of the answer, whose body has `size` bytes; None: it is chunked."""
+        if self._is_held_back and not self.has_body:
+            # Reading sends `100 Continue`. Without it, botocore 1.43 keeps the status of this answer for its next put
+            # on the connection, and then finds no headers in the answer to that put.
+            with contextlib.suppress(HttpFault):
+                await self.piece()
         await self.skip_body()
         if size is not None and status not in (204, 304):
             lines.append((b"content-length", b"%d" % size))

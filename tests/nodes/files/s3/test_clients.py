@@ -23,6 +23,15 @@ def needing(*programs: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(not all(map(shutil.which, programs)), reason=f"it takes {' and '.join(programs)}")
 
 
+def skip_if_aws_is_too_old() -> None:
+    """Skip the test if the AWS CLI ignores `AWS_ENDPOINT_URL`."""
+    said = subprocess.run(["aws", "--version"], capture_output=True, text=True, check=True).stdout
+    version = said.split()[0].removeprefix("aws-cli/")
+    major, minor = map(int, version.split(".")[:2])
+    if (major, minor) < (1, 29) or (2, 0) <= (major, minor) < (2, 13):
+        pytest.skip(f"it takes the AWS CLI from 1.29 or 2.13 on, which reads AWS_ENDPOINT_URL; this one is {version}")
+
+
 KILLING = """
 (umask 077; echo 'admin: {secret: 0123456789}' >configs/keys)
 sed -i 's/kind: files.metadata/&, replicas: 3/' configs/s3.yaml
@@ -68,9 +77,17 @@ def run(folder: Path, clients: Path, script: str, *words: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-@needing("aws", "rclone")  # the AWS CLI from 2.13 on
-@pytest.mark.parametrize("name", ["boto3", "pandas", "pyarrow", "pyiceberg", "rclone", "aws"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("boto3", "pandas", "pyarrow", "pyiceberg"),
+        *(pytest.param(program, marks=needing(program)) for program in ("rclone", "aws")),
+    ],
+)
 def test_a_client_does_its_work_while_servers_are_killed(tmp_path: Path, clients: Path, name: str) -> None:
+    if name == "aws":
+        skip_if_aws_is_too_old()
+
     said = run(tmp_path, clients, KILLING, str(Path(__file__).with_name("clients.py")), name)
 
     assert [line.partition(": ")[2] for line in said] == ["killed"] * 6, said
@@ -107,6 +124,7 @@ def test_the_http_client_of_java_does_its_work_while_servers_are_killed(tmp_path
 
 @needing("aws", "rclone")
 def test_the_lines_of_the_readme_do_what_they_say(tmp_path: Path, clients: Path) -> None:
+    skip_if_aws_is_too_old()
     (session,) = [
         list(steps(each.text)) for each in examples(ROOT / "nodes/files/README.md") if each.language == "shell"
     ]

@@ -321,6 +321,16 @@ def test_a_bad_put_stores_nothing(
     assert list(doors.files.list(f"/{at['Bucket']}")) == []
 
 
+@pytest.mark.parametrize(("suffix", "status"), [("", b"200"), ("-missing", b"404")])
+def test_a_put_of_no_bytes_gets_the_100_continue_that_it_expects(
+    doors: Doors, at: Any, suffix: str, status: bytes
+) -> None:
+    with socket.create_connection(doors.address(), 30) as connection:
+        connection.sendall(put(at["Bucket"] + suffix, "expect: 100-continue\r\nconnection: close", b""))
+        with connection.makefile("rb") as answer:
+            assert re.findall(rb"HTTP/1.1 (\d+)", answer.read()) == [b"100", status]
+
+
 def test_xml_with_entities_is_refused(doors: Doors, at: Any) -> None:
     body = b'<!DOCTYPE a [<!ENTITY k "k">]><Delete><Object><Key>&k;</Key></Object></Delete>'
 
