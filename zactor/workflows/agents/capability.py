@@ -157,7 +157,7 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     ) -> ai.DeferredToolResults | None:
         """Wait for the signal `Approval`, if the workflow has that signal."""
         if is_in_run() and requests.approvals and _takes_approvals():
-            return await approvals_for(self.name, requests, ctx.tools)
+            return await approvals_for(self.name, requests, ctx)
         return None
 
     async def on_run_error(self, _ctx: ai.RunContext[object], *, error: BaseException) -> NoReturn:

@@ -2,16 +2,18 @@
 
 The defaults come from the JSON schema of the tool. Passing all of them as arguments would change the call: pydantic
 validates no default, and a tool may look which fields were set. So a call gets only those that a deploy has changed.
+A default that is passed may still become another value, so `approved.py` checks the outcome.
 """
 
 from __future__ import annotations
 
 import copy
+import json
 from collections.abc import Iterator
 from typing import Any
 
 JsonObject = dict[str, Any]
-_Path = tuple[str | int, ...]
+ValuePath = tuple[str | int, ...]
 
 
 def with_defaults(arguments: JsonObject, schema: JsonObject) -> JsonObject:
@@ -28,18 +30,30 @@ def with_changed_defaults(arguments: JsonObject, schema: JsonObject, shown: Json
     kept = copy.deepcopy(arguments)
     for path, name, field in _omitted(arguments, schema, schema, ()):
         old = _object_at(shown, path)
-        if name in old and ("default" not in field or field["default"] != old[name]):
+        if name in old and ("default" not in field or not _is_same(field["default"], old[name])):
             _object_at(kept, path)[name] = old[name]
     return kept
 
 
-def _object_at(value: Any, path: _Path) -> Any:
+def unshown_fields(arguments: JsonObject, schema: JsonObject) -> list[ValuePath]:
+    """Return the paths of the fields that the arguments leave out, and for which the schema has no default."""
+    return [(*path, name) for path, name, field in _omitted(arguments, schema, schema, ()) if "default" not in field]
+
+
+def _is_same(one: object, other: object) -> bool:
+    """Compare two values as JSON, where 1 is not true."""
+    return json.dumps(one, default=repr) == json.dumps(other, default=repr)
+
+
+def _object_at(value: Any, path: ValuePath) -> Any:
     for key in path:
         value = value[key]
     return value
 
 
-def _omitted(value: object, schema: object, root: JsonObject, path: _Path) -> Iterator[tuple[_Path, str, JsonObject]]:
+def _omitted(
+    value: object, schema: object, root: JsonObject, path: ValuePath
+) -> Iterator[tuple[ValuePath, str, JsonObject]]:
     """Yield each field that a value leaves out: the path of its object, its name and its schema."""
     if not isinstance(value, dict | list):
         return
@@ -53,7 +67,8 @@ def _omitted(value: object, schema: object, root: JsonObject, path: _Path) -> It
             yield from _omitted(item, of_tuple.get(index, own.get("items")), root, (*path, index))
         return
     fields = _fields_of(own)
-    yield from ((path, name, field) for name, field in fields.items() if name not in value)
+    if value.keys() <= fields.keys():  # any other key may be a second name of a field, which the schema does not tell
+        yield from ((path, name, field) for name, field in fields.items() if name not in value)
     for name, item in value.items():
         yield from _omitted(item, fields.get(name, own.get("additionalProperties")), root, (*path, name))
 

@@ -31,8 +31,10 @@ class TextRejected(Message[None]):
 class ApprovalNeeded(Message[None]):
     """The `call` of a `tool` waits for the signal `Approval` with this `token`.
 
-    `arguments` are those of the model, with the defaults in the tool's JSON schema. The call keeps these through a
-    deploy. That leaves out a `default_factory`, and the defaults within a union of which several members fit.
+    `arguments` are those of the model, with the defaults in the tool's JSON schema. That leaves out a
+    `default_factory`, the defaults within a union of which several members fit, and those of an object with a key that
+    the schema lacks, such as a second alias. If a deploy changes what the tool would get, the call keeps its old
+    defaults, or else fails with pydantic-ai's `UserError` before the tool runs.
 
     `metadata` is that of `ApprovalRequired`.
     If the agent is cancelled meanwhile, a `ToolEnded` with the outcome "interrupted" follows.

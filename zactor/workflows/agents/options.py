@@ -67,7 +67,8 @@ def tool_steps(*tools: str, **options: Unpack[AgentStepOptions]) -> contextlib.A
             result = await agent.run(question.text)
 
     The options are those of `model_steps`, but `retries` is 0 by default. The warning `tool_not_found` names a tool
-    that no agent within the `with` has had.
+    that no agent within the `with` has had. With `new_arguments=True`, an approved call runs although a deploy has
+    changed its validated arguments.
     """
     for each in tools:
         if type(each) is not str:

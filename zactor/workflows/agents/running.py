@@ -11,6 +11,7 @@ from zactor.workflows.run_loop import RunLoop
 from zactor.workflows.workflow import Workflow
 
 T = TypeVar("T")
+_CallKey = tuple[str | None, int, str | None]
 
 
 def is_in_run() -> bool:
@@ -31,6 +32,12 @@ def in_foreground(command: Awaitable[T]) -> Awaitable[T]:
     if isinstance(command, CommandPromise):
         command.is_foreground = True
     return command
+
+
+def changed_calls() -> dict[_CallKey, list[str]]:
+    """Return the changed arguments of the run's approved calls, by `run_id`, `run_step` and the id of the call."""
+    calls: dict[_CallKey, list[str]] = vars(running_workflow()).setdefault("_changed_calls", {})
+    return calls
 
 
 def new_id() -> str:

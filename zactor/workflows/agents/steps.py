@@ -36,14 +36,14 @@ from pydantic_ai.durable_exec import (
     durable_unit_scope,
     is_non_retryable,
 )
-from pydantic_ai.exceptions import ModelRequestRejectedError
+from pydantic_ai.exceptions import ModelRequestRejectedError, UserError
 
 from zactor.durability.attempts import Attempt
 from zactor.durability.step_jobs import mark_as_final, step_options
 from zactor.values.copying import copied
 from zactor.workflows.agents.options import AgentStepOptions, current_attempt, options_for, running_attempt
 from zactor.workflows.agents.replay_checks import ChangeWatch, is_equal, variables_of, without_objects
-from zactor.workflows.agents.running import in_foreground, is_in_run, running_workflow
+from zactor.workflows.agents.running import changed_calls, in_foreground, is_in_run, running_workflow
 from zactor.workflows.agents.shown import TextMark, emitted_text, mark_of, shown_marks
 from zactor.workflows.arguments import StepCall
 from zactor.workflows.calls import AGENT_MODULE, new_arguments
@@ -52,6 +52,9 @@ from zactor.workflows.loop.inline import InlineExecutor
 
 STOPPING_POLL_S = 0.1
 """Seconds between two looks for a cancellation while the node stops. An `Attempt` wakes its function only once."""
+
+PATHS_MAX = 5
+"""Changed arguments that an error names."""
 
 
 class StepBackend(DurableOperationBackend[dict[str, object]]):
@@ -94,8 +97,14 @@ class _BoundOperation:
         name = self._step_name(tool)
         usage_before = copy.deepcopy(context.usage)
         kept_deps = StepCall(workflow, _attempt, (context.deps,), {}, step_options(0, 1, 1))
+        options = options_for(operation.config_role, tool)
+        unapproved = []
+        if tool and context.tool_call_approved and not options.get("new_arguments"):
+            unapproved = changed_calls().get((context.run_id, context.run_step, context.tool_call_id), [])
 
         async def work() -> dict[str, object]:
+            if unapproved:  # checked in the attempt, since a call that has ended keeps its result under any code
+                raise _not_approved(tool, unapproved)
             _, (deps,), _ = kept_deps.for_attempt(workflow)
             messages = list(context.messages)
             own = dataclasses.replace(
@@ -122,7 +131,7 @@ class _BoundOperation:
                 outcome["usage"] = JSON_CODEC.dump(RunUsage, own.usage - usage_before)
             return outcome
 
-        outcome = await make_step(name, work, self._arguments(context), options_for(operation.config_role, tool))
+        outcome = await make_step(name, work, self._arguments(context), options)
         if "usage" in outcome:
             context.usage.incr(JSON_CODEC.load(RunUsage, outcome["usage"]))
         if "shown" in outcome:
@@ -155,6 +164,13 @@ class _BoundOperation:
         responses = (each for each in reversed(context.messages) if isinstance(each, ModelResponse))
         calls = (call for response in responses for call in response.tool_calls)
         return (next((call.args for call in calls if call.tool_call_id == context.tool_call_id), None),)
+
+
+def _not_approved(tool: str, paths: list[str]) -> UserError:
+    what = f"the tool {tool} was not called, since it would get other arguments than were approved"
+    accept = f'`with tool_steps("{tool}", new_arguments=True):` around agent.run'
+    fix = f"put the old parameters back, or accept the new ones by {accept}; then retry the run"
+    return UserError(f"{what} ({', '.join(paths[:PATHS_MAX])}): {fix}")
 
 
 def make_step(

@@ -11,14 +11,15 @@ import asyncio
 import functools
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, NamedTuple, Self, TypeVar
 
-from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolApproved, ToolDefinition, ToolDenied
+from pydantic_ai import DeferredToolRequests, DeferredToolResults, RunContext, ToolApproved, ToolCallPart, ToolDenied
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
-from zactor.workflows.agents.defaults import JsonObject, with_changed_defaults, with_defaults
+from zactor.workflows.agents.approved import PendingCall, approved_arguments, digests_of
+from zactor.workflows.agents.defaults import JsonObject, with_defaults
 from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent, ToolEnded
-from zactor.workflows.agents.running import in_foreground, new_id, running_workflow
+from zactor.workflows.agents.running import changed_calls, in_foreground, new_id, running_workflow
 from zactor.workflows.agents.steps import make_step
 
 S = TypeVar("S", Approval, ExternalEvent)
@@ -27,22 +28,19 @@ _KEEPS_DEFAULTS = "$defaults"
 """The mark of a history that has a step with the arguments before each wait for approvals."""
 
 
-async def approvals_for(
-    agent: str, requests: DeferredToolRequests, tools: dict[str, ToolDefinition]
-) -> DeferredToolResults:
+async def approvals_for(agent: str, requests: DeferredToolRequests, context: RunContext[object]) -> DeferredToolResults:
     """Show each call that needs approval in the feed, and wait until signals have decided on all of them."""
     workflow = running_workflow()
     calls = {new_id(): call for call in requests.approvals}
-    schemas = {name: tool.parameters_json_schema for name, tool in tools.items()}
-    of_today = [with_defaults(call.args_as_dict(), schemas.get(call.tool_name, {})) for call in calls.values()]
-    shown = dict(zip(calls, await _recorded(agent, of_today), strict=True))
+    pending = {token: _pending(call, context) for token, call in calls.items()}
+    records = dict(zip(calls, await _recorded(agent, list(pending.values())), strict=True))
     with _TokenWait(Approval, list(calls)) as wait:
         for token, call in calls.items():
             needed = ApprovalNeeded(
                 token=token,
                 call=call.tool_call_id,
                 tool=call.tool_name,
-                arguments=shown[token],
+                arguments=records[token].shown,
                 metadata=requests.metadata.get(call.tool_call_id, {}),
             )
             workflow.emit(needed)
@@ -54,20 +52,41 @@ async def approvals_for(
             raise
     decisions = {}
     for token, call in calls.items():
-        kept = with_changed_defaults(call.args_as_dict(), schemas.get(call.tool_name, {}), shown[token])
-        decisions[call.tool_call_id] = _decision(signals[token], None if kept == call.args_as_dict() else kept)
+        override, changed = approved_arguments(pending[token], *records[token])
+        if changed:
+            changed_calls()[context.run_id, context.run_step, call.tool_call_id] = changed
+        decisions[call.tool_call_id] = _decision(signals[token], override)
     return requests.build_results(approvals=decisions)
 
 
-async def _recorded(agent: str, arguments: list[JsonObject]) -> list[JsonObject]:
+class _CallRecord(NamedTuple):
+    """The arguments of a call in the history. An older history has no `digests`."""
+
+    shown: JsonObject
+    digests: dict[str, int] | None
+
+
+def _pending(call: ToolCallPart, context: RunContext[object]) -> PendingCall:
+    tool = context.tool_manager.tools.get(call.tool_name) if context.tools else None
+    schema = {} if tool is None else tool.tool_def.parameters_json_schema
+    validator = None if tool is None else tool.args_validator
+    return PendingCall(call.args or {}, call.args_as_dict(), schema, validator, context.validation_context)
+
+
+async def _recorded(agent: str, calls: list[PendingCall]) -> list[_CallRecord]:
     """Return the arguments of some calls through a step, so that a replay by new code gets the old ones."""
-
-    async def give() -> list[JsonObject]:
-        return arguments
-
+    shown = [with_defaults(call.arguments, call.schema) for call in calls]
     if not running_workflow()._execution.patched(_KEEPS_DEFAULTS, ""):
-        return arguments
-    return list(await make_step(f"{agent}:approval", give, (), {}))
+        return [_CallRecord(each, None) for each in shown]
+    digests = [digests_of(call) for call in calls]
+
+    async def give() -> dict[str, object]:
+        return {"shown": shown, "digests": digests}
+
+    stored = await make_step(f"{agent}:approval", give, (), {})
+    if isinstance(stored, list):
+        return [_CallRecord(each, None) for each in stored]
+    return [_CallRecord(*each) for each in zip(stored["shown"], stored["digests"], strict=True)]
 
 
 def _decision(signal: Approval, arguments: JsonObject | None) -> ToolApproved | ToolDenied:
