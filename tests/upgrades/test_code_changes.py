@@ -1,122 +1,18 @@
-"""The code of a workflow changes while a run waits: the manual's table row by row, and the keys of steps."""
+"""The code of a workflow changes while a run waits: the manual's table row by row."""
 
 from __future__ import annotations
 
 import re
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import pytest
-from crc32c import crc32c
 
 from tests.docs.pages import DOCS
-from tests.upgrades.class_changes import CHANGES, Source
-from tests.upgrades.places import MODULES, Deployment, give_back, load
-from zactor import GetResult, GetStatus, Refused, Secret, renamed
-from zactor.durability.export import pieces_of
-from zactor.durability.messages import GetCopy
-from zactor.kernel.connections import link
-from zactor.testing import Stage
-from zactor.workflows.calls import Call, RunCalls
-from zactor.workflows.history import STEP, RunCommand
+from tests.upgrades.class_changes import CHANGES
+from tests.upgrades.places import give_back
+from tests.upgrades.trips import BOOK, Trips, calls, edited, keys, made, source_of
+from zactor import GetResult, GetStatus, Refused
 from zactor.workflows.messages import RewriteRun
-
-calls: list[tuple[str, Any, str]] = []
-"""Each attempt of a step: its module, its arguments, and its key. It outlives the modules."""
-
-failing: set[Any] = set()
-"""Arguments for which a step fails."""
-
-LIBRARY = f"""
-from zactor import renamed
-from {__name__} import calls, failing
-
-def book(what=None, nights=1, idempotency_key=""):
-    calls.append((__name__, what, idempotency_key))
-    if str(what) in failing:
-        raise ConnectionError
-    return __name__
-"""
-
-APP = """
-import functools, threading, time as clock, uuid
-import things, elsewhere
-from zactor import Refused, Workflow, new_arguments, renamed
-
-class Plan(Message[Any]):
-    dry_run: bool = False
-
-class Go(Message[None]):
-    note: str = ""
-
-class Paid(Message[None]):
-    pass
-
-class Declined(Exception):
-    pass
-
-@dataclasses.dataclass
-class Line:
-    price: int
-    qty: int = 1
-
-class Gateway:
-    def __init__(self, name, api_key=""):
-        self.name, self.api_key, self.lock, self.last = name, api_key, threading.Lock(), ""
-    def book(self):
-        self.last = "booked"
-        return things.book()
-
-BY_REGION, IN_ORDER = dict(eu=Gateway(None), us=Gateway(None)), [Gateway("first")]
-
-def bare(function):
-    def wrapper(*values, **named):
-        return function(*values, **named)
-    return wrapper
-
-def careful(function):
-    return functools.wraps(function)(bare(function))
-
-class Counted:
-    def __init__(self, function):
-        self.function = function
-    def __call__(self, *values, **named):
-        return self.function(*values, **named)
-
-class Api:
-    def __init__(self, name):
-        self.name, self.calls = name, []
-    def book(self):
-        self.calls.append(1)
-        return things.book()
-    __call__ = book
-
-class Spot:
-    __slots__ = ("_city",)
-    def __init__(self, city):
-        self._city = city
-
-hotels, flights, CITIES = Api("h"), Api("f"), ["rome"]
-
-def quote() -> int:
-    return 1990
-
-def decline():
-    raise Declined
-
-class Trip(Workflow):
-    regions: list[str] = ["eu", "us"]
-    token: Secret = Secret("first-token")
-    signals = ()
-
-    async def run(self, plan: Plan):
-        seen = []
-        {body}
-        await self.receive(Go)
-        return seen
-"""
 
 
 class Case(NamedTuple):
@@ -127,23 +23,6 @@ class Case(NamedTuple):
     refusal: str = ""
     fix: tuple[str, ...] = ()
     result: Any = ("things",)
-
-
-def edited(source: Source, pairs: tuple[str, ...]) -> Source:
-    for old, new in zip(pairs[::2], pairs[1::2], strict=True):
-        module, _, text = old.rpartition("::")
-        assert any(text in each for each in source), text
-        own = {module: getattr(source, module)} if module else source._asdict()
-        source = source._replace(**{name: each.replace(text, new) for name, each in own.items()})
-    return source
-
-
-def source_of(body: str) -> Source:
-    return Source(LIBRARY, APP.format(body=body.replace("\n", "\n        ")), LIBRARY)
-
-
-def made(call: str) -> str:
-    return f"seen.append(await self.step({call}))"
 
 
 def swapped(wrap: str) -> Case:
@@ -172,7 +51,6 @@ def free(old: str, new: str) -> Case:
     return Case(made(old), (made(old), made(new)))
 
 
-BOOK = made("things.book, 'rome'")
 PATCH = 'if self.patched("new"): '
 LOOP = "for region in self.regions[:1]:\n    " + made("things.book, region")
 TELL = "self.tell(Ref('sink'), Go(note='a'))"
@@ -375,41 +253,6 @@ CASES = [
 ]
 
 
-class Trips:
-    """The node `trips`, which is deployed again and again."""
-
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.deployment = Deployment(monkeypatch)
-        calls.clear()
-        failing.clear()
-
-    @contextmanager
-    def running(self, source: Source) -> Iterator[tuple[Stage, Any]]:
-        app = load(source)
-        with self.deployment.started({"trips": app.Trip}) as stage:
-            yield stage, app
-
-    def begin(self, source: Source, *, is_paid: bool = False) -> None:
-        with self.running(source) as (stage, app):
-            if is_paid:
-                stage.ask("trips:1", app.Paid())
-            stage.start("trips:1", app.Plan(dry_run=True))
-            stage.run(0.3)
-
-    def objection(self, source: Source) -> str:
-        return self.deployment.check_of_runs("trips", load(source).Trip).objection()
-
-    def result(self, source: Source) -> Any:
-        with self.running(source) as (stage, app):
-            stage.tell("trips:1", app.Start() if hasattr(app, "Start") else app.Go())
-            return stage.ask("trips:1", GetResult(), 30)
-
-
-@pytest.fixture
-def trips(monkeypatch: pytest.MonkeyPatch) -> Trips:
-    return Trips(monkeypatch)
-
-
 def table_of(page: str) -> list[list[str]]:
     lines = (DOCS / page).read_text().partition("<!-- changes -->\n")[2].partition("<!-- end -->")[0].splitlines()
     return [[cell.strip() for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines[2:]]
@@ -530,90 +373,6 @@ def test_without_a_check_other_arguments_park_no_run(trips: Trips) -> None:
     assert trips.result(edited(source, ("rome", "oslo"))) == ["things"]
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "is_refused"),
-    [
-        ("-> str", "-> str", False),
-        ("-> str", "-> 'str'", False),
-        ("-> str", "-> int", False),
-        ("-> int", "-> float", False),
-        ("-> int", "", False),
-        ("-> int", "-> 'Unknown'", False),
-        ("-> int", "-> 'Line'", True),
-        ("", "-> Line", True),
-    ],
-)
-def test_a_result_has_to_fit_only_a_type_that_has_changed(trips: Trips, old: str, new: str, is_refused: bool) -> None:
-    source = source_of(made("quote"))
-    trips.begin(edited(source, ("-> int", old)))
-
-    assert bool(trips.objection(edited(source, ("-> int", new)))) == is_refused
-
-
-OFFERS = """
-from typing import NotRequired, TypedDict
-
-class Offer(TypedDict):
-    KEYS
-
-def offers() -> dict[str, list[Offer | None]]:
-    return {"rome": [None, {"cents": 1990}]}
-
-class Trip("""
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "is_refused"),
-    [
-        ("cents: int", "price: int", True),
-        ("cents: int", "cents: int; price: int", True),
-        ("cents: NotRequired[int]", "price: NotRequired[int]", True),
-        ("cents: int", "cents: NotRequired[int]; price: 'NotRequired[int]'", False),
-        ("cents: int", "cents: int; better: NotRequired['Offer']", False),
-        ("price: int", "price: int", False),
-    ],
-)
-def test_a_result_needs_the_keys_of_a_changed_typed_dict(trips: Trips, old: str, new: str, is_refused: bool) -> None:
-    source = edited(source_of(made("offers")), ("class Trip(", OFFERS))
-    trips.begin(edited(source, ("KEYS", old)))
-
-    objection = trips.objection(edited(source, ("KEYS", new)))
-
-    assert "is stored without the key 'price'" in objection if is_refused else not objection
-
-
-PRICES = """
-class Price(Message[int]):
-    pass
-
-class Prices(Workflow):
-    async def run(self, message: Price):
-        await self.sleep(1)
-        return 1990
-
-async def slow_quote() -> int:
-    import asyncio
-    await asyncio.sleep(1)
-    return 1990
-
-class Trip("""
-
-
-@pytest.mark.parametrize("status", ["running", "parked"])
-@pytest.mark.parametrize("call", ["self.ask(Ref('prices:1'), Price())", "self.step(slow_quote)"])
-def test_the_type_of_an_answer_and_of_a_waiting_result_is_checked(trips: Trips, call: str, status: str) -> None:
-    body = f"price = {call}\nawait self.sleep(0.1)\nassert {status == 'running'}\nawait price"
-    source = edited(source_of(body), ("class Trip(", PRICES))
-    app = load(source)
-    with trips.deployment.started({"trips": app.Trip, "prices": app.Prices}) as stage:
-        stage.start("trips:1", app.Plan())
-        stage.run(3)
-        assert stage.status("trips:1").status == status
-
-    assert "stored as int, and is str now" in trips.objection(edited(source, ("[int]", "[str]", "-> int", "-> str")))
-    assert trips.objection(edited(source, ("[int]", "[int | str]", "-> int", "-> int | str"))) == ""
-
-
 ASKS_PATCHED = "seen.append(self.patched('vat'))"
 
 
@@ -629,136 +388,3 @@ def test_patched_keeps_its_answer_when_its_first_call_goes(trips: Trips) -> None
     trips.begin(source_of(f"self.patched('vat')\n{BOOK}\n{ASKS_PATCHED}"))
 
     assert trips.result(source_of(f"{BOOK}\n{ASKS_PATCHED}")) == ["things", True]
-
-
-# --- keys
-IN_FLIGHT = made("things.book, 'rome', retries=99")
-
-
-def keys() -> list[str]:
-    return list(dict.fromkeys(key for _, _, key in calls))
-
-
-def copy_of(stage: Stage, address: str) -> bytes:
-    return bytes(stage.ask(address, GetCopy(offset=0))[0])
-
-
-def restore(stage: Stage, address: str, copy: bytes) -> None:
-    for piece in pieces_of(copy):
-        stage.ask(address, piece)
-
-
-@pytest.mark.parametrize("is_rewritten", [False, True])
-def test_a_step_in_flight_keeps_its_key_through_a_rename_and_new_arguments(trips: Trips, is_rewritten: bool) -> None:
-    failing.update(("rome", "oslo"))
-    trips.begin(source := source_of(IN_FLIGHT))
-    final = edited(source, ("things::book", "reserve", "things.book", "things.reserve", "rome", "oslo"))
-    declared = edited(
-        final, ("def reserve", '@renamed(was="book")\ndef reserve', "things.reserve", "new_arguments(things.reserve)")
-    )
-    if is_rewritten:
-        with trips.running(declared) as (stage, _):
-            stage.ask("trips:1", RewriteRun())
-    failing.clear()
-
-    assert trips.result(final if is_rewritten else declared) == ["things"]
-    assert (calls[0][1], calls[-1][1], len(keys())) == ("rome", "oslo", 1)
-
-
-def test_a_restored_run_has_the_same_keys_for_the_same_steps_and_others_for_other_ones(trips: Trips) -> None:
-    failing.add("rome")
-    body = f"{IN_FLIGHT}\nnote = (await self.receive(Go)).note\n"
-    body += made("elsewhere.book if note == 'fly' else things.book, note == 'late', self.wall_ns()")
-    with trips.running(source_of(body)) as (stage, app):
-        stage.start("trips:1", app.Plan())
-        stage.run(0.1)
-        copy = copy_of(stage, "trips:1")
-        failing.clear()
-        for note in ("", "", "fly", "late"):
-            stage.ask("trips:1", app.Go(note=note))
-            stage.run(12)
-            restore(stage, "trips:1", copy)
-
-    later = [key for _, what, key in calls if what != "rome"]
-    assert len({key for _, what, key in calls if what == "rome"}) == 1
-    assert later[0] == later[1]
-    assert (len(later), len(keys())) == (4, 4)
-
-
-def test_the_fast_way_gives_a_step_the_same_entry_and_key(trips: Trips, monkeypatch: pytest.MonkeyPatch) -> None:
-    app = load(source_of("pass"))
-
-    def identified() -> tuple[str, RunCommand]:
-        command = RunCommand(STEP, "book", "", "")
-        call = Call(app.things.book, ("rome", -2))
-        return RunCalls(object.__new__(app.Trip), "trips:1", "nonce").identify(command, call, 3, None), command
-
-    monkeypatch.setattr(app.Trip, "token", None)
-    fast = identified()
-    monkeypatch.setattr(RunCalls, "_fill_in_plain", lambda *_values: False)
-
-    assert identified() == fast
-
-
-def test_a_run_that_is_restored_under_another_key_shares_no_key_with_the_original(trips: Trips) -> None:
-    failing.add("rome")
-    with trips.running(source_of(f"{IN_FLIGHT}\n{made('things.book, 2')}")) as (stage, app):
-        stage.start("trips:1", app.Plan())
-        stage.run(0.1)
-        restore(stage, "trips:2", copy_of(stage, "trips:1"))
-        failing.clear()
-        stage.run(12)
-
-    assert len(keys()) == 4
-
-
-def test_a_run_has_the_older_keys_while_an_older_process_may_lead_its_shard(
-    virtual: Stage, trips: Trips, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.undo()
-    monkeypatch.setattr(link, "KEY_FORMAT", 1)
-    for name in MODULES:
-        monkeypatch.setitem(sys.modules, name, None)
-    app = load(source_of(BOOK))
-    virtual.add("trips", app.Trip, shards=1, copies=3, replicas=3)
-    virtual.start("trips:1", app.Plan(), timeout_s=30)
-    virtual.run(1)
-
-    assert [key[20:] for key in keys()] == [f"{crc32c(b'book'):08x}0000"]
-
-
-def test_a_durable_actor_finds_the_renamed_function_of_a_step(trips: Trips) -> None:
-    till = "class Till(Actor, durable=True, keyed=True):\n    @on\n    def go(self, message: Go) -> None:\n"
-    till += "        self.step(things.book, 'rome', then=Paid, retries=9)\n"
-    till += "    @on\n    def paid(self, message: Paid) -> None:\n        self.log.info('paid')\n"
-    source = edited(source_of("pass"), ("class Trip", f"{till}class Trip"))
-    failing.add("rome")
-    with trips.deployment.started({"till": (app := load(source)).Till}) as stage:
-        stage.ask("till:1", app.Go())
-        stage.run(0.1)
-    failing.clear()
-    edit = ("things::def book", '@renamed(was="book")\ndef reserve', "things.book", "things.reserve")
-    new = edited(source, (*edit, "Paid", "Settled", "class Declined", "Paid = Settled\nclass Declined"))
-    with trips.deployment.started({"till": load(new).Till}) as stage:
-        stage.run(5)
-        assert (len(stage.logged("paid")), len(calls), len(keys())) == (1, 2, 1)
-
-
-@pytest.mark.extra
-def test_a_turn_has_room_for_all_steps_of_a_history(trips: Trips) -> None:
-    name = "a_function_with_a_name_of_some_length"
-    body = f"await self.gather(*(self.step(things.{name}, number, 'x', 2.5) for number in range(9_000)))"
-    source = edited(source_of(body), ("things::def book", f"def {name}"))
-    with trips.running(source) as (stage, app):
-        assert stage.start("trips:1", app.Plan()).status == "running"
-
-
-@pytest.mark.parametrize("was", ["", "two words", 5, "hotels."])
-def test_renamed_refuses_what_is_no_path(was: Any) -> None:
-    with pytest.raises(TypeError, match="expected the former module and name"):
-        renamed(was=was)
-
-
-def test_renamed_refuses_what_is_no_function() -> None:
-    with pytest.raises(TypeError, match="stands above a function of yours, and got a Secret"):
-        renamed(was="book")(Secret("x"))
