@@ -17,7 +17,11 @@ HEADS = {
 }
 
 THINGS = """
+from typing_extensions import TypedDict
 from zactor import Refused
+
+class Offer(TypedDict, total=False):
+    cents: int
 
 class Shade(enum.Enum):
     RED = enum.auto()
@@ -27,6 +31,7 @@ class Shade(enum.Enum):
     count: int = 0
     colour: Shade = Shade.RED
     label: str = ""
+    offer: Offer | None = None
 
 {parcel}
     items: dict[str, list[Item | None]]
@@ -39,11 +44,12 @@ class Problem(Refused):
     pass
 
 def made():
-    item = Item(count=7, colour=Shade.GREEN, label="tea")
+    item = Item(count=7, colour=Shade.GREEN, label="tea", offer={{"cents": 1990}})
     return {made}
 
 def shown(value):
     item = {inner}
+    assert item.offer == {{"cents": 1990}}
     return f"{{item.count}} {{item.colour is Shade.GREEN}} {{isinstance(item, Item)}}"
 """
 
@@ -161,6 +167,13 @@ CHANGES = {
         ),
     ),
     "fields reordered": Change("value", lambda source: source.replaced(COUNT, "").replaced(LABEL, LABEL + COUNT)),
+    "key added": Change("value", lambda source: source.replaced("cents: int", "cents: int; note: str")),
+    "key renamed": Change(
+        "value",
+        lambda source: source.replaced("cents: int", "price: int"),
+        r"Item\.offer is stored with the key 'cents', which Offer does not have any more: (declare the old keys)",
+        lambda source, _advice: source.replaced("price: int", "cents: int; price: int"),
+    ),
     "member added": Change("value", lambda source: source.replaced(MEMBERS, f"    BLUE = enum.auto()\n{MEMBERS}")),
     "members reordered": Change(
         "value", lambda source: source.replaced(MEMBERS, "    GREEN = enum.auto()\n    RED = enum.auto()\n")
@@ -203,5 +216,6 @@ _ROWS = {
     "another type for a field": ["field retyped"],
     "a new field without a default": ["field added without a default"],
     "a field goes": ["field removed"],
+    "other keys for a `TypedDict` in a field": ["key renamed"],
 }
 CHANGES |= {name: CHANGES[name]._replace(row=row) for row, names in _ROWS.items() for name in names}

@@ -53,6 +53,8 @@ def _takes_all(name: str, old: Shape) -> bool:
     new = shape_of(kind)
     if new.sort != old.sort or not old.members.items() <= new.members.items():
         return False
+    if any(new.keys.get(field) != keys for field, keys in old.keys.items()):
+        return False
     sources = {field: was if was and was in old.fields else field for field, (_, was) in new.fields.items()}
     found = {source: new.fields[field][0] for field, source in sources.items() if source in old.fields}
     added = {field for field, source in sources.items() if source not in old.fields}

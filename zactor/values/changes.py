@@ -24,7 +24,7 @@ from zactor.values.comparing import fits
 from zactor.values.plain import PLAIN
 from zactor.values.renames import former_names_of
 from zactor.values.secret import parts_in
-from zactor.values.shapes import arms_of, class_of, is_model, resolved, types_in, types_of
+from zactor.values.shapes import is_model, type_text, types_in, types_of
 from zactor.values.stored import (
     FieldDump,
     StandIn,
@@ -37,17 +37,20 @@ from zactor.values.stored import (
     object_of,
     renamed,
 )
+from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in, known_types_of
 
 
 class Shape(msgspec.Struct, array_like=True):
     """A class as the stored values know it.
 
     `fields` has the type and the former name of each field; `members` the encoded value of each member of an enum.
+    `keys` has those fields whose type has a `TypedDict`. Shapes of older versions have none.
     """
 
     sort: str
     fields: dict[str, tuple[str, str | None]] = {}
     members: dict[str, bytes] = {}
+    keys: dict[str, DeclaredKeys] = {}
 
 
 Shapes: typing.TypeAlias = dict[str, Shape]
@@ -80,7 +83,9 @@ def shape_of(kind: Any) -> Shape:
         return Shape(getattr(classes.base_of(kind), "__name__", "other"))
     types, former = _types(kind), former_names_of(kind)
     sort = "open model" if classes.allows_extra(kind) else "model" if is_model(kind) else "fields"
-    return Shape(sort, {name: (type_text(types.get(name, Any)), former.get(name)) for name in names})
+    fields = {name: (type_text(types.get(name, Any)), former.get(name)) for name in names}
+    keys = {name: found for name, each in known_types_of(kind).items() if name in names and (found := keys_in(each))}
+    return Shape(sort, fields, keys=keys)
 
 
 def _types(kind: Any) -> dict[str, Any]:
@@ -88,18 +93,6 @@ def _types(kind: Any) -> dict[str, Any]:
         return types_of(kind)
     except (NameError, TypeError):  # a type that is imported only for type checkers
         return {}
-
-
-def type_text(annotation: Any) -> str:
-    """Return a type as a text that is the same in each process."""
-    if isinstance(annotation, str | typing.ForwardRef) or type(class_of(annotation)).__name__ == "TypeAliasType":
-        return str(annotation)  # it may contain itself
-    kind = resolved(annotation)
-    if len(arms_of(kind)) > 1:
-        return " | ".join(sorted(map(type_text, arms_of(kind))))
-    own, parts = class_of(kind), typing.get_args(kind)
-    inner = ", ".join(map(repr if own is typing.Literal else type_text, parts))
-    return getattr(own, "__name__", "...") + (f"[{inner}]" if parts else "")
 
 
 def are_current(shapes: Shapes) -> bool:
@@ -148,12 +141,14 @@ class Migration:
     `shapes` are those that the values were written with; None for a state of zactor 0.1.0, whose values are read as
     it read them. `how` says how to raise the version; it is empty where no upgrade can run. After `read`,
     `is_changed` says that the value has to be written again, and `needs_upgrade` that only an upgrade can complete it.
+    `key_misfit` describes a `TypedDict` that was left to the upgrade, if there is one.
     """
 
     def __init__(self, shapes: Shapes | None, how: str, *, is_upgrade: bool) -> None:
         self._shapes, self._how, self._is_upgrade = shapes, how, is_upgrade
         self.classes: set[type] = set()
         self.is_changed = self.needs_upgrade = self._is_stale = False
+        self.key_misfit = ""
         self._gone: dict[tuple[type, str], _GoneField] = {}
 
     def read(self, content: bytes, *other: Any) -> Any:
@@ -261,6 +256,9 @@ class Migration:
             if name not in classes.defaults_of(kind) and not classes.may_be_unset(kind, name):
                 what = f"{kind.__name__} was kept without {name}"
                 fields[name] = StandIn(self._refuse(what, "give a new field a default", "sets it"), {})
+        if old is not None and old != shape and shape.keys:  # before a model that is read from a dump drops a key
+            staying = {name: item for name, item in stored.fields.items() if name not in gone}
+            self._check_keys(kind, staying, new_names, old, shape)
         value = object_of(stored._replace(fields=fields), kind, new_names)
         if old is not None and old != shape:
             self._check_types(value, {new_names.get(name, name): each[0] for name, each in old.fields.items()}, have)
@@ -287,6 +285,23 @@ class Migration:
             hint += f"; or keep {lost[0]} while it is stored"
         what = f"{kind.__name__}.{lost[0]} is stored, and the class has no such field any more"
         self._refuse(what, hint, "can read the old field")
+
+    def _check_keys(
+        self, kind: Any, fields: dict[str, Any], new_names: dict[str, str], old: Shape, shape: Shape
+    ) -> None:
+        """Refuse a field with a `TypedDict` that has changed, if the stored value does not have the new keys."""
+        types = known_types_of(kind)
+        for old_name, (old_type, _) in old.fields.items():
+            name = new_names.get(old_name, old_name)
+            if old_name not in fields or name not in shape.keys:
+                continue
+            old_keys = old.keys.get(old_name, {})
+            if old_keys == shape.keys[name] or (not old_keys and old_type == shape.fields[name][0]):
+                continue
+            item = fields[old_name]
+            if misfit := key_misfit(types[name], item.plain if isinstance(item, FieldDump) else item, old_keys):
+                what, _, hint = misfit.rpartition(": ")
+                self.key_misfit = self._refuse(f"{kind.__name__}.{name} {what}", hint, "converts it")
 
     def _check_types(self, value: Any, old_types: dict[str, str], stored_names: set[str]) -> None:
         """Refuse a field whose type has changed, if its stored value does not have the new one."""

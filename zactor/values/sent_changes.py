@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor.values import models
-from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current, type_text
+from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current
 from zactor.values.classes import class_named, field_names, generic_of, is_shipped
 from zactor.values.comparing import fits
 from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
@@ -30,6 +30,7 @@ from zactor.values.shapes import (
     names_of,
     pair_types,
     resolved,
+    type_text,
     types_in,
     types_of,
 )
@@ -47,13 +48,16 @@ def read_changed(annotation: Any, body: bytes, shapes: Shapes, migration: Migrat
     """Return the value that was encoded while its classes had these `shapes`. Raises ValueError."""
     reader = _ChangedReader(annotation, shapes, migration)
     try:
-        return reader.value(annotation, msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False)
+        value = reader.value(annotation, msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False)
     except _OtherType as problem:
         raise ShapeMismatch(reader.lost_class or f"a value {problem}: keep its old type while it is stored") from None
     except ShapeMismatch as problem:
         raise ShapeMismatch(reader.lost_class or str(problem)) from None
     except Exception as problem:  # the classes check their values, too
         raise ValueError(str(problem)) from None
+    if migration.key_misfit:  # an upgrade cannot reach into a message, and its reader would drop the key
+        raise ShapeMismatch(migration.key_misfit)
+    return value
 
 
 class _OtherType(ValueError):

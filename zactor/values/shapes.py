@@ -62,7 +62,7 @@ def resolved(annotation: Any, kept: tuple[Any, ...] = ()) -> Any:
     """
     while annotation not in kept:
         origin = typing.get_origin(annotation)
-        if origin in _WRAPPERS:
+        if origin in _WRAPPERS or (origin is not None and is_read_only(origin)):
             annotation = typing.get_args(annotation)[0]
         elif isinstance(annotation, typing.NewType):
             annotation = annotation.__supertype__
@@ -78,6 +78,11 @@ def resolved(annotation: Any, kept: tuple[Any, ...] = ()) -> Any:
 
 
 _WRAPPERS: tuple[Any, ...] = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
+
+
+def is_read_only(origin: Any) -> bool:
+    """Return whether the origin of a type is `ReadOnly`, also of `typing_extensions`."""
+    return getattr(origin, "_name", None) == "ReadOnly"
 
 
 def _filled(annotation: Any, arguments: dict[Any, Any]) -> Any:
@@ -97,6 +102,18 @@ def arms_of(annotation: Any) -> tuple[Any, ...]:
     """Return the types of a union; of any other type, the type itself."""
     is_union = typing.get_origin(annotation) in (typing.Union, types.UnionType)
     return typing.get_args(annotation) if is_union else (annotation,)
+
+
+def type_text(annotation: Any) -> str:
+    """Return a type as a text that is the same in each process."""
+    if isinstance(annotation, str | typing.ForwardRef) or type(class_of(annotation)).__name__ == "TypeAliasType":
+        return str(annotation)  # it may contain itself
+    kind = resolved(annotation)
+    if len(arms_of(kind)) > 1:
+        return " | ".join(sorted(map(type_text, arms_of(kind))))
+    own, parts = class_of(kind), typing.get_args(kind)
+    inner = ", ".join(map(repr if own is typing.Literal else type_text, parts))
+    return getattr(own, "__name__", "...") + (f"[{inner}]" if parts else "")
 
 
 def unit_of(annotation: Any) -> Unit | None:

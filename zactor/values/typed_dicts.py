@@ -1,0 +1,172 @@
+"""Notices that a stored `dict` lacks the keys that its `TypedDict` declares now. Pure.
+
+A stored `dict` names no class, so only a declared type can say what its keys should be. Nobody enforces annotations,
+and code that has not changed must go on. So whoever stores a value keeps `keys_in` of its type, and calls `key_misfit`
+only when those have changed.
+"""
+
+from __future__ import annotations
+
+import sys
+import typing
+from collections.abc import Collection, Iterable, Mapping
+from types import SimpleNamespace
+from typing import Any, TypeAlias
+
+from zactor.values.classes import field_names
+from zactor.values.comparing import fits
+from zactor.values.shapes import (
+    Ref,
+    arms_of,
+    class_of,
+    is_model,
+    is_read_only,
+    is_typed_dict,
+    item_types,
+    pair_types,
+    resolved,
+    type_text,
+    types_of,
+)
+
+DeclaredKeys: TypeAlias = dict[str, dict[str, tuple[str, bool]]]
+"""By the name of a `TypedDict` and of a key: the type of the key as a text, and whether the key is required."""
+
+_KEEP_BOTH = "declare the old keys and the new ones as `NotRequired`, and handle both"
+
+TYPES_MAX = 1000
+"""Types within one type that are searched for keys. A generic type may contain ever larger forms of itself."""
+
+
+def keys_in(annotation: Any) -> DeclaredKeys:
+    """Return the keys of each `TypedDict` in a type, but not of those that the fields of other classes declare."""
+    found: DeclaredKeys = {}
+    seen: list[Any] = []
+    waiting = [annotation]
+    while waiting and len(seen) < TYPES_MAX:
+        try:
+            kind = resolved(waiting.pop())
+        except Exception:  # noqa: S112 - the value of an alias may be any expression
+            continue
+        if kind in seen or class_of(kind) in (Ref, typing.Literal):
+            continue
+        seen.append(kind)
+        waiting += _arguments_of(kind)
+        if is_typed_dict(class_of(kind)):
+            found.setdefault(type_text(kind), {}).update(_own_keys(kind))
+            waiting += known_types_of(kind).values()
+    return found
+
+
+def key_misfit(annotation: Any, value: Any, old: DeclaredKeys, *, may_have_more: bool = False) -> str:
+    """Return why a value does not have the keys of its type, as the rest of a sentence about the value, or "".
+
+    A key that is declared as in `old` is not looked at. With `may_have_more`, a stored key that the type lacks counts
+    only beside an absent one, since that looks like a rename.
+    """
+    if not keys_in(annotation):
+        return ""
+    return _KeyCheck(old, may_have_more=may_have_more).misfit(annotation, value)
+
+
+def may_fit(annotation: Any, value: Any) -> bool:
+    """Do `fits`, but accept the value if a part of the type exists only for type checkers."""
+    try:
+        return fits(annotation, value)
+    except (NameError, TypeError, AttributeError):
+        return True
+
+
+def known_types_of(kind: Any) -> dict[str, Any]:
+    """Do `types_of`, with `Any` for each name that exists only for type checkers."""
+    try:
+        return types_of(kind)
+    except Exception:  # an annotation may be any expression
+        return {
+            name: known_type(annotation, getattr(sys.modules.get(base.__module__), "__dict__", {}))
+            for base in reversed(class_of(kind).__mro__)
+            for name, annotation in getattr(base, "__annotations__", {}).items()
+        }
+
+
+def known_type(annotation: Any, names: dict[str, Any]) -> Any:
+    """Evaluate an annotation with the global `names` of its module, and with `Any` for each name that is missing."""
+    holder = SimpleNamespace(__annotations__={"only": annotation})
+    missing: dict[str, Any] = {}
+    while True:
+        try:
+            return typing.get_type_hints(holder, names, missing, include_extras=True)["only"]
+        except NameError as problem:
+            if problem.name is None or problem.name in missing:
+                return Any
+            missing[problem.name] = Any
+        except Exception:  # an annotation may be any expression
+            return Any
+
+
+class _KeyCheck:
+    """Goes through a value and its type together. Each method returns the first misfit, or ""."""
+
+    def __init__(self, old: DeclaredKeys, *, may_have_more: bool) -> None:
+        self._old = old
+        self._may_have_more = may_have_more
+
+    def misfit(self, annotation: Any, value: Any) -> str:
+        kind = resolved(annotation)
+        own = class_of(kind)
+        if len(arms := arms_of(kind)) > 1:
+            suitable = [arm for arm in arms if may_fit(arm, value)] or [arm for arm in arms if keys_in(arm)]
+            found = [self.misfit(arm, value) for arm in suitable]
+            return found[0] if found and all(found) else ""
+        if is_typed_dict(own):
+            return self._of_dict(kind, value) if isinstance(value, dict) else ""
+        if not (isinstance(own, type) and _arguments_of(kind)):  # the shape of a class has the keys in its fields
+            return ""
+        if field_names(own) is not None:
+            return self._first((part, getattr(value, name, None)) for name, part in known_types_of(kind).items())
+        if isinstance(value, Mapping):
+            return self._first((pair_types(kind)[1], each) for each in value.values())
+        if isinstance(value, Collection) and not isinstance(value, str | bytes):
+            return self._first(zip(item_types(kind, len(value)), value, strict=False))
+        return ""
+
+    def _first(self, parts: Iterable[tuple[Any, Any]]) -> str:
+        return next(filter(None, (self.misfit(part, each) for part, each in parts)), "")
+
+    def _of_dict(self, kind: Any, value: dict[Any, Any]) -> str:
+        types = known_types_of(kind)
+        old = self._old.get(type_text(kind))
+        lost = [name for name in value if name not in types and (old is None or name in old)]
+        for name, (text, is_required) in _own_keys(kind).items():
+            old_text, was_required = (old or {}).get(name, ("", False))
+            if name in value:
+                if text != old_text and not may_fit(types[name], value[name]):
+                    stored = type(value[name]).__name__.replace("NoneType", "None")
+                    both = f"{stored} | {text}".replace("NoneType", "None")
+                    return f"is stored with {stored} for the key {name!r}: let the type of that key be {both}"
+            elif (is_required and not was_required) or (lost and self._may_have_more):
+                return f"is stored without the key {name!r}: {_KEEP_BOTH}"
+        if lost and not self._may_have_more:
+            return f"is stored with the key {lost[0]!r}, which {type_text(kind)} does not have any more: {_KEEP_BOTH}"
+        return self._first((part, value[name]) for name, part in types.items() if name in value)
+
+
+def _arguments_of(kind: Any) -> tuple[Any, ...]:
+    """Return the arguments of a generic type. A model keeps them in a place of its own."""
+    return tuple(kind.__pydantic_generic_metadata__["args"]) if is_model(kind) else typing.get_args(kind)
+
+
+def _own_keys(kind: Any) -> dict[str, tuple[str, bool]]:
+    required = class_of(kind).__required_keys__
+    return {
+        name: (type_text(part), _is_required(part, by_class=name in required))
+        for name, part in known_types_of(kind).items()
+    }
+
+
+def _is_required(annotation: Any, *, by_class: bool) -> bool:
+    """Return whether a `TypedDict` needs a key. The class itself misses a marker in an annotation that is a text."""
+    marker: object = typing.get_origin(annotation)
+    if marker is typing.Annotated or is_read_only(marker):
+        return _is_required(typing.get_args(annotation)[0], by_class=by_class)
+    return marker is typing.Required or (by_class and marker is not typing.NotRequired)
