@@ -186,6 +186,8 @@ class RealCall:
             self._capture_owner(function.__self__, function.__name__)
         elif isinstance(call, FunctionType):
             self.captured.append(Owner(function))
+            if isinstance(own := inspect.unwrap(call), FunctionType):
+                self.outermost = self.outermost or own
         return [_described(function, former)]
 
 

@@ -114,7 +114,7 @@ class ChangedResult(NamedTuple):
     """A step or an ask that declares another type of result than in the history."""
 
     command: RunCommand
-    annotation: Any
+    declared: ResultType
 
 
 Purpose = Literal["run", "check", "rewrite"]
@@ -124,8 +124,9 @@ Purpose = Literal["run", "check", "rewrite"]
 class RunCalls:
     """The calls of one execution.
 
-    A check leaves `changed_arguments` and `changed_results`, by the numbers of the commands. The second replay gets
-    the first replay's arguments as `changed_before`. The purpose "rewrite" leaves the turns in `rewritten`.
+    Each replay leaves `changed_results`, and a check also `changed_arguments`, by the numbers of the commands. The
+    second replay gets the first replay's arguments as `changed_before`. The purpose "rewrite" leaves the turns in
+    `rewritten`.
     """
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
@@ -188,8 +189,9 @@ class RunCalls:
             recorded = command
         else:
             is_same = recorded.name == command.name and recorded.function == command.function
-            if (is_same or _take_as_renamed(command, call, real, recorded)) and self.purpose != "run":
-                self._look_at_arguments(command, call, real, number, recorded)
+            if is_same or _take_as_renamed(command, call, real, recorded):
+                if self.purpose != "run":
+                    self._look_at_arguments(command, call, real, number, recorded)
                 if sort <= ASK:
                     self._look_at_result_type(_result_type(call, real), number, recorded)
         if sort > ASK:
@@ -259,7 +261,7 @@ class RunCalls:
         if recorded.result_type is None:  # an older entry, which a rewrite stores with the type of today
             recorded.result_type = declared.checksum
         elif recorded.result_type != declared.checksum:
-            self.changed_results[number] = ChangedResult(recorded, declared.annotation)
+            self.changed_results[number] = ChangedResult(recorded, declared)
 
     def _differing(
         self, arguments: list[tuple[int, Any]], old: list[int], new: list[int], number: int

@@ -18,11 +18,10 @@ from zactor.values.changes import are_current, decode_shapes
 from zactor.values.stored import loads
 from zactor.workflows.arrivals import AnswerArrival, StepArrival, read_arrival
 from zactor.workflows.calls import AGENT_MODULE, ChangedArguments
-from zactor.workflows.execution import Execution, RunDiffers
-from zactor.workflows.history import ENDED, PARKED, RETURNED, STEP, UNSTARTED, read_turn
-from zactor.workflows.result_types import misfit_of
+from zactor.workflows.execution import Execution, RunDiffers, UnreadableRun
+from zactor.workflows.history import ENDED, PARKED, STEP, UNSTARTED
 from zactor.workflows.run_state import DIFFERS, new_execution
-from zactor.workflows.run_values import RunTables, UnreadableRun, migrated
+from zactor.workflows.run_values import RunTables, migrated
 from zactor.workflows.stored_runs import StoredRun
 from zactor.workflows.waiting_answers import stored_answer
 
@@ -115,11 +114,7 @@ class RunCheck:
         try:
             with events.muted():
                 execution.replay(tables.history)
-        except RunDiffers:
-            _check_results(execution, tables)  # a result of the old type would be the cause
-            raise
-        else:
-            _check_results(execution, tables)
+            _check_waiting_results(execution, tables)
         finally:
             execution.close()
         return execution.calls.changed_arguments
@@ -155,25 +150,19 @@ class RunCheck:
         return "\n".join(lines)
 
 
-def _check_results(execution: Execution, tables: RunTables) -> None:
-    """Raise `UnreadableRun` for a result whose declared type has changed, and which lacks the new type."""
+def _check_waiting_results(execution: Execution, tables: RunTables) -> None:
+    """Raise `UnreadableRun` for a result that waits for a parked run, as its turn would."""
     changed = execution.calls.changed_results
-    for number, body in _results_in(execution, tables) if changed else ():
+    for number, body in _waiting_results(execution, tables) if changed else ():
         if number in changed:
-            command, annotation = changed[number]
             try:
-                because = misfit_of(str(command), annotation, loads(body))
+                execution.check_result(number, loads(body))
             except ValueError as problem:
-                because = str(problem)
-            if because:
-                raise UnreadableRun(because)
+                raise UnreadableRun(str(problem)) from None
 
 
-def _results_in(execution: Execution, tables: RunTables) -> Iterator[tuple[int, bytes]]:
-    """Yield the results in a history and those that wait for a parked run, each with the number of its command."""
-    for turn in map(read_turn, tables.history):
-        if turn.event == RETURNED:
-            yield turn.number, turn.body
+def _waiting_results(execution: Execution, tables: RunTables) -> Iterator[tuple[int, bytes]]:
+    """Yield the results that wait for a parked run, each with the number of its command."""
     for arrival in map(read_arrival, tables.arrivals):
         if not isinstance(arrival, StepArrival | AnswerArrival) or arrival.message.key not in execution.keyed:
             continue

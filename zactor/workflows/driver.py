@@ -42,7 +42,7 @@ from zactor.workflows.backlog import Arrived, Backlog
 from zactor.workflows.callers import answer_askers
 from zactor.workflows.effects import RunEffects
 from zactor.workflows.ending import ContinueAsNew
-from zactor.workflows.execution import Execution
+from zactor.workflows.execution import Execution, UnreadableRun
 from zactor.workflows.history import (
     ALL_STEPS,
     ARRIVALS,
@@ -369,6 +369,8 @@ class RunDriver:
     ) -> None:
         """Do a turn for a signal, an arrival or a time. If the turn fails, the signal or the arrival waits on."""
         run = self.run
+        if execution.calls.changed_results and turn.event == RETURNED and arrived and not arrived.has_waited:
+            run.accept_result(execution, turn.number)
         try:
             execution.turn(turn)
             main = execution.main
@@ -491,6 +493,9 @@ class RunDriver:
     def _fail(self, execution: Execution, turn: RunTurn, error: BaseException, *, has_waited: bool) -> None:
         """Park the run for a turn that has failed, unless the run can go on without that turn."""
         run = self.run
+        if isinstance(error, UnreadableRun):
+            run.park_for(error)
+            return
         if execution.loop.uses_asyncio:
             trial = new_execution(run.entity, run.context.name, run.header.nonce)
             take_back_error(execution, error, list(run.attributes[HISTORY].values()), trial)

@@ -52,6 +52,7 @@ from zactor.workflows.limits import RESERVE_ENTRIES, RESERVE_SIZE, RESULTS_SIZE_
 from zactor.workflows.loop.driven import EXITS_MAX
 from zactor.workflows.loop.set_order import NumberedGathering
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask
+from zactor.workflows.result_types import misfit_of
 from zactor.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.workflows.useless_locks import global_locks
 from zactor.workflows.user_code import is_cleaning_up, place_of
@@ -88,6 +89,15 @@ class RunDiffers(Exception):
         now = f" ({new_place})" if new_place else ""
         before = f"; the old line was {old_place}" if old_place else ""
         return f"{did} here; the new code {does}{now}{before}{self.targets}"
+
+
+class UnreadableRun(RunDiffers):
+    """A change of a class would drop a value of a run, or give the value another meaning."""
+
+    def __init__(self, because: str) -> None:
+        super().__init__("stored a value", "", f"cannot read it: {because}", "")
+        self.sort = "value", because, ""
+        self.needs_patch = False
 
 
 class Execution:
@@ -324,6 +334,8 @@ class Execution:
     def _settle(self, promise: CommandPromise, turn: RunTurn) -> None:
         value = loads(turn.body) if turn.event == RETURNED else None
         error = None if turn.event == RETURNED else error_from(turn.body)
+        if self.calls.changed_results and error is None:
+            self.check_result(turn.number, value)
         self.woken = self.open.pop(turn.number)
         self.keyed.pop(promise.key, None)
         self.awaited.pop(promise, None)
@@ -337,6 +349,14 @@ class Execution:
             is_seen = promise.waiters and not self.has_ended
             (self.new_errors if is_seen else self.unseen_errors)[promise] = self.turns - 1
         promise.settle(value, error)
+
+    def check_result(self, number: int, value: object) -> None:
+        """Raise `UnreadableRun` for a result whose declared type has changed, and which lacks the new type."""
+        changed = self.calls.changed_results.get(number)
+        if changed is None or self.has_ended:  # no code can read it
+            return
+        if because := misfit_of(str(changed.command), changed.declared.annotation, value):
+            raise UnreadableRun(because)
 
     def end_sleep(self, sleep: CommandPromise) -> None:
         """End a sleep in the turn of another one with the same due time. A replay finds the same ones without a row."""

@@ -8,7 +8,7 @@ and drops the new fields of a header on writing.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, MutableMapping
 from typing import Any
 
 import msgspec
@@ -166,6 +166,18 @@ def shorten_functions(commands: list[RunCommand]) -> None:
             command.function = SAME_FUNCTION
         elif command.function:
             before = command.function
+
+
+def set_result_type(history: MutableMapping[Any, bytes], number: int, checksum: int) -> None:
+    """Replace the `result_type` of a command in a history."""
+    for index in range(len(history)):
+        turn = read_turn(history[index])
+        commands = [each for each in turn.commands if each.sort != PATCH]
+        if number < len(commands):
+            commands[number].result_type = checksum
+            history[index] = stored(turn)
+            return
+        number -= len(commands)
 
 
 def last_turn(history: Mapping[Any, bytes]) -> RunTurn | None:

@@ -9,17 +9,14 @@ if the type has changed does the stored value have to fit it. The keys of a `Typ
 from __future__ import annotations
 
 import functools
-import typing
-from collections.abc import Collection, Iterator, Mapping
-from types import FunctionType, SimpleNamespace
+from types import FunctionType
 from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
 from zactor.message import Message
-from zactor.values.changes import type_text
-from zactor.values.comparing import fits
-from zactor.values.shapes import arms_of, class_of, hints_of, is_typed_dict, item_types, pair_types, resolved, types_of
+from zactor.values.shapes import bare, type_text
+from zactor.values.typed_dicts import key_misfit, keys_in, known_type, may_fit
 
 
 class ResultType(NamedTuple):
@@ -43,9 +40,7 @@ def result_type_of(function: FunctionType | None) -> ResultType:
 
 def _read_result_type(function: FunctionType) -> ResultType:
     try:
-        # The types of the parameters are left out, since they may be imported only for type checkers.
-        only_result = SimpleNamespace(__annotations__={"return": function.__annotations__["return"]})
-        return _with_checksum(typing.get_type_hints(only_result, function.__globals__)["return"])
+        return _with_checksum(known_type(function.__annotations__["return"], function.__globals__))
     except Exception:  # an annotation may be missing, or be any expression
         return _UNDECLARED
 
@@ -60,67 +55,22 @@ def answer_type_of(kind: type[Message[Any]]) -> ResultType:
 
 
 def _with_checksum(annotation: Any) -> ResultType:
-    if annotation is Any:
+    if bare(annotation) is Any:
         return _UNDECLARED
-    text = " ".join([type_text(annotation), *sorted(_declared_keys(annotation, []))])
+    keys = (
+        f"{name}:{text}:{is_required}"
+        for declared in keys_in(annotation).values()
+        for name, (text, is_required) in declared.items()
+    )
+    text = " ".join([type_text(annotation), *sorted(keys)])
     return ResultType(annotation, crc32c(text.encode()) % 0xFFFF + 1)
-
-
-def _declared_keys(annotation: Any, seen: list[Any]) -> Iterator[str]:
-    """Yield a text for each key of each `TypedDict` in a type. A type may contain itself, hence `seen`."""
-    try:
-        kind = resolved(annotation)
-        keys = types_of(kind) if is_typed_dict(class_of(kind)) else {}
-    except Exception:  # an annotation may be any expression
-        return
-    if kind in seen:
-        return
-    seen.append(kind)
-    for name, part in keys.items():
-        yield f"{name}:{type_text(part)}:{_is_required(class_of(kind), name)}"
-    for part in (*keys.values(), *typing.get_args(kind)):
-        yield from _declared_keys(part, seen)
-
-
-def _is_required(kind: Any, name: str) -> bool:
-    """Return whether a `TypedDict` needs a key. The class itself misses a marker in an annotation that is a text."""
-    marker: object = typing.get_origin(hints_of(kind)[name])
-    return marker is typing.Required or (marker is not typing.NotRequired and name in kind.__required_keys__)
-
-
-def _missing_key(annotation: Any, value: Any) -> str:
-    """Return a key that a value lacks which otherwise fits its type, or "".
-
-    An optional key counts beside a stored key that the type does not have, since that looks like a rename.
-    """
-    kind = resolved(annotation)
-    if len(arms := arms_of(kind)) > 1:
-        missing = [_missing_key(arm, value) for arm in arms if fits(arm, value)]
-        return missing[0] if missing and all(missing) else ""
-    if is_typed_dict(class_of(kind)):
-        keys = types_of(kind)
-        has_unknown = not value.keys() <= keys.keys()
-        for name in keys:
-            if name not in value and (has_unknown or _is_required(class_of(kind), name)):
-                return name
-        parts = [(keys[name], value[name]) for name in keys if name in value]
-    elif not isinstance(value, Collection) or not any(_declared_keys(kind, [])):
-        return ""
-    elif isinstance(value, Mapping):
-        parts = [(pair_types(kind)[1], each) for each in value.values()]
-    else:
-        parts = list(zip(item_types(kind, len(value)), value, strict=False))
-    return next(filter(None, (_missing_key(part, each) for part, each in parts)), "")
 
 
 def misfit_of(name: str, annotation: Any, value: object) -> str:
     """Return why a stored result does not have the new type of the command `name`, or ""."""
-    try:
-        if fits(annotation, value):
-            key = _missing_key(annotation, value)
-            hint = "declare the old keys and the new ones as `NotRequired`, and handle both in the run"
-            return f"the result of `{name}` is stored without the key {key!r}: {hint}" if key else ""
-    except (NameError, TypeError):  # a part of the type exists only for type checkers
+    if misfit := key_misfit(annotation, value, {}, may_have_more=True):
+        return f"the result of `{name}` {misfit}"
+    if may_fit(annotation, value):
         return ""
     old = type(value).__name__.replace("NoneType", "None")
     new = type_text(annotation).replace("NoneType", "None")

@@ -13,6 +13,7 @@ from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, Refused
 from zactor.workflows.arrivals import RunArrival, StepArrival
 from zactor.workflows.callers import mark_of, parked_error
+from zactor.workflows.execution import UnreadableRun
 from zactor.workflows.history import (
     DONE,
     HEADER,
@@ -28,7 +29,7 @@ from zactor.workflows.history import (
 )
 from zactor.workflows.messages import RunCancelled
 from zactor.workflows.run_state import RunState
-from zactor.workflows.run_values import RunTables, UnreadableRun, migrated
+from zactor.workflows.run_values import RunTables, migrated
 
 if TYPE_CHECKING:
     from zactor.entities.entity import Entity

@@ -37,6 +37,7 @@ from zactor.workflows.history import (
     RunTurn,
     last_turn,
     read_header,
+    set_result_type,
 )
 from zactor.workflows.limits import SentAmounts
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunStatus
@@ -85,7 +86,7 @@ class RunState:
                 with events.muted():
                     execution.replay(self.attributes[HISTORY].values())
             except RunDiffers as differs:
-                self.park(differs, f"{DIFFERS}{differs}", differs.place)
+                self.park_for(differs)
                 return None
         self.now_ns = max(self.now_ns, execution.now_ns)
         self.execution = execution
@@ -136,6 +137,15 @@ class RunState:
         self.log("error", "run_parked", error=header.error, place=place, **more)
         self.context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
         self.context.effect(self.context.wake_askers)
+
+    def park_for(self, differs: RunDiffers) -> None:
+        """Park the run for a difference between code and history."""
+        self.park(differs, f"{DIFFERS}{differs}", differs.place)
+
+    def accept_result(self, execution: Execution, number: int) -> None:
+        """Give a command the present type of its result, since the present code has made that result."""
+        if (changed := execution.calls.changed_results.pop(number, None)) is not None:
+            set_result_type(self.attributes[HISTORY], number, changed.declared.checksum)
 
     def unpark(self) -> None:
         """Let a parked run take turns again."""

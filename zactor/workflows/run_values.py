@@ -23,7 +23,7 @@ from zactor.values.changes import Migration, are_current, classes_named_in, deco
 from zactor.values.stored import TAG, Unkeepable, dumps, has_objects, loads
 from zactor.workflows.arrivals import AnswerArrival, BeginArrival, RunArrival, StepArrival, read_arrival
 from zactor.workflows.calls import origin_of
-from zactor.workflows.execution import RunDiffers
+from zactor.workflows.execution import UnreadableRun
 from zactor.workflows.history import (
     ARRIVALS,
     ENDED,
@@ -56,15 +56,6 @@ class RunTables(NamedTuple):
     history: list[bytes]
     signals: list[tuple[Any, bytes]]
     arrivals: list[bytes]
-
-
-class UnreadableRun(RunDiffers):
-    """A change of a class would drop a value of a run, or give the value another meaning."""
-
-    def __init__(self, because: str) -> None:
-        super().__init__("stored a value", "", f"cannot read it: {because}", "")
-        self.sort = "value", because, ""
-        self.needs_patch = False
 
 
 def migrated(tables: RunTables, shapes: bytes | None, status: str) -> tuple[RunTables, bytes]:
