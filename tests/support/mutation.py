@@ -148,13 +148,17 @@ def checkout(mutant: Mutant) -> Iterator[Path]:
 
 
 def hunt_in(copy: Path, first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] | None = ()) -> Hunt:
-    """`hunt` in a copy of the checkout."""
-    return _in(copy, f"hunt({first}, {last}, ROOT / {str(trial.relative_to(ROOT))!r}, {calm!r})", Hunt)
+    """`hunt` in a copy of the checkout. `trial` is a file of the checkout, or one of the copy."""
+    return _in(copy, f"hunt({first}, {last}, ROOT / {_name_in(copy, trial)!r}, {calm!r})", Hunt)
 
 
 def all_rules_in(copy: Path, seed: int, trial: Path = TRIAL) -> tuple[str, ...]:
     """`all_rules` in a copy of the checkout."""
-    return _in(copy, f"all_rules({seed}, ROOT / {str(trial.relative_to(ROOT))!r})", tuple[str, ...])
+    return _in(copy, f"all_rules({seed}, ROOT / {_name_in(copy, trial)!r})", tuple[str, ...])
+
+
+def _name_in(copy: Path, trial: Path) -> str:
+    return str(trial.relative_to(copy if trial.is_relative_to(copy) else ROOT))
 
 
 def _in(copy: Path, asked: str, kind: type[T]) -> T:
