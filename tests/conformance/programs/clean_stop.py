@@ -62,7 +62,10 @@ async def play(stage: Stage) -> AsyncIterator[str]:
     for node in ("left", "right", "sink"):
 
         async def look(node: str = node) -> bool:
-            return await stage.ask(node, Came()) >= ENOUGH
+            try:
+                return await stage.ask(node, Came()) >= ENOUGH
+            except Overloaded:  # the flood fills a mailbox whenever its process is the slower one
+                return False
 
         await stage.until(look)
 
