@@ -204,9 +204,9 @@ def test_without_a_check_a_waiting_result_of_another_type_parks_the_run_and_stay
         stage.run(3)
     mended = edited(source, ("assert False", "pass", "return 1990", "return 0"))
 
-    with trips.running(edited(mended, ("-> int", "-> str"))) as (stage, _):
-        with pytest.raises(ActorFailed, match="stored as int, and is str now"):
-            give_back(stage, "trips")
+    retyped = edited(mended, ("-> int", "-> str"))
+    with trips.running(retyped) as (stage, _), pytest.raises(ActorFailed, match="stored as int, and is str now"):
+        give_back(stage, "trips")
 
     with trips.running(mended) as (stage, _):
         give_back(stage, "trips")
