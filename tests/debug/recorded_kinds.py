@@ -89,6 +89,14 @@ class Checkout(Workflow):
         return receipt
 
 
+class Review(Workflow):
+    async def run(self, order: Place) -> str:
+        await self.receive(Approve, timeout_s=60 + change["bonus"])
+        if order.items == ["poison"]:
+            raise ValueError("poison" + change["note"])
+        return "shop.py:" + str(len(change["item"]))
+
+
 class Ticker(Actor):
     items: Topic[Add]
 

@@ -31,6 +31,7 @@ from zactor.sim.virtual import Virtual
 from zactor.topics import Interest
 from zactor.topology.model import Instance
 from zactor.view.diagram import related, steps_of
+from zactor.workflows.messages import GetStatus, ResumeRun, RunParked
 
 KEY = "a:b/c é"
 ADA = f"carts:{KEY}"
@@ -38,6 +39,7 @@ SHARDING = Sharding(shards=1, active=2)
 NODES = {
     "carts": (kinds.Cart, {"limit": 100}, {"checkouts": "checkouts"}),
     "checkouts": (kinds.Checkout, {}, {"carts": "carts"}),
+    "reviews": (kinds.Review, {}, {}),
     "front": (kinds.Front, {}, {"carts": "carts"}),
 }
 
@@ -45,7 +47,7 @@ NODES = {
 class Shop:
     """A recorded process for each node, and a client that is not recorded."""
 
-    nodes = tuple(NODES)
+    nodes = ("carts", "checkouts", "front")
 
     def __init__(self, folder, placement, ring):
         self.folder, self.virtual, self._placement, self._ring = folder, Virtual(3), placement, ring
@@ -89,6 +91,10 @@ class Shop:
             {"level": level, "node": node, "event": event} | fields for level, node, event, fields in self.virtual.logs
         )
         (self.folder / "sim.jsonl").write_bytes(b"".join(msgspec.json.encode(each) + b"\n" for each in events))
+
+
+class Reviews(Shop):
+    nodes = ("reviews",)
 
 
 class Subscription(Shop):
@@ -211,6 +217,65 @@ def test_other_code_differs_at_its_first_output(shop, replay, monkeypatch, chang
     assert recorded in difference["recorded"]
     assert replayed in difference["replayed"]
     assert "recorded_kinds.py" in difference["where"]
+
+
+def move_lines(monkeypatch, workflow):
+    code = workflow.run.__code__
+    monkeypatch.setattr(workflow.run, "__code__", code.replace(co_firstlineno=code.co_firstlineno + 1000))
+
+
+def record_reviews(folder, monkeypatch):
+    """Record a run that ends, and a run that is parked before and after a crash."""
+    placement = memory_placement()
+    monkeypatch.setattr(host, "placement_kind", lambda: placement)
+    reviews = Reviews(folder, placement, 0)
+    for item in ("tea", "poison"):
+        assert reviews.ask(f"reviews:{item}", start_of(Place(items=[item]))).place.startswith("recorded_kinds.py:")
+        reviews.ask(f"reviews:{item}", Approve())
+    reviews.virtual.run(seconds=0.5)
+    reviews.crash("reviews")
+    assert reviews.ask("reviews:poison", GetStatus()).status == "parked"
+    reviews.virtual.outside("@client").tell(reviews.virtual.outside("@client").to("reviews:poison"), ResumeRun())
+    reviews.virtual.run(seconds=0.5)
+    with pytest.raises(RunParked):
+        reviews.ask("reviews:poison", GetResult())
+    reviews.end()
+    return reviews
+
+
+def test_a_run_is_the_same_after_its_lines_have_moved(shop, replay, monkeypatch):
+    before = replay(shop, f"checkouts:{KEY}")
+    move_lines(monkeypatch, kinds.Checkout)
+
+    assert replay(shop, f"checkouts:{KEY}") == before
+
+
+@pytest.mark.parametrize("key", ["tea", "poison"])
+def test_statuses_and_errors_of_a_run_are_compared_without_their_lines(tmp_path, replay, monkeypatch, key):
+    reviews = record_reviews(tmp_path, monkeypatch)
+    before = [each["outputs"] for each in replay(reviews, f"reviews:{key}") if "outputs" in each]
+    move_lines(monkeypatch, kinds.Review)
+
+    assert [each["outputs"] for each in replay(reviews, f"reviews:{key}") if "outputs" in each] == before
+
+
+@pytest.mark.parametrize(("key", "change"), [("tea", {"bonus": 1}), ("tea", {"item": "x"}), ("poison", {"note": "!"})])
+def test_a_run_with_moved_lines_differs_by_a_real_change(tmp_path, replay, monkeypatch, key, change):
+    reviews = record_reviews(tmp_path, monkeypatch)
+    move_lines(monkeypatch, kinds.Review)
+    monkeypatch.setattr(kinds, "change", kinds.change | change)
+
+    assert replay(reviews, f"reviews:{key}", 4)[-1]["difference"]
+
+
+def test_a_run_whose_recorded_state_has_its_lines_is_replayed(tmp_path, replay, monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr("zactor.entities.recorded.RUN_STATE", "run 2")
+        older.setattr(kinds.Review, "_state_to_record", lambda changed, _attributes: changed)
+        reviews = record_reviews(tmp_path, monkeypatch)
+    move_lines(monkeypatch, kinds.Review)
+
+    assert replay(reviews, "reviews:tea")[0]["outputs"]
 
 
 def test_a_replay_stops_at_the_id_that_its_caller_knows(shop, replay):

@@ -10,6 +10,7 @@ so a replay needs nothing of the shard.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zactor.durability.context import Outcome
@@ -47,9 +48,10 @@ DEED_BYTES = 64
 DEEDS_MAX = 256
 """Deeds of one handler that are written out. The rest has one digest."""
 
-RUN_STATE = "run 2"
-"""The kind of the deed with the state of a run. Version 0.2.0 wrote other rows, and left the kind empty."""
+RUN_STATE = "run 3"
+"""The kind of the deed with the state of a run. A replay compares no state of an older kind, which has other rows."""
 
+_LINE_NUMBER = re.compile(r"(?<=\.py):\d+")
 _STATE = ATTRIBUTES + ROW
 _UNRECORDED = rows.IS_SHARED + FEED  # shared entries are recorded once, and no handler reads a feed
 
@@ -60,6 +62,11 @@ DeedFields: TypeAlias = tuple[str, str, str, object]
 def is_run(entity: Entity) -> bool:
     """Return whether an entity is the run of a workflow."""
     return entity.shard.runtime.has_runs
+
+
+def without_line_numbers(text: str) -> str:
+    """Return a text with `shop.py` for each place such as `shop.py:41`."""
+    return _LINE_NUMBER.sub("", text) if ".py:" in text else text
 
 
 class EntityTap:
@@ -144,7 +151,11 @@ class EntityTap:
     def add_state(self, entity: Entity, state: list[Any]) -> None:
         """Add the digest of changed entries."""
         if self.deeds is not None:
-            kind = RUN_STATE if entity.shard.runtime.has_runs else ""
+            kind = ""
+            if entity.shard.runtime.has_runs:
+                kind = RUN_STATE
+                workflow: Any = entity.cell.kind
+                state = workflow._state_to_record(state, entity.entries.values.get(ATTRIBUTES, b""))
             self.size += DEED_BYTES + len(kind)
             self.deeds.append(("state", "", kind, digest_of(state)))
 

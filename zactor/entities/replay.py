@@ -31,7 +31,7 @@ from zactor.durability.entries import ATTRIBUTES, RNG, ROW, TIMER
 from zactor.durability.feeds.messages import FeedItem
 from zactor.durability.outbox import is_too_much
 from zactor.entities.entity import Entity
-from zactor.entities.recorded import RUN_STATE, EntityTap, is_run
+from zactor.entities.recorded import RUN_STATE, EntityTap, is_run, without_line_numbers
 from zactor.entities.runtime import EntityRuntime
 from zactor.entities.shard import Shard, ShardParked
 from zactor.errors import UserError
@@ -45,7 +45,7 @@ from zactor.recording.entities import Deed, EntityInput, EntityStay
 from zactor.recording.objects import Needed
 from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.table import Table
-from zactor.values.codec import read
+from zactor.values.codec import decode_any, read
 from zactor.values.secret import Secret, blanked
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
@@ -348,11 +348,16 @@ class EntityReplay(EntityTap):
     def _is_same(self, old: Deed, new: Deed) -> bool:
         if (old.sort, old.to, old.wire) != (new.sort, new.to, new.wire):
             return False
-        if (old.sort, old.to, old.kind) == ("error", "", "workflows.RunParked"):  # older versions did not name the line
-            return bool(_PARKED_AT.sub("", old.body) == _PARKED_AT.sub("", new.body))
+        if old.sort == "error" and is_run(self._entity):
+            return _error_of_run(old.body) == _error_of_run(new.body)
         if old.body.__class__ is not bytes or new.body.__class__ is not bytes:
             return bool(old.body == new.body)
-        return blanked(new.body) == old.body or same_value(new.body, old.body, self._type_of(new))
+        if blanked(new.body) == old.body:
+            return True
+        kind = self._type_of(new)
+        if new.sort == "answer" and is_run(self._entity) and getattr(kind, "__name__", "") == "RunStatus":
+            return _status_of_run(old.body) == _status_of_run(new.body)
+        return same_value(new.body, old.body, kind)
 
     def _type_of(self, deed: Deed) -> object:
         if deed.sort != "answer":
@@ -412,6 +417,17 @@ class _ReplayOutboxes:
 
     def add(self, *_values: object) -> None:
         pass
+
+
+def _error_of_run(text: str) -> str:
+    """Return the part of an error that stays when lines of the source move. Older versions named no place."""
+    return without_line_numbers(_PARKED_AT.sub("", text))
+
+
+def _status_of_run(body: bytes) -> dict[str, object]:
+    """Return the fields of a `RunStatus` without line numbers. As in its `==`, `is_new` does not count."""
+    fields = ((name, value) for name, value in decode_any(body).items() if name != "is_new")
+    return {name: without_line_numbers(value) if isinstance(value, str) else value for name, value in fields}
 
 
 def _rows(value: object) -> object:

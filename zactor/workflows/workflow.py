@@ -32,6 +32,7 @@ from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP
 from zactor.workflows.limits import RUN_SIZE_MAX
 from zactor.workflows.outputs import ToldMessage
 from zactor.workflows.queries import query_handler
+from zactor.workflows.recorded_state import state_without_places
 from zactor.workflows.run_columns import WorkflowColumns
 from zactor.workflows.signals import message_classes, signals_in
 from zactor.workflows.user_code import file_of_user
@@ -182,6 +183,11 @@ class Workflow(Actor):
         from zactor.workflows.debugging import break_where_run_goes_on  # only now: it loads pdb
 
         break_where_run_goes_on(debugger, cls.__module__)
+
+    @staticmethod
+    def _state_to_record(changed: list[Any], attributes: bytes) -> list[object]:
+        """Return the part of a changed state that `zactor replay` compares."""
+        return state_without_places(changed, attributes)
 
     # --- what a run awaits
     @overload

@@ -1,0 +1,43 @@
+"""Removes the lines of the source from the changed state of a run, before a recording takes its digest. Pure.
+
+A history and the header of a parked run name lines. With those, `zactor replay` would take a new comment for a change.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from zactor.entities.recorded import without_line_numbers
+from zactor.values.codec import decode_any
+from zactor.values.stored import loads
+from zactor.workflows.history import HEADER, PARKED, read_header, read_turn
+
+_PARKED = PARKED.encode()
+
+
+def state_without_places(changed: list[Any], attributes: bytes) -> list[object]:
+    """Return changed entries without their places. `attributes` is the present entry of that sort."""
+    state = [_row(each) if each.__class__ is tuple else each for each in changed]
+    if _PARKED not in attributes:
+        return state
+    values = loads(attributes, lambda number: number)
+    header = read_header(values[HEADER])
+    header.place = ""
+    header.error = without_line_numbers(header.error)
+    # The attributes count even if they are unchanged: a retry that fails at a moved line changes only the place.
+    return [values | {HEADER: header}, *(each for each in state if each != attributes)]
+
+
+def _row(entry: tuple[bytes, bytes]) -> object:
+    row_key, content = entry
+    try:
+        turn = read_turn(decode_any(content))
+    except (msgspec.DecodeError, TypeError):  # a row of another table than the history
+        return entry
+    turn.place = ""
+    turn.waits_for = without_line_numbers(turn.waits_for)
+    for command in turn.commands:
+        command.place = ""
+    return row_key, turn
