@@ -62,6 +62,7 @@ CHANGES = {  # the edits, an expression, and its value before and after the upgr
             "a property": "self.unit = 1\n    unit = property(None, convert)",
             "a comprehension": "[convert(self) for _ in 'x']",
             "another name for self": "me = self; convert(me)",
+            "its state": "self.__getstate__()['euros'] *= 100  # as convert does",
             "its locals": "convert(locals()['self'])",
         }.items()
     },
@@ -117,3 +118,73 @@ def test_a_default_that_the_bytecode_leaves_open_gets_a_warning_and_an_upgrade(m
         while start := stage.ask("t#0", RewriteEntities(start=start)).start:
             pass
         assert stage.query("select vat from t") == [(19,), (19,)]
+
+
+WITH_SETTINGS = """
+class Look(Message[list]):
+    pass
+
+def fill(box):
+    box.vat = 7
+
+class Box(Actor, durable=True, keyed=True):
+    vat: int = 19
+    tiers: list[int] = []
+
+    def on_start(self):
+        self.name = self.key
+
+    @on
+    def put(self, message: Put) -> None:
+        self.name = "box"
+
+    @on
+    def look(self, message: Look) -> list:
+        return [self.vat, len(self.tiers)]
+
+    def reduce(self):
+        self.vat = 7
+"""
+VAT = "2 of 2 entities of t have not stored vat, which on_start may set"
+TIERS = VAT.replace("vat", "tiers")
+LACKING = "2 of 2 entities of t still need a default"
+
+STARTS = {  # a new line in `on_start`: the topology's settings, an old entity's row, its warning, and the right row
+    "self.vat = 7": ({}, (None, 0), LACKING, (7, 0)),
+    "self.vat = 8": ({"vat": 16}, (None, 0), LACKING, (8, 0)),
+    "self.vat = 19": ({"vat": 16}, (None, 0), LACKING, (19, 0)),
+    "self.vat = 16": ({"vat": 16}, (16, 0), None, (16, 0)),
+    "self.reduce()": ({}, (None, 0), LACKING, (7, 0)),
+    "self.vat = 19; self.tiers = []": ({}, (19, 0), None, (19, 0)),
+    "self.gross = 100 + self.vat": ({}, (19, 0), None, (19, 0)),
+    "self.vat += 1": ({}, (None, 0), LACKING, (20, 0)),
+    "self.vat = 7 if self.key else 16": ({"vat": 16}, (16, 0), VAT, (7, 0)),
+    "if self.key: self.vat = 7": ({}, (19, 0), VAT, (7, 0)),
+    "self.vat = max(self.vat, 1)": ({"vat": 16}, (16, 0), VAT, (16, 0)),
+    "fill(self)": ({}, (19, 0), VAT, (7, 0)),
+    "self.tiers.append(1)": ({}, (19, 0), TIERS, (19, 1)),
+    "self.tiers = []; self.tiers.append(1)": ({}, (19, 0), TIERS, (19, 1)),
+}
+
+
+@pytest.mark.parametrize("line", STARTS)
+def test_a_setting_that_a_new_start_changes_gets_a_warning_and_an_upgrade(monkeypatch, line):
+    settings, before, warning, after = STARTS[line]
+    deployment = Deployment(monkeypatch)
+    code = f"{IMPORTS}from zactor import Message{WITH_SETTINGS}"
+    with deployment.started({"t": module(code, "things").Box}, **settings) as stage:
+        for key in "ab":
+            stage.ask(f"t:{key}", Put(values={}))
+    new = module(code.replace("name = self.key", f"name = self.key\n        {line}"), "things")
+    sql = "select vat, json_array_length(tiers) from t"
+    with deployment.started({"t": new.Box}, **settings) as stage, warnings.catch_warnings():
+        warnings.simplefilter("ignore", QueryWarning)
+        rows = stage.query(sql)
+        assert rows == [before] * 2
+        assert any(each.startswith(warning) for each in rows.warnings) if warning else not rows.warnings
+
+        start = b""
+        while start := stage.ask("t#0", RewriteEntities(start=start)).start:
+            pass
+        assert stage.query(sql) == [after] * 2
+        assert tuple(stage.ask("t:a", new.Look())) == after

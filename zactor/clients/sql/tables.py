@@ -50,6 +50,7 @@ class LoadedTable:
         self._count = 0
         self._stored: Counter[str] = Counter()  # the entities that have a value, by attribute
         self._doubtful: Counter[str] = Counter()  # the entities that a start may give a value, by attribute
+        self._started: tuple[str, ...] = ()
         self._unknown_fields: set[str] = set()
         self._settings: set[str] | None = None  # None while no code has explained the state, as in a save
         database.execute(f"create table {self._loaded}(key)")
@@ -61,6 +62,7 @@ class LoadedTable:
         outline = page.outline or ClassOutline()
         if page.outline is not None and not outline.is_of_save:
             self._settings = set(outline.settings)
+            self._started = outline.started
         sources: list[ClassOutline | EntityForm] = [outline, *page.forms]
         for source in sources:
             self.attributes |= dict.fromkeys(source.columns)
@@ -148,8 +150,12 @@ class LoadedTable:
             what = f"{missing:,} of {self._count:,} entities of {node} have not stored {attribute}, and have NULL there"
             if missing and self._settings is None:
                 yield f"{what}: a save has no settings, and new defaults only after: zactor state upgrade {node}"
-            elif missing and attribute in (self._settings or ()):
+            elif missing and attribute in (self._settings or ()) and not self._may_differ(attribute):
                 yield f"{what}: they have the value of the setting"
+
+    def _may_differ(self, setting: str) -> bool:
+        """Return whether a start may give some entities another value than that of a setting."""
+        return setting in self._started or setting in self._doubtful
 
     def _add_column(self, attribute: str) -> None:
         self._database.execute(f"alter table {self._loaded} add column c{len(self.columns)}")

@@ -39,7 +39,7 @@ class ClassOutline(msgspec.Struct, frozen=True):
 
     def may_start(self, name: str) -> bool:
         """Return whether a start may set an attribute."""
-        return name in self.may_be_started or (self.has_hidden_start and name not in self.settings)
+        return name in self.may_be_started or self.has_hidden_start
 
 
 class PresentClass(msgspec.Struct, frozen=True):

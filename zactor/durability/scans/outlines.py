@@ -29,6 +29,9 @@ _JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
 _ENDS_OF_A_PATH = ("RETURN_", "RAISE_", "RERAISE", "JUMP_FORWARD", "JUMP_BACKWARD")
 _ATTRIBUTE_HOOKS = ("__getattr__", "__getattribute__", "__setattr__", "__delattr__")
 _WAYS_TO_LOCALS = ("locals", "vars", "eval", "exec", "f_locals")
+_WAYS_TO_ATTRIBUTES = ("__dict__", "__setattr__", "__getstate__")
+_COMPUTED = object()
+"""Stands for an assigned value that the bytecode does not show."""
 
 
 class _Uses(msgspec.Struct):
@@ -38,12 +41,16 @@ class _Uses(msgspec.Struct):
     certain: set[str] = set()
     deleted: set[str] = set()
     tables: set[str] = set()
+    read: set[str] = set()
+    values: list[tuple[str, object]] = []  # of the assignments
     has_hidden: bool = False  # whether the methods may set further attributes
 
     def add(self, other: _Uses) -> None:
         self.assigned += other.assigned
         self.deleted |= other.deleted
         self.tables |= other.tables
+        self.read |= other.read
+        self.values += other.values
         self.has_hidden |= other.has_hidden
 
 
@@ -54,12 +61,47 @@ def outline_with(kind: type[Actor], given: Mapping[str, object]) -> ClassOutline
     defaults = class_of(kind).changeable
     configured = {name for name in defaults if name in given and not same(given[name], defaults[name])}
     columns = tuple(name for name in outline.columns if name not in configured)
+    replaced, kept = _settings_after_start(kind, given)
+    outline = msgspec.structs.replace(
+        outline,
+        started=(*outline.started, *replaced),
+        may_be_started=tuple(name for name in outline.may_be_started if name not in kept),
+    )
     unchanged = {}
     for name in columns:
-        if name in given or (name not in outline.started and hasattr(kind, name)):
+        if name not in outline.started and (name in given or hasattr(kind, name)):
             with contextlib.suppress(Unkeepable):  # then no state has such a value either
                 unchanged[name] = dumps(given[name] if name in given else getattr(kind, name))
     return msgspec.structs.replace(outline, columns=columns, unchanged=unchanged)
+
+
+def _settings_after_start(kind: type[Actor], given: Mapping[str, object]) -> tuple[list[str], list[str]]:
+    """Return the settings that a start assigns and surely stores, and those to which it assigns their own value.
+
+    An object stores a `given` setting only if the value differs, so `state upgrade` may never fill a NULL for others.
+    """
+    start = _start_of(kind)
+    about = describe(kind)
+    replaced = []
+    kept = []
+    for name in sorted({*about.settings, *about.links}.intersection(start.assigned) - start.deleted):
+        setting = given[name] if name in given else getattr(kind, name, None)
+        values = [value for each, value in start.values if each == name]
+        may_change_in_place = name in start.read and name in class_of(kind).changeable
+        is_known = not may_change_in_place and all(value is not _COMPUTED for value in values)
+        are_equal = [is_known and (value == setting) is True for value in values]  # an array compares by item
+        if all(are_equal):
+            kept.append(name)
+        elif name in start.certain and (name not in given or (is_known and not any(are_equal))):
+            replaced.append(name)
+    return replaced, kept
+
+
+def _uses_in_start(kind: type[Actor]) -> _Uses:
+    return _uses_in(("__init__", "on_start"), _methods_of(kind), set())
+
+
+_start_of: Callable[..., _Uses] = functools.lru_cache(maxsize=256)(_uses_in_start)
 
 
 def _outline_of(kind: type[Actor]) -> ClassOutline:
@@ -67,7 +109,7 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
     about = class_of(kind)
     settings = describe(kind).settings
     methods = _methods_of(kind)
-    start = _uses_in(("__init__", "on_start"), methods, set())
+    start = _start_of(kind)
     every = _uses_in(methods, methods, set())
     names = [
         name
@@ -77,13 +119,14 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
     tables = every.tables | {name for name, value in about.defaults.items() if value.__class__ is Table}
     given = {*settings, *describe(kind).links}
     started = [name for name in names if name in (*about.defaults, *start.assigned) and name not in given]
+    touched = {*start.assigned, *start.read.intersection(about.changeable)}
     certain = start.certain.union(about.defaults) - start.deleted
     return ClassOutline(
         version=about.version,
         columns=tuple(name for name in names if name not in tables),
         tables=tuple(name for name in names if name in tables),
         started=tuple(name for name in started if name in certain),
-        may_be_started=tuple(started),
+        may_be_started=(*started, *sorted(given & touched)),
         has_hidden_start=start.has_hidden,
         has_upgrade=hasattr(kind, "upgrade"),
         kept_by_upgrade=_kept_by_upgrade(kind, names),
@@ -163,12 +206,14 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
         is_of_self = _loads(before, code.co_varnames[0])
         if operation == "STORE_ATTR" and (is_of_self or (before.opname == "SWAP" and name in updated)):
             uses.assigned.append(name)
+            uses.values.append((name, _value_before(before, instructions) if is_of_self else _COMPUTED))
             certain.add(name)
             if table_place is not None and _is_call_of(table_place, instructions, before):
                 uses.tables.add(name)
         elif is_of_self and operation == "DELETE_ATTR":
             uses.deleted.add(name)
         elif is_of_self and operation in ("LOAD_ATTR", "LOAD_METHOD"):
+            uses.read.add(name)
             called = _uses_in((name,), methods, seen)
             uses.add(called)
             certain |= called.certain
@@ -193,7 +238,7 @@ def _gives_away(code: CodeType, variable: str) -> bool:
         if load.opname.startswith("LOAD_FAST") and isinstance(load.argval, tuple) and load.argval[0] == variable:
             return True
         if _loads(load, variable):
-            is_by_name = use.opname.endswith(("_ATTR", "_METHOD")) and use.argval not in ("__dict__", "__setattr__")
+            is_by_name = use.opname.endswith(("_ATTR", "_METHOD")) and use.argval not in _WAYS_TO_ATTRIBUTES
             if not is_by_name or (use.opname == "STORE_ATTR" and variable in code.co_freevars):
                 return True
     inner = (each for each in code.co_consts if isinstance(each, CodeType) and variable in each.co_freevars)
@@ -205,6 +250,17 @@ def _loads(instruction: dis.Instruction, variable: str) -> bool:
         return False
     names = instruction.argval  # newer Pythons load two variables at once
     return bool(variable == (names if isinstance(names, str) else names[-1]))
+
+
+def _value_before(load: dis.Instruction, instructions: list[dis.Instruction]) -> object:
+    """Return the constant or the empty container before the `load` of `self`, or `_COMPUTED`."""
+    if load.is_jump_target or not isinstance(load.argval, str):  # as in `self.vat = 7 if reduced else 19`
+        return _COMPUTED
+    value = instructions[instructions.index(load) - 1]
+    if value.opname in ("LOAD_CONST", "LOAD_SMALL_INT"):
+        return value.argval
+    empty: dict[str, object] = {"BUILD_LIST": [], "BUILD_MAP": {}}
+    return empty.get(value.opname, _COMPUTED) if value.arg == 0 else _COMPUTED
 
 
 def _is_call_of(name: dis.Positions, instructions: list[dis.Instruction], load: dis.Instruction) -> bool:
