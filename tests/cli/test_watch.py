@@ -360,3 +360,70 @@ def test_the_first_init_file_of_a_folder_is_loaded(place: Place) -> None:
     write(place.folder / "words/__init__.py", 'WORD = "two"')
     assert "teller: restarted" in place.shell("zactor restart --changed --timeout 50s").out
     assert said_by(place) == "two."
+
+
+FOLDER_FIRST = "import os, sys\nsys.path.insert(0, os.path.dirname(__file__))\n"
+OPTIONAL = "try:\n    from {} import WORD\nexcept ImportError:\n    WORD = 'one'"
+DISCOVERY = """import importlib, pkgutil, words
+for each in pkgutil.iter_modules(words.__path__):
+    WORD = importlib.import_module("words." + each.name).WORD"""
+
+NEW_FILES = {  # the imports of `app/teller.py`, the files that are there, and the new file
+    "a module in an earlier folder": ("from words import WORD", ["words.py"], "app/words.py"),
+    "a package in an earlier folder": ("from words import WORD", ["words/__init__.py"], "app/words/__init__.py"),
+    "an earlier part of a namespace": ("from words.a import WORD", ["words/a.py"], "app/words/a.py"),
+    "a module that hides a namespace": (
+        "import words\nWORD = getattr(words, 'WORD', 'one')",
+        ["app/words/a.py"],
+        "words.py",
+    ),
+    "a module that hides a library": (
+        FOLDER_FIRST + "import iniconfig\nWORD = getattr(iniconfig, 'WORD', 'one')",
+        [],
+        "app/iniconfig.py",
+    ),
+    "an optional module": (OPTIONAL.format("local"), [], "local.py"),
+    "an optional module of a package": (OPTIONAL.format("words.local"), ["words/__init__.py"], "words/local.py"),
+    "an optional namespace": (OPTIONAL.format("local.words"), [], "local/words.py"),
+    "a discovered module": (DISCOVERY, ["words/__init__.py", "words/a.py"], "words/b.py"),
+    "a discovered package": (DISCOVERY, ["words/__init__.py", "words/a.py"], "words/b/__init__.py"),
+}
+
+
+def with_imports(place: Place, imports: str, there: list[str]) -> None:
+    (place.folder / "teller.py").unlink()
+    write(place.folder / "app/teller.py", imports + TELLER.replace('"one"', "WORD"))
+    topology = place.folder / "topology.yaml"
+    write(topology, topology.read_text().replace("./teller.py", "./app/teller.py"))
+    for file in there:
+        write(place.folder / file, 'WORD = "one"')
+
+
+@pytest.mark.live
+@pytest.mark.extra
+@pytest.mark.parametrize("case", NEW_FILES)
+def test_a_new_file_that_an_import_would_find_is_changed_code(place: Place, case: str) -> None:
+    imports, there, new = NEW_FILES[case]
+    with_imports(place, imports, there)
+    assert place.shell("zactor up -d").code == 0
+    assert said_by(place) == "one."
+
+    write(place.folder / "app/unused.py")
+    assert "nothing to restart" in place.shell("zactor restart --changed --timeout 50s").out
+
+    write(place.folder / new, 'WORD = "two"')
+    assert f"new code in {Path(new).name}" in place.shell("zactor restart --changed --timeout 50s").out
+    assert said_by(place) == "two."
+    assert "nothing to restart" in place.shell("zactor restart --changed --timeout 50s").out
+
+
+@pytest.mark.live
+def test_a_discovered_module_is_checked_and_loaded_on_save(place: Place) -> None:
+    imports, there, new = NEW_FILES["a discovered module"]
+    with_imports(place, imports, there)
+    watching = Watching(place)
+
+    write(place.folder / new, 'WORD = "two')
+    assert "b.py:1: SyntaxError" in watching.until("up to date", "not loaded")
+    watching.edit(new, '"two', '"two"')
+    assert said_by(place) == "two."

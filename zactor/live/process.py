@@ -36,7 +36,7 @@ from zactor.live.watchdog import LoopWatchdog
 from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.plugins import registry
-from zactor.plugins.loaded_code import checksums, loaded_files
+from zactor.plugins.loaded_code import checksums, listed_folders, loaded_files
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
@@ -266,6 +266,7 @@ class NodeProcess:
         return {
             "code": dict(checksums),
             "files": loaded_files(started_ns),
+            "listed": listed_folders(),
             "folders": {name: folder for name, folder in self._kinds},  # noqa: C416 - its keys are the pairs
             "interfaces": {name: msgspec.to_builtins(interface_of(kind)) for (name, _), kind in self._kinds.items()},
         }

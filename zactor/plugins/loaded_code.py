@@ -5,14 +5,18 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 from crc32c import crc32c
+
+from zactor.plugins.searches import absolute_folders, listed, missed
 
 _OWN_FOLDER = Path(__file__).parents[1]
 _SHIPPED_FOLDER = _OWN_FOLDER.with_name("nodes")
 _INSTALLED = {"site-packages", "dist-packages"}
+_OTHER_FOLDERS = tuple(f"{each}{os.sep}" for each in (_OWN_FOLDER, _SHIPPED_FOLDER, os.path.dirname(os.__file__)))
 
 checksums: dict[str, int] = {}
 """The checksum of each file at its import, by the name of its module."""
@@ -25,6 +29,7 @@ _absent: set[str] = set()  # the files that an import would have read, had they 
 _kinds: set[type] = set()
 _places: set[tuple[Path | None, str]] = set()  # the projects and packages whose modules are noted
 _looked_at: set[str] = set()  # the modules that `loaded_files` has seen
+_missed_at: dict[str, list[str]] = {}  # as `missed`, with the users' paths that each module might have had, without .py
 
 
 def note_code(kind: type, project: Path | None) -> None:
@@ -52,6 +57,7 @@ def note_modules(project: Path | None, package: str = "") -> None:
     if (project, package) not in _places:
         _places.add((project, package))
         _looked_at.clear()
+        _missed_at.clear()
     for name, file in _modules_in(sys.modules.keys() - checksums.keys(), project, package):
         if (checksum := checksum_of(file)) is not None:  # else it is in an archive
             checksums[name] = checksum
@@ -73,19 +79,87 @@ def loaded_files(started_ns: int) -> dict[str, int | None]:
                 with contextlib.suppress(OSError):
                     _files[file] = checksum if os.stat(file).st_ctime_ns < started_ns else UNKNOWN
                 _absent.update(each for each in _looked_for(name, file) if not _was_there(each, started_ns))
-    return {**_files, **dict.fromkeys(_absent)}
+    for name in later:
+        _absent.update(each for each in _hiding_files(name) if not _was_there(each, started_ns))
+    optional = (file for stem in _missed_stems() for file in _files_for(stem))
+    return {**_files, **dict.fromkeys((*_absent, *optional))}
+
+
+def listed_folders() -> dict[str, list[str]]:
+    """Return the users' folders in which each new module counts as changed code, with their `module_files` so far.
+
+    These are the folders that `pkgutil` has listed, and those that a failed import would have taken as a package.
+    """
+    own = {os.path.dirname(file) for file in _files}
+    found = {folder: files for folder, files in listed.copy().items() if folder in own or _is_users("", folder)}
+    return {stem: [] for stem in _missed_stems()} | found
+
+
+def _missed_stems() -> Iterator[str]:
+    for name, folders in missed.copy().items():
+        if name not in _missed_at:
+            _missed_at[name] = _stems_in(folders, name)
+        yield from _missed_at[name]
 
 
 def _looked_for(module: str, file: str) -> Iterator[str]:
-    """Yield the files that Python prefers: a package to a module, and both to a folder without `__init__.py`."""
+    """Yield the files that Python prefers to that of a module.
+
+    Python takes the earliest folder, a package before a module, and both before a folder without `__init__.py`.
+    """
     if os.path.basename(file) != "__init__.py":
         yield os.path.join(file.removesuffix(".py"), "__init__.py")
+    yield from _earlier_files(module, file)
     package = module
     while package := package.rpartition(".")[0]:
         if not _file_of(package):
-            for folder in getattr(sys.modules.get(package), "__path__", ()):
-                yield os.path.join(folder, "__init__.py")
-                yield f"{folder}.py"
+            stems = (*getattr(sys.modules.get(package), "__path__", ()), *_stems_in(_searched_for(package), package))
+            yield from (each for stem in stems for each in _files_for(stem))
+
+
+def _hiding_files(module: str) -> list[str]:
+    """Return the users' files that would hide a module without a noted file: a library, or a plain folder."""
+    file = _file_of(module)
+    if file in _files or module.partition(".")[0] in sys.stdlib_module_names:
+        return []
+    if file:
+        return [] if "." in module else _earlier_files(module, file)
+    stems = _stems_in(_searched_for(module), module) if "__path__" in _names_in(module) else ()
+    return [each for stem in stems for each in _files_for(stem)]
+
+
+def _earlier_files(module: str, file: str) -> list[str]:
+    """Return the files that a module would have in the users' folders that Python searches before that of `file`."""
+    folders = _searched_for(module)
+    stem = os.path.dirname(file) if os.path.basename(file) == "__init__.py" else file
+    own = os.path.dirname(os.path.normpath(stem))
+    earlier = folders[: folders.index(own)] if own in folders else ()
+    return [each for stem in _stems_in(earlier, module) for each in _files_for(stem)]
+
+
+def _searched_for(module: str) -> tuple[str, ...]:
+    """Return the folders in which Python looks for a module. A package without `__init__.py` may get further ones."""
+    package = module.rpartition(".")[0]
+    if not package:
+        return absolute_folders(sys.path)
+    if _file_of(package):
+        return absolute_folders(_names_in(package).get("__path__") or ())
+    return tuple(os.path.join(folder, package.rpartition(".")[2]) for folder in _searched_for(package))
+
+
+def _stems_in(folders: Iterable[str], module: str) -> list[str]:
+    """Return the path without `.py` that a module would have in each of these folders that is the users'."""
+    package, _, name = module.rpartition(".")
+    return [os.path.join(folder, name) for folder in folders if name.isidentifier() and _is_users(package, folder)]
+
+
+def _files_for(stem: str) -> tuple[str, str]:
+    return os.path.join(stem, "__init__.py"), f"{stem}.py"
+
+
+def _is_users(package: str, folder: str) -> bool:
+    """Return whether the modules in a folder are noted. `package` is that of the folder, or empty."""
+    return any(_is_in(package, os.path.join(folder, ""), *place) for place in _places)
 
 
 def _was_there(file: str, at_ns: int) -> bool:
@@ -106,14 +180,18 @@ def checksum_of(file: str) -> int | None:
 
 def _modules_in(names: Iterable[str], project: Path | None, package: str) -> Iterator[tuple[str, str]]:
     """Yield those of these modules that are in the folder `project`, or in a package, each with its file."""
-    others = tuple(f"{each}{os.sep}" for each in (_OWN_FOLDER, _SHIPPED_FOLDER, os.path.dirname(os.__file__)))
     for name in names:
         file = _file_of(name)
-        if name == "__main__" or not file.endswith(".py") or file.startswith(others):
-            continue
-        is_near = project is not None and file.startswith(f"{project}{os.sep}")
-        if name.partition(".")[0] == package or (is_near and _INSTALLED.isdisjoint(file.split(os.sep))):
+        if name != "__main__" and file.endswith(".py") and _is_in(name, file, project, package):
             yield name, file
+
+
+def _is_in(module: str, path: str, project: Path | None, package: str) -> bool:
+    if path.startswith(_OTHER_FOLDERS):
+        return False
+    if package and module.partition(".")[0] == package:
+        return True
+    return project is not None and path.startswith(f"{project}{os.sep}") and _INSTALLED.isdisjoint(path.split(os.sep))
 
 
 def changed_files(theirs: dict[str, int]) -> list[str]:
@@ -137,8 +215,13 @@ def namesake(kind: type, others: Iterable[type]) -> str:
 
 
 def _file_of(module: str) -> str:
-    try:
-        file = object.__getattribute__(sys.modules.get(module), "__dict__").get("__file__")  # a lazy one stays lazy
-    except AttributeError:
-        return ""
+    file = _names_in(module).get("__file__")
     return file if isinstance(file, str) else ""
+
+
+def _names_in(module: str) -> Mapping[str, Any]:
+    try:
+        names: Mapping[str, Any] = object.__getattribute__(sys.modules.get(module), "__dict__")  # a lazy one stays lazy
+    except AttributeError:
+        return {}
+    return names

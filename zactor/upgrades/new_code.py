@@ -20,6 +20,7 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, listing
 from zactor.plugins.apart import apart
 from zactor.plugins.loaded_code import changed_files, checksum_of
+from zactor.plugins.searches import module_files
 from zactor.topology.model import Process, Topology
 from zactor.topology.placement import is_inline
 from zactor.upgrades.imports import import_code
@@ -120,16 +121,26 @@ def syntax_errors(paths: Collection[str]) -> Iterator[str]:
 
 
 def _files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None]:
-    """Return the checksums of the files that a process has imported, by the paths that they have on this computer."""
-    files: dict[str, int | None] = report.get("files", {})
+    """Return the checksums of the files that a process has imported, by the paths that they have on this computer.
+
+    None stands for a file that the process would have imported, had the file been there.
+    """
+    files: dict[str, int | None] = _by_paths_here(process, report, report.get("files", {}))
+    for folder, known in _by_paths_here(process, report, report.get("listed", {})).items():
+        for file in set(module_files(folder)).difference(known):
+            files[os.path.join(folder, file)] = None
+    return files
+
+
+def _by_paths_here(process: Process, report: dict[str, Any], by_paths: dict[str, Any]) -> dict[str, Any]:
     if not process.host:
-        return files
+        return dict(by_paths)
     folders = report.get("folders", {})
     instance = next((each for each in process.instances if each.kind in folders), None)
     if instance is None:
         return {}
-    shipped = {os.path.relpath(path, folders[instance.kind]): checksum for path, checksum in files.items()}
-    return {os.path.normpath(os.path.join(instance.folder, path)): checksum for path, checksum in shipped.items()}
+    shipped = {os.path.relpath(path, folders[instance.kind]): value for path, value in by_paths.items()}
+    return {os.path.normpath(os.path.join(instance.folder, path)): value for path, value in shipped.items()}
 
 
 def _changed_modules(topology: Topology, theirs: dict[str, dict[str, int]]) -> dict[str, list[str]]:
