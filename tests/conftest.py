@@ -13,14 +13,14 @@ import gc
 import re
 import shlex
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import systems
+from tests.support import systems, user_modules
 from tests.support.shares import commit_at, quick_among
 from zactor.live.process import COLLECT_AFTER, calm_collector
 from zactor.system.support import IS_LINUX
@@ -141,9 +141,23 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         terminalreporter.line(f"this share of all cases: bin/test --share {shlex.quote(config.getoption('--share'))}")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """A test file that loads an example while it is collected does not take the names of that example's neighbours."""
+    with user_modules.restored_path():
+        return (yield)
+
+
 def pytest_collection_finish() -> None:
     """Tests are not garbage: Python's collector need not look at them again and again."""
     calm_collector()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def user_modules_of_this_file_only() -> Iterator[None]:
+    """Each test file may have its own `shop.py`, whichever tests ran before it in this process."""
+    with user_modules.forgotten_afterwards():
+        yield
 
 
 @pytest.fixture
