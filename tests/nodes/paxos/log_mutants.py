@@ -64,7 +64,7 @@ MUTANTS = (
         SCOUT,
         "known.ballot < each.ballot",
         "known.ballot > each.ballot",
-        254,
+        19,
     ),
     Mutant(
         "what others have accepted is not adopted (P2c)",
