@@ -64,6 +64,8 @@ def test_the_lines_of_the_tour_visit_each_system_and_find_a_new_leader(place, tr
     up = place.run("zactor up -d tour.yaml --timeout 60s")
 
     assert up.code == 0, up.err
+    # One message to an acceptor can carry several causes, and a trace shows one: so not amid the first election.
+    eventually(lambda: "(leader)" in place.command("zactor paxos status").out)
     lines = [line.strip() for line in up.out.partition("try:\n")[2].splitlines()]
     for line, (words, shown) in zip(lines, SHOWN.items(), strict=True):
         if words == "time status":  # the slave needs a second, which the lines before take when people type them
@@ -71,7 +73,7 @@ def test_the_lines_of_the_tour_visit_each_system_and_find_a_new_leader(place, tr
         done = place.shell(forking(line))
         assert line.removeprefix("zactor ").startswith(words)
         assert done.code == 0, (line, done.err)
-        assert re.search(shown, done.out), (line, done.out)
+        assert re.search(shown, done.out), f"{line}\n{done.out}"
     assert place.shell("python tour_zeromq.py").out == "Hello\n"
     (book,) = place.folder.glob(".zactor/tour/**/book.json")
     assert set(re.findall(rb"(ipc|tcp)://", book.read_bytes())) == {transport.encode()}
