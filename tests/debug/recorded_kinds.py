@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from zactor import Actor, Keyed, Message, Secret, Session, Table, Topic, Workflow, on
 
-change = {"bonus": 0, "item": "", "note": ""}
+change = {"bonus": 0, "item": "", "note": "", "is_new": False}
 charges = []
 
 
@@ -89,7 +91,22 @@ class Checkout(Workflow):
         return receipt
 
 
+@dataclass
+class RunStatus:
+    """A user's class with the name of one of zactor's."""
+
+    is_new: bool
+
+
+class Progress(Message[RunStatus]):
+    pass
+
+
 class Review(Workflow):
+    @on
+    def progress(self, _message: Progress) -> RunStatus:
+        return RunStatus(is_new=change["is_new"])
+
     async def run(self, order: Place) -> str:
         await self.receive(Approve, timeout_s=60 + change["bonus"])
         if order.items == ["poison"]:

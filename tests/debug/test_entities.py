@@ -231,6 +231,7 @@ def record_reviews(folder, monkeypatch):
     reviews = Reviews(folder, placement, 0)
     for item in ("tea", "poison"):
         assert reviews.ask(f"reviews:{item}", start_of(Place(items=[item]))).place.startswith("recorded_kinds.py:")
+        reviews.ask(f"reviews:{item}", kinds.Progress())
         reviews.ask(f"reviews:{item}", Approve())
     reviews.virtual.run(seconds=0.5)
     reviews.crash("reviews")
@@ -259,7 +260,10 @@ def test_statuses_and_errors_of_a_run_are_compared_without_their_lines(tmp_path,
     assert [each["outputs"] for each in replay(reviews, f"reviews:{key}") if "outputs" in each] == before
 
 
-@pytest.mark.parametrize(("key", "change"), [("tea", {"bonus": 1}), ("tea", {"item": "x"}), ("poison", {"note": "!"})])
+@pytest.mark.parametrize(
+    ("key", "change"),
+    [("tea", {"bonus": 1}), ("tea", {"item": "x"}), ("tea", {"is_new": True}), ("poison", {"note": "!"})],
+)
 def test_a_run_with_moved_lines_differs_by_a_real_change(tmp_path, replay, monkeypatch, key, change):
     reviews = record_reviews(tmp_path, monkeypatch)
     move_lines(monkeypatch, kinds.Review)

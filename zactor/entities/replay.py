@@ -355,7 +355,7 @@ class EntityReplay(EntityTap):
         if blanked(new.body) == old.body:
             return True
         kind = self._type_of(new)
-        if new.sort == "answer" and is_run(self._entity) and getattr(kind, "__name__", "") == "RunStatus":
+        if new.sort == "answer" and _is_run_status(kind):
             return _status_of_run(old.body) == _status_of_run(new.body)
         return same_value(new.body, old.body, kind)
 
@@ -422,6 +422,11 @@ class _ReplayOutboxes:
 def _error_of_run(text: str) -> str:
     """Return the part of an error that stays when lines of the source move. Older versions named no place."""
     return without_line_numbers(_PARKED_AT.sub("", text))
+
+
+def _is_run_status(kind: object) -> bool:
+    """Return whether a type is zactor's `RunStatus`. Entities do not import workflows, and users use that name, too."""
+    return isinstance(kind, type) and (kind.__module__, kind.__name__) == ("zactor.workflows.messages", "RunStatus")
 
 
 def _status_of_run(body: bytes) -> dict[str, object]:
