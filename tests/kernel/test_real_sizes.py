@@ -111,3 +111,19 @@ def test_a_process_with_128_mib_for_clients_takes_no_more_large_messages():
     assert not backlogs.takes_bulk
     assert_all_arrive(burst, asks)
     assert backlogs.takes_bulk
+
+
+@pytest.mark.parametrize(("readers", "unread_mib", "is_full"), [(2, 60, False), (4, 30, True)])
+def test_one_reader_counts_with_at_most_32_mib_towards_a_full_process(readers, unread_mib, is_full):
+    burst = Burst(kind=Gatherer, clients=readers + 1)
+    for client in range(readers):
+        burst.stall(client)
+    asks = [burst.ask(Plain(number=0, size=MIB), client) for _ in range(unread_mib) for client in range(readers)]
+    burst.virtual.run(0.5)
+    assert len(burst.answered()) == 120
+
+    other = burst.ask(Plain(number=0, size=MIB), readers)
+    burst.virtual.run(0.5)
+
+    assert other.done != is_full
+    assert_all_arrive(burst, [*asks, other])

@@ -298,6 +298,27 @@ class TestLimits:
         assert next(grown) < 200
         assert {len(msgpack.unpackb(dealer.recv())["answer"]) for _ in range(300)} == {1 << 20}
 
+    def test_requests_behind_32_mib_of_unread_replies_wait_or_are_refused(self, api: Api) -> None:
+        dealer, other = api.connect(rcvhwm=1, rcvbuf=1 << 16), api.connect()
+        blob = ["shop", "Blob", {"size": 1 << 20}]
+
+        def handled() -> int:
+            return api.ask(["till", "Add", {"by": 0}], other)["answer"]
+
+        for number in range(60):
+            dealer.send(msgpack.packb(blob))
+            dealer.send(msgpack.packb(["till", "Add", {"by": 1}]))
+            if number < 31:
+                eventually(lambda number=number: handled() > number)
+            api.ask(blob, other)  # its reply comes to the gateway after those for the dealer
+
+        taken = handled()
+        errors = [reply["error"] for _ in range(120) if "error" in (reply := msgpack.unpackb(dealer.recv()))]
+
+        assert 31 <= taken < 48  # the buffers of TCP have some replies, too
+        assert set(errors) == ({"Overloaded"} if api.key else set())
+        assert handled() == (taken if api.key else 60)
+
     def test_10_000_idle_connections_do_not_keep_others_out(self, api: Api) -> None:
         assert raise_limit() > 10_500, "this test needs more open files"
         grown, old = self.grown(api), api.connect()
