@@ -7,6 +7,7 @@ import importlib.util
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -91,9 +92,11 @@ async def restate(nodes: int, connections: int) -> AsyncIterator[Restate]:
 
         def start(*words: object, env: dict[str, str] | None = None) -> None:
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-            process = subprocess.Popen(list(map(str, words)), env=env, cwd=Path(__file__).parent, **quiet)
+            # The `restate-server` of npm is a script that starts the server, so the whole group has to end.
+            here = Path(__file__).parent
+            process = subprocess.Popen(list(map(str, words)), env=env, cwd=here, process_group=0, **quiet)
             stack.enter_context(process)
-            stack.callback(process.terminate if env is None else process.kill)
+            stack.callback(os.killpg, process.pid, signal.SIGTERM if env is None else signal.SIGKILL)
             pids.append(process.pid)
 
         for number, port in enumerate(ports):
