@@ -17,6 +17,7 @@ from tests.cli.transcript import Place
 from tests.docs.pages import DOCS, ROOT, examples
 from tests.docs.reader import Reader, commands, edit, fits
 from tests.docs.test_tutorial import ON_ONE_COMPUTER
+from tests.support.ports import free_port
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = FILE["project"]
@@ -88,10 +89,11 @@ def said(place, line):
 
 
 def try_examples(place):
-    """Run the `try` lines of the quickstart and of the tour."""
+    """Run the `try` lines of the quickstart and of the tour. Another test may run the tour at the same time."""
     said(place, "zactor new configs --examples")
-    for name, answer in (("quickstart", "Hello, world!\n"), ("tour", "Hello\n")):
-        lines = said(place, f"zactor up -d configs/{name}.yaml --timeout 60s").partition("try:\n")[2].splitlines()
+    ports = f"--set http_port={free_port()} --set zeromq_port={free_port()}"
+    for topology, answer in (("quickstart.yaml", "Hello, world!\n"), (f"tour.yaml {ports}", "Hello\n")):
+        lines = said(place, f"zactor up -d configs/{topology} --timeout 60s").partition("try:\n")[2].splitlines()
         assert answer in [said(place, line) for line in lines]
         said(place, "zactor down")
 
