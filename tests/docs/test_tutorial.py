@@ -15,10 +15,17 @@ from tests.cli.transcript import Place
 from tests.docs.pages import DOCS, examples
 from tests.docs.reader import Reader, commands, edit, fits, patched
 from tests.hosts.lab import lab, missing
+from tests.support.ports import free_port
 
 PAGE = DOCS / "tutorial.md"
 BLOCKS = list(examples(PAGE))
 ON_ONE_COMPUTER = [each for each in BLOCKS if each.section != "run-on-three-computers"]
+
+
+def on_a_free_port(blocks):
+    """Several tests may follow the tutorial at the same time."""
+    port = str(free_port())
+    return [each._replace(text=each.text.replace("8760", port)) for each in blocks]
 
 
 @pytest.fixture
@@ -65,7 +72,7 @@ def test_every_line_up_to_the_first_durable_actor(place):
 @pytest.mark.live
 @pytest.mark.extra
 def test_every_line_for_one_computer(place):
-    Reader(place.folder, place.environment).follow(ON_ONE_COMPUTER)
+    Reader(place.folder, place.environment).follow(on_a_free_port(ON_ONE_COMPUTER))
 
 
 @pytest.mark.extra

@@ -16,7 +16,7 @@ from tests.bench.peers.newer import pythons
 from tests.cli.transcript import Place
 from tests.docs.pages import DOCS, ROOT, examples
 from tests.docs.reader import Reader, commands, edit, fits
-from tests.docs.test_tutorial import ON_ONE_COMPUTER
+from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -132,7 +132,7 @@ def test_an_installed_zactor_runs_the_tour_the_recipes_and_the_tutorial(source, 
 
     with empty_place(tmp_path) as place:
         try_examples(place)
-        Reader(place.folder, place.environment).follow(ON_ONE_COMPUTER)
+        Reader(place.folder, place.environment).follow(on_a_free_port(ON_ONE_COMPUTER))
     with empty_place(tmp_path) as place:  # last, since a recipe installs its package
         try_recipes(place)
 
