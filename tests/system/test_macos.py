@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 import pytest
 
 from tests.docs.reader import Reader
-from tests.docs.test_tutorial import ON_ONE_COMPUTER
+from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.system.pretence import missing_names
 from zactor.cli import self_test
 from zactor.cli.commands import doctor
@@ -212,7 +212,7 @@ def test_the_self_test_reports_a_wrong_assumption_and_stops_at_a_failed_command(
 @pytest.mark.live
 @pytest.mark.extra
 def test_every_line_of_the_tutorial_for_one_computer(mac):
-    Reader(mac.folder, mac.environment).follow(ON_ONE_COMPUTER)
+    Reader(mac.folder, mac.environment).follow(on_a_free_port(ON_ONE_COMPUTER))
 
 
 def test_what_needs_linux_is_refused_in_one_sentence(mac):
