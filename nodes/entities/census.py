@@ -179,10 +179,18 @@ class Census:
     # --- shards
     def copies_of(self, shard: int) -> dict[int, CopyReport]:
         """Return the copies of a shard in the processes that answer."""
-        if shard not in self._copies:
-            found = {number: self.copy_in(number, shard) for number in self.reports if number not in self.silent_ns}
-            self._copies[shard] = {number: copy for number, copy in found.items() if copy is not None}
+        if not self._copies:
+            self._copies = self._copies_by_shard()
         return self._copies[shard]
+
+    def _copies_by_shard(self) -> dict[int, dict[int, CopyReport]]:
+        """Sort the copies in one pass. To ask each process for each shard would cost their product."""
+        found: dict[int, dict[int, CopyReport]] = {shard: {} for shard in range(self.shards)}
+        for number, report in self.present.items():
+            if report.genesis == self.reports[self.me].genesis:
+                for shard, copy in report.held.items():
+                    found[shard][number] = copy
+        return found
 
     def copy_in(self, number: int, shard: int) -> CopyReport | None:
         """Return the copy that a process has reported last. A copy of an abandoned founding does not count."""

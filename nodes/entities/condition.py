@@ -51,9 +51,25 @@ class CopyCondition:
             is_unfit=bool(self.unfit_until_ns),
             leader=copy.pilot.summary() if copy.pilot is not None else None,
             loss=self.loss,
-            disk="full" if copy.saving.is_full else self.disk_trouble,
+            disk=self._reported_disk(),
             gives_rows=True,
         )
+
+    def note_disk(self, trouble: DiskTrouble) -> None:
+        """Note how this copy finds the disk. A stall concerns its shard, and slowness the whole process."""
+        placement = self._copy.placement
+        if trouble:
+            placement.note_slow_disk()
+        if (trouble == "stalled") != (self.disk_trouble == "stalled"):
+            placement.note_change()
+        self.disk_trouble = trouble
+
+    def _reported_disk(self) -> DiskTrouble:
+        if self._copy.saving.is_full:
+            return "full"
+        if self.disk_trouble == "stalled":
+            return "stalled"
+        return "slow" if self._copy.placement.has_slow_disk else ""
 
     def _summary_of_files(self) -> CopyReport:
         """Describe a copy that cannot join the group because of a flaw."""

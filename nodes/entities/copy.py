@@ -499,9 +499,7 @@ class ShardCopy(Member[Raft]):
 
     def look_at_the_group(self, now_ns: int) -> None:
         """Notice a member that has fallen silent or behind, and a slow disk."""
-        if self.condition.disk_trouble != self.saving.pace.trouble(now_ns):
-            self.condition.disk_trouble = self.saving.pace.trouble(now_ns)
-            self.placement.note_change()
+        self.condition.note_disk(self.saving.pace.trouble(now_ns))
         if self.pilot is not None:
             self.pilot.check(now_ns)
         elif self.candidacy.is_wary:

@@ -49,6 +49,7 @@ PATIENCE_NS = {
     "starting": SECOND_NS // 2,  # for copies that catch up after a start, before the process is `degraded`
     "informed": SECOND_NS,  # for the first reports of the others, after a start
     "failed": 3 * SECOND_NS,  # for a group without a majority, before the node is open
+    "slow": 10 * SECOND_NS,  # for a disk that a copy has found slow, before it counts as fast again
     "aside": 10 * SECOND_NS,  # for the restart that was announced
     "leaving": 600 * SECOND_NS,  # for the removal that was announced; `up` may have been killed
 }
@@ -149,6 +150,21 @@ class ShardPlacement(Actor):
         if not self._is_woken and not (self._is_changed and self._timer):
             self._is_woken = True
             wake(self, self._on_woken)
+
+    def note_slow_disk(self) -> None:
+        """Report the disk of all copies as slow, for a while.
+
+        On a busy computer each copy finds its saves slow and fast by turns. A report for each such change would go to
+        all processes, and make the computer busier.
+        """
+        if not self.has_slow_disk:
+            self.note_change()
+        self._due_ns["slow"] = self.now_ns() + PATIENCE_NS["slow"]
+
+    @property
+    def has_slow_disk(self) -> bool:
+        """Whether a copy in this process has found the disk slow lately."""
+        return "slow" in self._due_ns
 
     def _on_woken(self) -> None:
         self._is_woken = False

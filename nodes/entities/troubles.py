@@ -34,10 +34,11 @@ class ShardTroubles:
         """Make the texts again, after a change of the census."""
         census = self._census
         self._for_callers.clear()
+        closed = "" if census.reports[census.me].is_open else verdicts.why_closed(census)
         for shard in range(census.shards):
             # The only process of a node is ready when each shard serves, or has a trouble that lasts.
             is_told = len(census.names) > 1 or verdicts.is_stopped(census, shard)
-            lack = verdicts.trouble_of(census, shard) if is_told else ""
+            lack = (closed or verdicts.trouble_of(census, shard)) if is_told else ""
             text = self._delays.get(shard) or lack or verdicts.disk_trouble(census, shard)
             if text:
                 self._for_callers[shard] = text

@@ -71,6 +71,25 @@ def test_slow_disks_under_all_members_depose_nobody_and_still_elect(simulated, t
     assert simulated.ask(address, Add(), 60.0) == 13
 
 
+def test_a_disk_that_is_slow_and_fast_by_turns_gets_its_shard_back_only_when_it_stays_fast(simulated, tmp_path):
+    address = group(simulated, "shard", tmp_path)
+    preferred, before = leader_of(simulated, "shard"), elections(simulated)
+
+    def call(times: int) -> None:
+        for _ in range(times):
+            simulated.ask(address, Add(), 30.0)
+            simulated.run(0.5)
+
+    for _ in range(3):
+        slow_down(simulated, preferred, 0.7)
+        call(10)
+        simulated.heal()
+        call(6)
+    assert elections(simulated) == before + 1
+    call(26)
+    assert leader_of(simulated, "shard") == preferred
+
+
 @pytest.mark.parametrize(("fault", "word"), [("stall_disk", "stalled"), ("full_disk", "full")])
 def test_callers_of_a_shard_alone_learn_what_is_wrong_with_its_disk(simulated, tmp_path, fault, word):
     address = group(simulated, "shard", tmp_path, copies=1)
