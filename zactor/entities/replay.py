@@ -355,7 +355,7 @@ class EntityReplay(EntityTap):
         if blanked(new.body) == old.body:
             return True
         kind = self._type_of(new)
-        if new.sort == "answer" and _is_run_status(kind):
+        if new.sort == "answer" and is_run(self._entity) and _is_run_status(kind):
             return _status_of_run(old.body) == _status_of_run(new.body)
         return same_value(new.body, old.body, kind)
 
