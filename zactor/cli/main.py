@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import errno
+import functools
 import importlib
 import inspect
 import io
@@ -113,6 +114,7 @@ def _help_of(name: str) -> str:
     return inspect.cleandoc(found[1])
 
 
+@functools.cache
 def _command_of(found: typer.Typer) -> Any:
     # For the commands of plugins, too: help looks the same on a terminal and in a pipe, and rich is not loaded.
     found.rich_markup_mode = None
