@@ -29,6 +29,7 @@ _absent: set[str] = set()  # the files that an import would have read, had they 
 _kinds: set[type] = set()
 _places: set[tuple[Path | None, str]] = set()  # the projects and packages whose modules are noted
 _looked_at: set[str] = set()  # the modules that `loaded_files` has seen
+_libraries: dict[str, object] = {}  # the modules of Python, zactor and installed packages, which are in no project
 _missed_at: dict[str, list[str]] = {}  # as `missed`, with the users' paths that each module might have had, without .py
 
 
@@ -58,11 +59,26 @@ def note_modules(project: Path | None, package: str = "") -> None:
         _places.add((project, package))
         _looked_at.clear()
         _missed_at.clear()
-    for name, file in _modules_in(sys.modules.keys() - checksums.keys(), project, package):
+    for name, file in _modules_in(_unnoted_modules(package), project, package):
         if (checksum := checksum_of(file)) is not None:  # else it is in an archive
             checksums[name] = checksum
             _files[file] = checksum
             _absent.update(each for each in _looked_for(name, file) if not os.path.exists(each))
+
+
+def _unnoted_modules(package: str) -> Iterator[str]:
+    """Yield the modules without a checksum that may be in a project, or in this package. Most are of libraries."""
+    for name, module in sys.modules.copy().items():
+        if name in checksums:
+            continue
+        if _libraries.get(name) is not module and _is_of_library(_file_of(name)):
+            _libraries[name] = module
+        if _libraries.get(name) is not module or (package and name.startswith(package)):
+            yield name
+
+
+def _is_of_library(path: str) -> bool:
+    return path.startswith(_OTHER_FOLDERS) or not _INSTALLED.isdisjoint(path.split(os.sep))
 
 
 def loaded_files(started_ns: int) -> dict[str, int | None]:
@@ -191,7 +207,7 @@ def _is_in(module: str, path: str, project: Path | None, package: str) -> bool:
         return False
     if package and module.partition(".")[0] == package:
         return True
-    return project is not None and path.startswith(f"{project}{os.sep}") and _INSTALLED.isdisjoint(path.split(os.sep))
+    return project is not None and path.startswith(f"{project}{os.sep}") and not _is_of_library(path)
 
 
 def changed_files(theirs: dict[str, int]) -> list[str]:

@@ -21,6 +21,7 @@ import importlib.metadata
 import importlib.util
 import os
 import pkgutil
+import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Sequence
@@ -59,6 +60,8 @@ _bases: dict[Path, None] = {}
 """The folders of the topologies whose kinds were looked for here, the latest one last."""
 
 _OWN_FOLDER = str(Path(__file__).parents[1]) + os.sep
+_MAY_IMPORT_RELATIVELY = re.compile(rb"from[\s\\]*\.")
+
 _LIBRARY_FOLDER = str(Path(importlib.__file__).parent) + os.sep
 
 
@@ -493,7 +496,10 @@ def _is_package(folder: Path) -> bool:
 
 def _imports_relatively(path: Path) -> bool:
     try:
-        tree = ast.parse(path.read_bytes())
+        source = path.read_bytes()
+        if not _MAY_IMPORT_RELATIVELY.search(source):  # to parse a file takes longer than to import it
+            return False
+        tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):  # to import it says more
         return False
     return any(isinstance(each, ast.ImportFrom) and each.level > 0 for each in ast.walk(tree))

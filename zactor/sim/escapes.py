@@ -280,8 +280,11 @@ _FUNCTIONS = list(_replacements())
 _DATE_METHODS = list(_date_replacements())
 _BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
 
-_aliases_of_packages: dict[str, list[str]] = {}
-"""The names of forbidden functions in each installed module. Looking through all of them is too slow for each seed."""
+_plain_libraries: dict[str, object] = {}
+"""The modules of Python, zactor and installed packages that need no guards. To search them for each seed is too slow."""
+
+_plain_others: dict[str, object] = {}
+"""The other modules that needed none when the guards were last put in place."""
 
 
 def _install(*, is_guarded: bool) -> None:
@@ -293,21 +296,23 @@ def _install(*, is_guarded: bool) -> None:
         (attributes,) = gc.get_referents(vars(each.owner))  # a class of C refuses `setattr`
         attributes[each.name] = each.guard if is_guarded else each.original
         ctypes.pythonapi.PyType_Modified(ctypes.py_object(each.owner))
-    for module in list(sys.modules.values()):
-        names = getattr(module, "__dict__", {})
-        for name in _aliases_in(names):
-            if (known := _BY_IDENTITY.get(id(names.get(name)))) is not None:
-                names[name] = known.guard if is_guarded else known.original
+    if is_guarded:
+        _plain_others.clear()
+    plain = _plain_libraries | _plain_others
+    for title, module in sys.modules.copy().items():
+        if plain.get(title) is not module:
+            _guard_aliases(title, module, is_guarded=is_guarded)
 
 
-def _aliases_in(names: dict[str, Any]) -> list[str]:
-    """Return the names that a module of a user or a package has imported, as by `from time import time`."""
+def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
+    """Replace the names that a module of a user or a package has imported, as by `from time import time`."""
+    names = getattr(module, "__dict__", {})
     file = names.get("__file__") or _OWN
-    if file in _aliases_of_packages:
-        return _aliases_of_packages[file]
     is_foreign = _is_foreign(file)
     is_watched = is_foreign or (not file.startswith(_OWN) and _is_installed(file))
-    aliases = [name for name, value in list(names.items()) if id(value) in _BY_IDENTITY] if is_watched else []
-    if not is_foreign:
-        _aliases_of_packages[file] = aliases
-    return aliases
+    if not is_watched or _BY_IDENTITY.keys().isdisjoint(map(id, list(names.values()))):
+        (_plain_others if is_foreign else _plain_libraries)[title] = module
+        return
+    for name, value in list(names.items()):
+        if (known := _BY_IDENTITY.get(id(value))) is not None:
+            names[name] = known.guard if is_guarded else known.original
