@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -53,6 +54,7 @@ def links(page: Path) -> list[str]:
     return [target for target in _LINK.findall(text) if "://" not in target]
 
 
+@functools.cache
 def anchors(page: Path) -> list[str]:
     """What a link to a section of a page can name."""
     return [slug(section.title) for section in sections_of(page.read_text())]

@@ -36,7 +36,8 @@ LOADED = (
     " zactor.cli.commands.trace zactor.cli.launch zactor.durability.kinds nodes.balancer.cli nodes.files.cli"
     " nodes.files.metaserver.namespace nodes.kv.cli nodes.kv.store nodes.paxos.cli nodes.raft.cli"
     " nodes.files.clients.connect nodes.gateway nodes.hello nodes.ntp nodes.ptp nodes.pubsub"
-    " zactor.topology.check zactor.topology.costs zactor.topology.loading"
+    " zactor.topology.check zactor.topology.costs zactor.topology.loading nodes.entities zactor.workflows"
+    " zactor.cli.commands.state zactor.cli.commands.workflow zactor.upgrades.trial zactor.entities.runtime"
 )
 """Modules that many commands and nodes use. They are imported once, before the first command is forked."""
 
@@ -142,7 +143,9 @@ def _show_runtime(folder: str) -> None:
 def load() -> None:
     """Import what the commands share."""
     for name in LOADED.split():
-        importlib.import_module(name)
+        module = importlib.import_module(name)
+        if name.startswith("zactor.cli.commands.") or name.endswith(".cli"):
+            main._command_of(module.app)
     registry.look_around()
     gc.freeze()
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import ast
 import graphlib
+import re
 from collections import Counter
 from pathlib import Path
 
@@ -45,8 +45,7 @@ def test_no_import_at_run_time_leads_back_to_its_module():
 def test_few_classes_share_their_name():
     """Messages and operations keep the names that the papers and the wire give them."""
     sources = [each.read_text() for top in ("zactor", "nodes") for each in (ROOT / top).rglob("*.py")]
-    classes = [each for source in sources for each in ast.parse(source).body if isinstance(each, ast.ClassDef)]
-    counts = Counter(each.name for each in classes if not each.name.startswith("_"))
+    counts = Counter(name for source in sources for name in re.findall(r"^class ([A-Za-z]\w*)", source, re.MULTILINE))
     shared = {name: count for name, count in counts.items() if count > 1}
 
     assert sum(shared.values()) <= 0.08 * counts.total(), shared

@@ -208,7 +208,7 @@ def travel(made: Any, folder: Path, process: str) -> None:
     virtual.add("q")
     kernel.life.add("echo", made.Echo, {})
     kernel.life.add("parent", made.Parent, {})
-    Recorder(kernel, Mapped(folder / f"{process}.rec", 0, 0))
+    Recorder(kernel, Mapped(folder / f"{process}.rec", 0, 1 << 20))
     virtual.start()
     outside, value, seen = virtual.outside(process), made.make(), made.Echo.seen
     seen.clear()

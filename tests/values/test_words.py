@@ -264,7 +264,7 @@ def _virtual(kind: type[Actor], value: Any, recording: Path | None = None) -> Vi
     virtual.add("q")
     kernel.life.add("a", kind, {"value": value})
     if recording is not None:
-        Recorder(kernel, Mapped(recording, 0, 0))
+        Recorder(kernel, Mapped(recording, 0, 1 << 20))
     virtual.start()
     return virtual
 
