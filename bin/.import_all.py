@@ -1,20 +1,35 @@
-"""Called by `configs/Containerfile`: imports all of zactor, so that Python writes the bytecode of what that imports."""
+"""Imports every module of zactor, for `configs/Containerfile`.
+
+The image has no bytecode for its larger libraries. These imports write it again, but only for the modules that zactor
+uses. They also stop the build if a library is broken.
+"""
 
 from __future__ import annotations
 
-import contextlib
 import importlib
 import pkgutil
 
 IMPORTED_ON_DEMAND = ("structlog", "uvicorn.protocols.websockets.auto", "encodings.idna")
 
+OPTIONAL = ("fsspec", "numpy", "pydantic_ai", "pytest")
+"""Libraries that the image may lack. A module that needs one of them is passed over."""
+
 
 def import_package(name: str) -> None:
-    """Import a package with all its modules, but for those that need an extra which is not installed."""
+    """Import a package with all its modules."""
     for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
         if not module.name.endswith(".__main__"):
-            with contextlib.suppress(ImportError):
-                importlib.import_module(module.name)
+            import_if_installed(module.name)
+
+
+def import_if_installed(name: str) -> None:
+    """Import a module, unless it needs an optional library that is missing."""
+    try:
+        importlib.import_module(name)
+    except ImportError as problem:
+        cause = problem.__cause__ or problem
+        if not (isinstance(cause, ModuleNotFoundError) and cause.name in OPTIONAL):
+            raise
 
 
 if __name__ == "__main__":
