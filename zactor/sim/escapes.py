@@ -281,7 +281,7 @@ _DATE_METHODS = list(_date_replacements())
 _BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
 
 _plain_libraries: dict[str, object] = {}
-"""The modules of Python, zactor and installed packages that need no guards. To search them for each seed is too slow."""
+"""The modules of Python, zactor and installed packages that need no guards. A search for each seed is too slow."""
 
 _plain_others: dict[str, object] = {}
 """The other modules that needed none when the guards were last put in place."""
