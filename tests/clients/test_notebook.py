@@ -16,7 +16,7 @@ from tests.launchers.end_to_end.test_launched import GREETER
 from tests.live.running import PATIENCE_S, alive, eventually
 from tests.support.groups import installed_group
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 Cell = Callable[[str], str]
 
@@ -89,6 +89,7 @@ def files_cell(cell: Cell, tmp_path: Path) -> Cell:
     return cell
 
 
+@pytest.mark.share(1)
 def test_cells_read_and_write_files_by_their_urls(files_cell: Cell) -> None:
     assert (
         files_cell("import fsspec\nwith fsspec.open('zactor://files/docs/a', 'w') as file:\n  file.write('hello')")

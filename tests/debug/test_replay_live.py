@@ -24,7 +24,7 @@ from zactor.message import format_id
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 ROOT = Path(__file__).parent.parent.parent
 QUICKSTART = ROOT / "configs" / "quickstart.yaml"
@@ -144,6 +144,7 @@ def test_what_a_ring_does_not_keep_is_taken_from_the_file_or_named(tmp_path: Pat
     assert sorted(told) == [(0, ""), (1, "a read of 30")], told
 
 
+@pytest.mark.share(1)
 def test_a_flipped_byte_and_a_changed_handler_end_with_4_and_name_the_output(tmp_path: Path) -> None:
     (tmp_path / "diary.py").write_text(DIARY)
     with Launched(tmp_path, TOPOLOGY) as launched:

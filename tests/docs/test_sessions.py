@@ -22,6 +22,11 @@ SESSIONS = [page for page in (README, *PAGES) if any(each.language == "console" 
 SESSIONS.remove(DOCS / "tutorial.md")  # it begins without a checkout: see test_tutorial.py
 SESSIONS.remove(DOCS / "plugins.md")  # see test_plugins.py
 
+BY_TURNS = ("backup", "clients", "debugging", "extending", "gateways", "libraries", "pools", "topologies", "viewer")
+"""Slow pages whose features seldom change."""
+
+MARKS = {"simulation": pytest.mark.extra, **dict.fromkeys(BY_TURNS, pytest.mark.share(3))}  # it runs two campaigns
+
 ELSEWHERE = "/home/you/zactor"
 
 INSTALL = "pip install -e ."
@@ -53,9 +58,7 @@ def checkout() -> Iterator[Place]:
 
 
 @pytest.mark.parametrize(
-    "page",  # simulation.md is slow: it runs two campaigns
-    [pytest.param(page, marks=pytest.mark.extra if page.stem == "simulation" else []) for page in SESSIONS],
-    ids=lambda page: page.stem,
+    "page", [pytest.param(page, marks=MARKS.get(page.stem, []), id=page.stem) for page in SESSIONS]
 )
 def test_every_file_and_command_of_a_page_does_what_it_says(page: Path, checkout: Place) -> None:
     for example in examples(page):

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.usefixtures("shape")
 
 @pytest.mark.parametrize("keeps_power", [True, False])
 @slow_in_shards
+@pytest.mark.share(2)
 def test_a_crash_before_any_operation_loses_nothing_and_repeats_nothing(keeps_power: bool, shape: Shape) -> None:
     for left in crash_points():
         ground = Ground(left, p={"a": Doer, "b": Doer}, q={"plain": Plain})

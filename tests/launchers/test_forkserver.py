@@ -18,7 +18,7 @@ from tests.live.running import eventually, eventually_in_loop
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import EXIT_UNKNOWN, Child, Local
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 
 def parent_of(pid: int) -> int:

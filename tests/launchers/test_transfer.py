@@ -15,6 +15,8 @@ from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.live.cow_snapshot import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
 
+pytestmark = pytest.mark.share(3)
+
 
 @pytest.fixture(autouse=True)
 def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

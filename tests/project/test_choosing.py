@@ -19,6 +19,19 @@ def test_alike(case):
     assert not case
 """
 
+SHARED_FILE = """
+import pytest
+
+pytestmark = pytest.mark.share(3)
+
+def test_a(): ...
+def test_b(): ...
+def test_c(): ...
+
+@pytest.mark.share(1)
+def test_promised(): ...
+"""
+
 
 @pytest.mark.parametrize(("count", "one_in"), [(1, 3), (2, 3), (3, 3), (10, 4)])
 def test_each_commit_runs_a_share_and_successive_commits_run_all_cases(count, one_in):
@@ -28,14 +41,25 @@ def test_each_commit_runs_a_share_and_successive_commits_run_all_cases(count, on
     assert {case for share in shares for case in share} == set(range(count))
 
 
-def test_a_failure_prints_the_command_that_repeats_it(pytester):
+@pytest.fixture
+def run(pytester):
     shutil.copy(ROOT / "tests" / "conftest.py", pytester.path)
     pytester.makeini("[pytest]\nmarkers =\n share\n extra")
-    pytester.makepyfile(test_alike=FAILING)
     pytester.syspathinsert(ROOT)
+    return lambda *words: pytester.runpytest_inprocess("-p", "no:zactor", "-p", "no:xdist", *words)
 
-    def run(*words):
-        return pytester.runpytest_inprocess("-p", "no:zactor", "-p", "no:xdist", *words)
+
+def test_the_tests_of_a_file_take_turns_but_for_one_with_its_own_mark(pytester, run):
+    pytester.makepyfile(test_shared=SHARED_FILE)
+
+    lines = [run("--share", commit, "--collect-only", "-q").outlines for commit in "0123456789"]
+    chosen = {tuple(line.partition("::")[2] for line in each if "::" in line) for each in lines}
+
+    assert chosen == {(f"test_{letter}", "test_promised") for letter in "abc"}
+
+
+def test_a_failure_prints_the_command_that_repeats_it(pytester, run):
+    pytester.makepyfile(test_alike=FAILING)
 
     first = run("--share", "17")
     [again] = [shlex.split(line) for line in first.outlines if line.startswith("bin/test ") and "::" in line]

@@ -48,9 +48,17 @@ def is_quick(thing: object) -> bool:
     return any(is_quick(getattr(thing, name)) for name in dir(thing) if name.startswith(("test_", "Test")))
 
 
+def has_share(thing: object) -> bool:
+    return any(mark.name == "share" for mark in marks_of(thing))
+
+
 def has_quick_test(file: str, name: str) -> bool:
     module = importlib.import_module(f"tests.{file.removesuffix('.py').replace('/', '.')}")
-    return is_quick(module) and (not name or is_quick(getattr(module, name)))
+    if not name:
+        return is_quick(module)
+    test = getattr(module, name)
+    may_be_left_out = has_share(module) and not has_share(test)
+    return is_quick(module) and is_quick(test) and not may_be_left_out
 
 
 def test_each_promise_has_a_quick_test_unless_it_needs_root() -> None:
@@ -65,7 +73,7 @@ def test_each_promise_has_a_quick_test_unless_it_needs_root() -> None:
             slow.append(promise.text)
 
     assert len(found) > 130
-    assert slow == [], "give each of these a test without the mark `extra`"
+    assert slow == [], "give each of these a test without the mark `extra`, and with `share(1)` if its file has a share"
 
 
 def test_a_test_with_only_slow_cases_is_not_quick() -> None:

@@ -31,6 +31,8 @@ from zactor.topology.read import load
 from zactor.topology.trials import FAULTS
 from zactor.world import Append, Operation, World, Write
 
+pytestmark = pytest.mark.share(3)
+
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 ROOT = Path(__file__).parents[2]
@@ -72,6 +74,7 @@ def other_pythons() -> dict[str, str]:
     return found
 
 
+@pytest.mark.share(1)
 def test_a_seed_is_the_same_run_whatever_the_hashes_of_python(thorough: bool) -> None:
     for_s = 3600 if thorough else 5
 

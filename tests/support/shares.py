@@ -2,6 +2,8 @@
 
 A test with the mark `extra` is left out. Of a test with `share(n)`, every n-th case runs. The commit's hash chooses
 where that count begins, so that successive commits run all cases, and each commit always runs the same ones.
+
+On a class or a file, the mark counts all their tests together, but for those with a mark of their own.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ def quick_among(items: Sequence[pytest.Item], commit: str | None) -> list[pytest
         return usual
     alike: dict[tuple[str, int], list[pytest.Item]] = defaultdict(list)
     for item in usual:
-        share = item.get_closest_marker("share")
-        alike[item.nodeid.partition("[")[0], 1 if share is None else share.args[0]].append(item)
+        marked, share = next(item.iter_markers_with_node("share"), (item, None))
+        alike[marked.nodeid.partition("[")[0], 1 if share is None else share.args[0]].append(item)
     chosen = {case for (test, one_in), cases in alike.items() for case in share_of(cases, one_in, test, commit)}
     return [item for item in usual if item in chosen]

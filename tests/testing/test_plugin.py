@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+pytestmark = pytest.mark.share(3)
+
 TESTS = """
 from zactor import Actor, Message, on
 from zactor.testing import Simulated, Stage

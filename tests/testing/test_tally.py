@@ -9,6 +9,8 @@ import pytest
 from zactor import Actor, Message, on
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.share(3)
+
 TESTS = """
 from zactor import Actor, Message, on
 

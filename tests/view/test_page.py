@@ -23,7 +23,7 @@ from tests.view.runs import NASTY, Go, record
 from zactor.debug.run import RunFolder
 from zactor.message import format_id
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 
 @pytest.fixture(scope="module")

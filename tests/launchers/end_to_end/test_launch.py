@@ -27,7 +27,7 @@ from tests.live.running import (
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost, Failure
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 T = TypeVar("T")
 
@@ -139,6 +139,7 @@ def test_a_second_up_of_what_runs_as_its_file_says_changes_nothing(tmp_path: Pat
 
 
 # --- how it ends
+@pytest.mark.share(1)
 def test_a_launcher_that_is_killed_takes_all_its_processes_with_it(tmp_path: Path) -> None:
     with Launched(tmp_path, HELLO) as launched:
         pids = launched.ready().pids()
@@ -285,6 +286,7 @@ def test_inline_names_the_node_whose_on_start_never_returns(tmp_path: Path) -> N
 
 
 # --- a process that dies
+@pytest.mark.share(1)
 def test_a_process_that_is_killed_comes_back_with_a_higher_incarnation(tmp_path: Path) -> None:
     with Launched(tmp_path, CHAIN) as launched:
         launched.ready()
@@ -302,6 +304,7 @@ def test_a_process_that_is_killed_comes_back_with_a_higher_incarnation(tmp_path:
         eventually(lambda: [each.suffix for each in launched.home.sockets.glob(own)] == [".2"])
 
 
+@pytest.mark.share(1)
 def test_what_waits_for_a_process_that_is_killed_hears_so_and_later_asks_are_answered(tmp_path: Path) -> None:
     async def scenario(client: AsyncClient) -> tuple[Any, int]:
         held = client.ask(client.ref("echo"), word("Hold")(), 3600.0)

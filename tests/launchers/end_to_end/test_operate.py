@@ -26,7 +26,7 @@ from tests.live.running import (
 )
 from zactor.errors import Failure
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 TWO = """\
 name: two
@@ -76,6 +76,7 @@ def held(pid: int) -> Iterator[None]:
 
 
 # --- single nodes
+@pytest.mark.share(1)
 def test_a_process_that_fails_too_often_is_given_up_where_everybody_can_see_it(tmp_path: Path) -> None:
     with Launched(tmp_path, WATCHED) as launched:
         launched.ready()

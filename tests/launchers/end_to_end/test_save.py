@@ -24,7 +24,7 @@ from zactor.clients.blocking import AsyncClient, Client
 from zactor.launchers.control import IsThere, with_image
 from zactor.live.cow_snapshot import IMAGES, Image
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 CHAIN = f"""\
 name: chain

@@ -19,7 +19,7 @@ from tests.cli.terminal import Terminal
 from tests.cli.transcript import Place
 from tests.live.running import PATIENCE_S, Launched, command, eventually, private_runtime, tried, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 TOPOLOGY = """\
 name: files
@@ -222,6 +222,7 @@ def test_a_bar_is_drawn_on_a_terminal_alone() -> None:
 
 
 # --- what fails
+@pytest.mark.share(1)
 def test_a_put_goes_on_when_a_file_server_is_killed_and_all_copies_are_there(files: Launched) -> None:
     content = random.Random(3).randbytes(SIZE)
     put = begin(files, "put", "-", "/a", stdin=subprocess.PIPE)
@@ -239,6 +240,7 @@ def test_a_put_goes_on_when_a_file_server_is_killed_and_all_copies_are_there(fil
     assert (files.folder / "back").read_bytes() == content
 
 
+@pytest.mark.share(1)
 def test_a_byte_that_changed_on_one_disk_harms_nobody_and_is_healed(files: Launched) -> None:
     content = put_random(files, "/a")
     for path in chunks(files):
@@ -373,6 +375,7 @@ NAMES = [
 ]
 
 
+@pytest.mark.share(1)
 def test_every_name_that_is_here_is_stored_and_comes_back(files: Launched) -> None:
     tree = files.folder / "tree"
     tree.mkdir()

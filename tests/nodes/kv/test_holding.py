@@ -14,7 +14,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, Launched, alive, command, eventually, private_runtime
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 TOPOLOGY = (Path(__file__).parents[2] / "cli" / "stage" / "kv.yaml").read_text()
 

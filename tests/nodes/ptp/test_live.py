@@ -21,7 +21,7 @@ from tests.live.running import Launched, command, eventually, private_runtime, z
 from tests.nodes.ntp.test_live import dissected
 from tests.nodes.ptp.test_packet import CAPTURED, MESSAGES
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 TOPOLOGY = """\
 name: precise
@@ -89,6 +89,7 @@ def ptp4l(folder: Path, inside: list[str]) -> Iterator[Path]:
         process.wait()
 
 
+@pytest.mark.share(1)
 def test_ptp4l_has_our_time(tmp_path: Path, places: Parted) -> None:
     topology = TOPOLOGY.replace("PRIORITY", "1")
     with Launched(tmp_path, topology, inside=places.inside(0)), ptp4l(tmp_path, places.inside(1)) as said:

@@ -14,7 +14,7 @@ import pytest
 
 from tests.live.running import Launched, eventually, private_runtime, tried, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.share(3)]
 
 TOPOLOGY = """\
 name: group
@@ -95,6 +95,7 @@ def test_a_put_is_on_all_peers_and_leadership_goes_where_it_is_wanted(group: Lau
     eventually(lambda: all_have(group, "a", "b"))
 
 
+@pytest.mark.share(1)
 def test_leaders_that_are_killed_paused_and_cut_off_are_replaced_and_every_peer_replays(
     group: Launched,
 ) -> None:
