@@ -25,12 +25,12 @@ DOCUMENTED = re.compile(r"\.command\(|\.callback\(")
 
 def texts_for_users(source):
     """The sentences of a source that users can see: all texts but docstrings, and the docstrings of commands."""
-    tree = ast.parse(source)
-    hidden = {each.value for each in ast.walk(tree) if isinstance(each, ast.Expr)}
-    for each in ast.walk(tree):
+    nodes = list(ast.walk(ast.parse(source)))
+    hidden = {each.value for each in nodes if isinstance(each, ast.Expr)}
+    for each in nodes:
         if isinstance(each, ast.FunctionDef) and any(DOCUMENTED.search(ast.unparse(it)) for it in each.decorator_list):
             hidden.discard(getattr(each.body[0], "value", None))
-    for each in ast.walk(tree):
+    for each in nodes:
         if (
             isinstance(each, ast.Constant)
             and isinstance(each.value, str)

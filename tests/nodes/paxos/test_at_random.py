@@ -159,6 +159,10 @@ def test_a_slip_is_found(owner: type, function: str, before: str, after: str) ->
         trials(200)
 
 
+LUCKY_SEEDS = (15, 33, 115)
+"""These find the rarer mistakes, so they are tried first."""
+
+
 def trials(count: int) -> None:
-    for seed in range(count):
+    for seed in (*LUCKY_SEEDS, *range(count)):
         at_random(seed)
