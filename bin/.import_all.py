@@ -16,9 +16,9 @@ OPTIONAL = ("fsspec", "numpy", "pydantic_ai", "pytest")
 
 
 def import_package(name: str) -> None:
-    """Import a package with all its modules."""
+    """Import the public modules of a package. zactor loads its compiled ones by their paths."""
     for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
-        if not module.name.endswith(".__main__"):
+        if "._" not in module.name:
             import_if_installed(module.name)
 
 
