@@ -14,7 +14,7 @@ from zactor.cli.flags import Commands
 from zactor.errors import Failure
 from zactor.replication.commands import recover_peer, report_troubles, status_rows
 
-from .admin import PaxosAdmin
+from .admin import PaxosAdmin, why_nobody_leads
 from .core import shown
 from .messages import PaxosStatus
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
 
 KINDS = ("paxos.peer", "paxos.acceptor", "paxos.proposer", "paxos.replica", "paxos.learner")
+PROPOSER_KINDS = ("paxos.peer", "paxos.proposer", "paxos.replica")
+ACCEPTOR_KINDS = ("paxos.peer", "paxos.acceptor")
 
 _DOING = {"leader": " (leader)", "scout": " (candidate)"}
 """The suffix that the table adds to the roles of a proposer that leads, or runs for leader."""
@@ -55,13 +57,13 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
     async def work(client: TopologyClient) -> int:
         found = await _admin(client, flags).status()
         head = ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS")
-        no_leader = "no quorum of the acceptors can be reached, or one is about to promise"
+        no_leader = why_nobody_leads(found, client.nodes(*PROPOSER_KINDS), client.nodes(*ACCEPTOR_KINDS))
         if json:
             for name, peer in found:
                 print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))
         else:
             print_table(head, status_rows(found, len(head), partial(_row, client.nodes("paxos.peer"))))
-        return OK if report_troubles(found, say, no_leader) else FAILED
+        return OK if report_troubles(found, say, no_leader, is_part=flags.node is not None) else FAILED
 
     from zactor.cli.client import run  # not needed for help
 

@@ -144,6 +144,7 @@ class MultiPaxos:
         self.leadership: PaxosLeadership | None = None
         self._highest = slots.promised  # the highest ballot that was seen, promised or not
         self._heard_ns = now_ns - 2 * settings.election_timeout_ns  # when the leader was last heard
+        self.scout_heard_ns = now_ns  # when another proposer last asked for a promise
         self._stand_ns = 0  # when the election timeout ends
         self._turn_ns = 0  # see `_find_turn`
         self._resigned = ZERO  # the ballot of a leader that wants to be replaced
@@ -457,6 +458,7 @@ class MultiPaxos:
     def _on_prepare(self, source: str, message: PrepareSlots) -> None:
         """Phase 1 (b): promise the ballot, and report the accepted values. To stay silent is always safe."""
         slots = self.slots
+        self.scout_heard_ns = self.now_ns
         self._highest = max(self._highest, message.ballot)
         # A promise without the collected slots would say that they are free, and the scout would fill them anew.
         if not self.is_acceptor or self._has_lease(source) or message.first_slot <= slots.collected:

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from zactor.errors import UserError
-from zactor.replication.regrouping import Contact, Regrouping
+from zactor.replication.regrouping import SILENT_TIMEOUTS, Contact, Regrouping
 
 from .leader import AcceptorProgress
 from .messages import NO_OP
@@ -30,6 +30,18 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
     def voters(self) -> set[str]:
         """The nodes of the acceptors."""
         return set(self._acceptors)
+
+    def lack_of_candidates(self) -> str:
+        """Name the proposers as the cause of a missing leader, unless a scout was heard lately."""
+        actor = self._actor
+        if actor.is_proposer:
+            return ""
+        peers = ", ".join(sorted(self._parts.roster.refs.keys() - self.eligible))
+        if not actor.is_acceptor:  # scouts ask only acceptors, so a learner cannot tell the two causes apart
+            return f"no proposer among {peers or 'its peers'} runs and reaches a quorum of the acceptors"
+        if actor.now_ns() - actor.core.scout_heard_ns > SILENT_TIMEOUTS * actor.election_timeout:
+            return f"no proposer asks it for a promise; start a proposer among {peers}"
+        return ""
 
     @property
     def _acceptors(self) -> dict[str, str]:

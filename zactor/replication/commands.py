@@ -21,6 +21,10 @@ class GroupStatus(Protocol):
         """The peer's role, such as "leader"."""
 
     @property
+    def leader(self) -> str:
+        """The leader that the peer follows, or ""."""
+
+    @property
     def trouble(self) -> str:
         """The reason why the peer has no leader, or ""."""
 
@@ -37,13 +41,22 @@ def status_rows(found: Statuses[S], width: int, row: Callable[[S], tuple[object,
     return [(name, *unknown, str(peer)) if isinstance(peer, Failure) else (name, *row(peer)) for name, peer in found]
 
 
-def report_troubles(found: Statuses[GroupStatus], say: Callable[[str], None], no_leader: str) -> bool:
-    """Report the trouble of each peer, and `no_leader` if none leads. Return whether one does."""
+def report_troubles(
+    found: Statuses[GroupStatus], say: Callable[[str], None], no_leader: str, *, is_part: bool = False
+) -> bool:
+    """Report the trouble of each peer, and `no_leader` if none leads. Return whether one does.
+
+    `is_part`: only a part of the group was asked, so that a peer's word on a leader elsewhere counts.
+    """
     answered = {name: peer for name, peer in found if not isinstance(peer, Failure)}
     for name, peer in answered.items():
         if peer.trouble:
             say(f"{name}: {peer.trouble}")
-    is_led = any(peer.role == "leader" for peer in answered.values())
+    asked = {"", *(name for name, _ in found)}
+    is_led = any(
+        peer.role == "leader" or (peer.leader not in asked and not peer.trouble and is_part)
+        for peer in answered.values()
+    )
     if not is_led:
         say(f"nobody leads: {no_leader}")
     return is_led

@@ -64,6 +64,8 @@ class GroupHealth:
             return doubt.because
         if not self._is_leaderless:
             return ""
+        if because := self._member.regrouping.lack_of_candidates():
+            return f"it has no leader: {because}"
         voters = self._member.regrouping.voters
         missing = ", ".join(sorted(voters - self._parts.roster.nodes))
         if missing:

@@ -220,6 +220,10 @@ class Regrouping(Generic[A]):
         """The voters, and the nodes that become voters by themselves."""
         return self.voters
 
+    def lack_of_candidates(self) -> str:
+        """At a member that never leads: return a sentence if nobody else seems to run for leader, else ""."""
+        return ""
+
     @property
     def _is_settled(self) -> bool:
         """Whether no change of the members is in progress."""
