@@ -139,6 +139,8 @@ if typing.TYPE_CHECKING:
         idempotent: ClassVar[bool]
         """To handle it twice does no harm: `class Get(Message[str], idempotent=True)`. A balancer may then do so."""
         _is_stream: ClassVar[bool]
+        _is_repeated: ClassVar[bool]
+        """Its protocol makes up for a loss: `class Heartbeat(Message[None], repeated=True)`."""
 
     # For checkers a stream is no message. So they refuse `ask` and `tell` of a stream, and `stream` of a message.
     class Stream(Generic[A_co], metaclass=MessageType):
@@ -162,7 +164,7 @@ else:
     class MessageType(msgspec.StructMeta):
         """The metaclass of messages: frozen, keyword-only, arrays on the wire, with a wire name."""
 
-        def __new__(mcls, name, bases, namespace, wire=None, idempotent=False, **options):
+        def __new__(mcls, name, bases, namespace, wire=None, idempotent=False, repeated=False, **options):
             options = {"frozen": True, "kw_only": True, "array_like": True, **options}
             former = {key: value.was for key, value in namespace.items() if value.__class__ is Renamed}
             namespace |= {key: namespace[key].of_struct for key in former}
@@ -170,6 +172,7 @@ else:
             if bases != (msgspec.Struct, Generic):
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
+                cls._is_repeated = bool(repeated)
                 cls.signed = NEVER_SIGNED if cls._is_stream else UNSIGNED
                 cls.former_names = former_names_of.__wrapped__(cls) | former
                 cls._may_change = True
@@ -187,8 +190,10 @@ else:
                 amount: int = 1
 
         Fields are given by keyword: `Add(amount=5)`. A `Message[None]` is only acknowledged. With
-        `class Get(Message[str], idempotent=True)`, a balancer or `retry=True` may have it handled twice. A message has
-        at most 8 MiB. See `zactor help messages`.
+        `class Get(Message[str], idempotent=True)`, a balancer or `retry=True` may have it handled twice. With
+        `class Heartbeat(Message[None], repeated=True)` you declare that your protocol sends it again, so it is no dead
+        letter when its receiver is away or full. A subclass inherits neither option. A message has at most 8 MiB. See
+        `zactor help messages`.
         """
 
         wire: ClassVar[str] = "zactor.Message"
@@ -198,6 +203,7 @@ else:
         idempotent: ClassVar[bool] = False
         _may_change: ClassVar[bool] = True
         _is_stream: ClassVar[bool] = False
+        _is_repeated: ClassVar[bool] = False
 
     class Stream(Message[int], Generic[A_co]):
         """A message whose handler yields items of the type `A_co`. `stream` of an actor or a client reads them.
@@ -251,6 +257,13 @@ def is_idempotent(message: Any) -> bool:
     """Whether it may be handled twice, as its class says, or as it came."""
     answer: bool = message.is_idempotent if message.__class__ is Opaque else message.idempotent
     return answer
+
+
+def is_repeated(message: Any) -> bool:
+    """Return whether the class of a message has `repeated=True`. For an `Opaque`, its sender's layout says so."""
+    if message.__class__ is Opaque:
+        return getattr(message.layout, "is_repeated", False) is True
+    return getattr(message, "_is_repeated", False) is True
 
 
 def is_stream(message: Any) -> bool:

@@ -63,7 +63,7 @@ class RowSlice(msgspec.Struct, frozen=True, array_like=True):
     content: bytes
 
 
-class FetchRows(Message[RowSlice], wire="entities.FetchRows"):
+class FetchRows(Message[RowSlice], wire="entities.FetchRows", repeated=True):
     """Asks a copy for its rows from `first` to `last`, as of the entry `index` or a later one. Raises `Refused`.
 
     With an `offset`, it asks for the next slice of the answer before.

@@ -102,7 +102,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
         return replace(self, serial=0, received=0, held=held)
 
 
-class ExchangeReports(Message[ProcessReport], wire="entities.ExchangeReports"):
+class ExchangeReports(Message[ProcessReport], wire="entities.ExchangeReports", repeated=True):
     """Gives a process the sender's report, and asks for the receiver's. With `is_fresh` the answer is made anew."""
 
     report: ProcessReport

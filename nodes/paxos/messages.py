@@ -36,7 +36,7 @@ class PValue(msgspec.Struct, frozen=True, array_like=True):
     value: Value
 
 
-class PrepareSlots(Message[None]):
+class PrepareSlots(Message[None], repeated=True):
     """Phase 1 (a), for all slots from `first_slot` on. The scout knows the earlier slots to be chosen."""
 
     ballot: Ballot
@@ -44,7 +44,7 @@ class PrepareSlots(Message[None]):
     lineage: Lineage = ()
 
 
-class PromiseSlots(Message[None]):
+class PromiseSlots(Message[None], repeated=True):
     """Phase 1 (b): `acceptor` accepts no lower ballot any more, and has `accepted` these values from `first_slot` on.
 
     A large promise is split into `parts` messages, which `part` numbers from 0.
@@ -59,7 +59,7 @@ class PromiseSlots(Message[None]):
     lineage: Lineage = ()
 
 
-class AcceptSlots(Message[None]):
+class AcceptSlots(Message[None], repeated=True):
     """Phase 2 (a): values for consecutive slots. The leader adds that all slots up to `chosen` are chosen."""
 
     ballot: Ballot
@@ -69,7 +69,7 @@ class AcceptSlots(Message[None]):
     lineage: Lineage = ()
 
 
-class BulkSlots(Message[None]):
+class BulkSlots(Message[None], repeated=True):
     """An `AcceptSlots` with large values. It travels on the bulk lane, and so delays no heartbeat."""
 
     ballot: Ballot
@@ -79,7 +79,7 @@ class BulkSlots(Message[None]):
     lineage: Lineage = ()
 
 
-class SlotsAccepted(Message[None]):
+class SlotsAccepted(Message[None], repeated=True):
     """Phase 2 (b): at `acceptor`, each slot up to `slot` is durably accepted in that ballot, or known to be chosen."""
 
     ballot: Ballot
@@ -88,14 +88,14 @@ class SlotsAccepted(Message[None]):
     lineage: Lineage = ()
 
 
-class BallotPreempted(Message[None]):
+class BallotPreempted(Message[None], repeated=True):
     """Refuses a ballot, because a higher one was promised (Made Complex: preempted)."""
 
     promised: Ballot
     lineage: Lineage = ()
 
 
-class Heartbeat(Message[None]):
+class Heartbeat(Message[None], repeated=True):
     """The sign of life of the leader of `ballot`. `round` numbers the heartbeats, for reads.
 
     All slots up to `chosen` are chosen. A majority of the replicas keeps the slots up to `covered`, so an acceptor that
@@ -109,7 +109,7 @@ class Heartbeat(Message[None]):
     lineage: Lineage = ()
 
 
-class HeartbeatReply(Message[None]):
+class HeartbeatReply(Message[None], repeated=True):
     """Confirms that `acceptor` had promised no higher ballot when the heartbeat `round` came.
 
     The values up to `arrived` have come, and the values up to `accepted` are durable. The sender knows the slots up to
@@ -126,14 +126,14 @@ class HeartbeatReply(Message[None]):
     lineage: Lineage = ()
 
 
-class Resigned(Message[None]):
+class Resigned(Message[None], repeated=True):
     """Asks the other proposers to replace the leader of `ballot`, without an election timeout."""
 
     ballot: Ballot
     lineage: Lineage = ()
 
 
-class SnapshotChunk(Message[int]):
+class SnapshotChunk(Message[int], repeated=True):
     """Bytes from `offset` on of the leader's snapshot `number`, which has `size` bytes.
 
     The answer is the offset that the receiver wants next. Raises `NotLeader` if the receiver has promised a higher
@@ -148,13 +148,13 @@ class SnapshotChunk(Message[int]):
     lineage: Lineage = ()
 
 
-class ReadIndex(Message[int]):
+class ReadIndex(Message[int], repeated=True):
     """Asks the leader for its last chosen slot, confirmed by a quorum, for a read elsewhere. Raises `NotLeader`."""
 
     lineage: Lineage = ()
 
 
-class Hello(Message[PeerIdentity]):
+class Hello(Message[PeerIdentity], repeated=True):
     """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
 

@@ -46,7 +46,7 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True):
     body: Annotated[bytes, msgspec.Meta(max_length=ENTRY_SIZE_MAX)]
 
 
-class RequestVote(Message[None]):
+class RequestVote(Message[None], repeated=True):
     """Asks for a vote (paper 5.2). `last_index` and `last_term` name the end of the candidate's log (5.4.1).
 
     With `is_pre` the candidate only asks who would vote, and `term` is the term that it would begin (thesis 9.6). With
@@ -61,7 +61,7 @@ class RequestVote(Message[None]):
     lineage: Lineage = ()
 
 
-class Vote(Message[None]):
+class Vote(Message[None], repeated=True):
     """Answers `RequestVote`. A granted pre-vote repeats the term of the request; other answers have the voter's."""
 
     term: Term
@@ -70,7 +70,7 @@ class Vote(Message[None]):
     lineage: Lineage = ()
 
 
-class AppendEntries(Message[None]):
+class AppendEntries(Message[None], repeated=True):
     """Sends entries, and the leader's commit index (paper 5.3).
 
     `previous_index` and `previous_term` are prevLogIndex and prevLogTerm: the follower must have that entry.
@@ -84,7 +84,7 @@ class AppendEntries(Message[None]):
     lineage: Lineage = ()
 
 
-class Appended(Message[None]):
+class Appended(Message[None], repeated=True):
     """Answers `AppendEntries` with success: the follower durably has the leader's log up to `index`."""
 
     term: Term
@@ -92,7 +92,7 @@ class Appended(Message[None]):
     lineage: Lineage = ()
 
 
-class Rejected(Message[None]):
+class Rejected(Message[None], repeated=True):
     """Answers `AppendEntries` with failure: the follower lacks the previous entry, at `index`.
 
     `hint_index` and `hint_term` name the follower's last entry that may match, so that the leader need not go back
@@ -107,7 +107,7 @@ class Rejected(Message[None]):
     lineage: Lineage = ()
 
 
-class Heartbeat(Message[None]):
+class Heartbeat(Message[None], repeated=True):
     """The leader's sign of life, for which the paper uses an empty AppendEntries (5.2).
 
     A message of its own never queues behind large entries. `round` numbers the heartbeats, for reads (thesis 6.4).
@@ -119,7 +119,7 @@ class Heartbeat(Message[None]):
     lineage: Lineage = ()
 
 
-class HeartbeatReply(Message[None]):
+class HeartbeatReply(Message[None], repeated=True):
     """Confirms that the follower knew no later term when the heartbeat `round` came. `has_lost`: see `Rejected`."""
 
     term: Term
@@ -128,14 +128,14 @@ class HeartbeatReply(Message[None]):
     lineage: Lineage = ()
 
 
-class TimeoutNow(Message[None]):
+class TimeoutNow(Message[None], repeated=True):
     """Tells the leader's chosen successor to begin an election at once (thesis 3.10)."""
 
     term: Term
     lineage: Lineage = ()
 
 
-class SnapshotTaken(Message[None]):
+class SnapshotTaken(Message[None], repeated=True):
     """Reports that a snapshot of all entries up to `last_index` is durable and loaded (paper 7)."""
 
     term: Term
@@ -144,7 +144,7 @@ class SnapshotTaken(Message[None]):
 
 
 # --- beside the paper: how entries and snapshots travel, how a group forms, what operators ask
-class BulkEntries(Message[None]):
+class BulkEntries(Message[None], repeated=True):
     """An `AppendEntries` with large entries. It travels on the bulk lane, and so delays no heartbeat."""
 
     term: Term
@@ -161,7 +161,7 @@ RaftRpc: TypeAlias = (
 """The messages that `Raft.receive` takes."""
 
 
-class SnapshotChunk(Message[int]):
+class SnapshotChunk(Message[int], repeated=True):
     """InstallSnapshot of Figure 13: bytes from `offset` on of the leader's snapshot `number`, which has `size` bytes.
 
     The answer is the offset that the follower wants next. Raises `NotLeader` if the follower knows a later term,
@@ -176,7 +176,7 @@ class SnapshotChunk(Message[int]):
     lineage: Lineage = ()
 
 
-class Hello(Message[PeerIdentity]):
+class Hello(Message[PeerIdentity], repeated=True):
     """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
 
@@ -187,7 +187,7 @@ class Joined(msgspec.Struct, frozen=True, array_like=True):
     members: Members
 
 
-class Join(Message[Joined]):
+class Join(Message[Joined], repeated=True):
     """Asks the leader to add a peer with an empty folder as a learner, in the place of its node's former identity.
 
     Raises `NotLeader`, `NotInvited`.
@@ -201,7 +201,7 @@ class NotInvited(Refused):
     """The node is no member, and no operator has added it."""
 
 
-class ReadIndex(Message[int]):
+class ReadIndex(Message[int], repeated=True):
     """Asks the leader for a confirmed commit index, for a read at a follower (thesis 6.4). Raises `NotLeader`."""
 
     lineage: Lineage = ()

@@ -125,13 +125,17 @@ class CountShard(Message[ShardCounts], wire=f"{BUILT_IN}CountShard", idempotent=
     """Asks a shard for `ShardCounts`. Tools begin with `NODE#0`, and find each next shard by `slots`."""
 
 
-class ShareStrikes(Message[tuple[tuple[int, int], ...]], wire=f"{BUILT_IN}ShareStrikes", idempotent=True):
+class ShareStrikes(
+    Message[tuple[tuple[int, int], ...]], wire=f"{BUILT_IN}ShareStrikes", idempotent=True, repeated=True
+):
     """Exchanges strikes between two processes of a node. See `strikes.py`."""
 
     strikes: tuple[tuple[int, int], ...]
 
 
-class ListPublished(Message[tuple[tuple[str, int], ...]], wire=f"{BUILT_IN}ListPublished", idempotent=True):
+class ListPublished(
+    Message[tuple[tuple[str, int], ...]], wire=f"{BUILT_IN}ListPublished", idempotent=True, repeated=True
+):
     """Asks a process of the same node for the publisher and id of each published message that has arrived there.
 
     `taken` has for each publisher the id up to which no message is wanted. See `subscriber.py`.

@@ -26,7 +26,7 @@ FLOOR_MAX = (1 << 53) - (1 << 48)
 """Counts stay below 2^53, the limit of numbers in JSON. The time of day reaches this floor in the year 2246."""
 
 
-class Superseded(Message[None]):
+class Superseded(Message[None], repeated=True):
     """Tells a peer that its message was of an earlier lineage."""
 
     lineage: Lineage

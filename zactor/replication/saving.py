@@ -38,7 +38,7 @@ class Retry(Message[None]):
     """A timer message: there may be free space on the disk again."""
 
 
-class Full(Message[None]):
+class Full(Message[None], repeated=True):
     """Tells the others that a peer's disk is full. The peer repeats the message after each check."""
 
 

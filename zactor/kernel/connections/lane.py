@@ -75,6 +75,7 @@ class ClosedFrame(Struct, gc=False):
     messages: int  # without answers and control letters
     size: int
     last_ask: int  # the id of the lane's last ask, up to this frame
+    repeats: int  # the messages among them that their protocol repeats
 
 
 class SentFrame(Struct, gc=False):
@@ -82,7 +83,7 @@ class SentFrame(Struct, gc=False):
 
     sequence: int
     size: int
-    messages: int
+    messages: int  # without those that their protocol repeats
     last_ask: int
 
 
@@ -252,6 +253,8 @@ class Lane:
         "quota",
         "received",
         "renewed_ns",
+        "repeated_kinds",
+        "repeats",
         "sent_bytes",
         "sequence",
         "unacknowledged",
@@ -270,6 +273,8 @@ class Lane:
         self.batch = FrameBuilder()
         self.controls = 0  # letters of the open batch that are not messages
         self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
+        self.repeated_kinds: set[str] = set()  # those of them whose class has `repeated=True`
+        self.repeats = 0  # messages of such kinds in the open batch
         self.quota = 0  # `PeerLink.tell` may fill the open frame up to this count; 0 closes that fast path
         self.frames: deque[ClosedFrame] = deque()  # closed frames that wait
         self._closed_messages = 0
@@ -297,7 +302,7 @@ class Lane:
 
     @property
     def in_flight(self) -> int:
-        """Messages that were sent and not acknowledged when `acknowledge` was last called."""
+        """Messages that were not acknowledged at the last `acknowledge`, and that no protocol repeats."""
         return sum(sent.messages for sent in self.unacknowledged)
 
     def empty(self) -> bool:
@@ -336,6 +341,8 @@ class Lane:
             self.controls += 1
         else:
             self.kinds.add(kind)
+            if kind in self.repeated_kinds:
+                self.repeats += 1
             if ask is not None:
                 self.last_ask = numbers[0]
         if batch.count >= self.letters_max or batch.size >= FRAME_BYTES:
@@ -380,8 +387,10 @@ class Lane:
         messages = batch.count - self.controls
         blobs = batch.blobs
         size = batch.size
+        repeats = self.repeats
         self.controls = 0
-        return ClosedFrame(batch.close(), blobs, messages, size, self.last_ask)
+        self.repeats = 0
+        return ClosedFrame(batch.close(), blobs, messages, size, self.last_ask, repeats)
 
     def keep(self, closed: ClosedFrame, *, is_last: bool = False) -> None:
         """Keep a closed frame here, to be sent next, or last."""

@@ -124,7 +124,7 @@ class SessionLost(NamedTuple):
     sources: set[str]  # the connections of the session
     waiters: list[WaitingSender]
     waiting: int  # the number of messages that were not sent
-    in_flight: int  # the number of messages that may or may not have arrived
+    in_flight: int  # the number of messages that may or may not have arrived, and that no protocol repeats
 
 
 Event: TypeAlias = ControlFrame | SessionBegun | SessionLost
@@ -474,6 +474,8 @@ class PeerLink:
         if kind not in lane.kinds and len(layout.text) <= LAYOUT_BYTES_MAX:
             lane.post("$layout", "", "", (0, 0, 0, 0), (kind, layout.text))
         lane.kinds.add(kind)
+        if layout.is_repeated:
+            lane.repeated_kinds.add(kind)
 
     def learn(self, kind: str, text: bytes) -> None:
         """Note the fields of a kind, as the other side has sent them."""
@@ -539,7 +541,7 @@ class PeerLink:
         names = batch.names
         wire = message.signed
         if id == batch.next and (hlc, cause, root, wire, target, sender, ask) == batch.like:
-            return self._tell_alike(message, id, ask is not None)
+            return self._tell_alike(message, id, ask is not None, wire)
         known = len(names)
         if sender not in names or target not in names or wire not in names:
             if wire not in lane.kinds:
@@ -565,6 +567,8 @@ class PeerLink:
         batch.size = size
         if ask is not None:
             lane.last_ask = id
+        if wire in lane.repeated_kinds:
+            lane.repeats += 1
         if size >= FRAME_BYTES:
             lane.close()
         return count + 1
@@ -581,7 +585,7 @@ class PeerLink:
         count = batch.count + 1
         try:
             if id == batch.next and like == batch.like:
-                return self._tell_alike(pack(message), id, ask is not None)
+                return self._tell_alike(pack(message), id, ask is not None, wire)
             lane.post(wire, target, sender, (id, cause, root, hlc), pack(message), ask, is_message=True)
         except Exception:  # `post` raises it again with the reason
             return 0
@@ -590,7 +594,7 @@ class PeerLink:
             batch.like = like
         return count
 
-    def _tell_alike(self, message: object, id: int, is_ask: bool) -> int:  # noqa: A002
+    def _tell_alike(self, message: object, id: int, is_ask: bool, wire: str) -> int:  # noqa: A002
         """Add only the body of a message to the last letter, whose envelope is the same but for the id."""
         lane = self.mail
         batch = lane.batch
@@ -609,6 +613,8 @@ class PeerLink:
         batch.size = size
         if is_ask:
             lane.last_ask = id
+        if wire in lane.repeated_kinds:
+            lane.repeats += 1
         if size >= FRAME_BYTES:
             lane.close()
         return count
@@ -642,7 +648,8 @@ class PeerLink:
                     break
                 lane.sequence = sequence
                 lane.asked = leaving.last_ask
-                lane.unacknowledged.append(SentFrame(sequence, leaving.size, leaving.messages, leaving.last_ask))
+                losable = leaving.messages - leaving.repeats
+                lane.unacknowledged.append(SentFrame(sequence, leaving.size, losable, leaving.last_ask))
                 lane.unacknowledged_bytes += leaving.size
                 lane.sent_bytes += leaving.size
                 if lane is bulk:

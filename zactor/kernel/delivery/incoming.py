@@ -130,7 +130,7 @@ class IncomingMail:
                 kernel.subscribing.take(link, names, letter, size or 1, bulk)
                 letter.count = 0  # its further messages were taken, too
                 return False
-            mail.message = _unread(kind, letter)
+            mail.message = _unread(link, kind, letter)
             kernel.dead_letter("unknown", mail, target, ActorStopped(f"there is no actor {target}"))
             return False
 
@@ -150,7 +150,7 @@ class IncomingMail:
                 if bulk or handler.is_bulk:
                     mail.message = unsplit(message, arranged(bulk, handler.places) if handler.places else bulk)
             except Exception as problem:  # a message may check itself, with its own code and errors
-                mail.message = _unread(kind, letter)
+                mail.message = _unread(link, kind, letter)
                 kernel.dead_letter(
                     "undecodable", mail, target, Unhandled(f"{target}: {handler.message.wire}: {problem}")
                 )
@@ -161,7 +161,7 @@ class IncomingMail:
                 wires = cell.wires if cell.sharding is None else cell.kind._wires  # without those of launchers
                 own = sorted(name for name in wires if MARK not in name and BUILT_IN not in name)
                 known = ", ".join(own) or "nothing"
-                mail.message = _unread(kind, letter)
+                mail.message = _unread(link, kind, letter)
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))
                 return False
             mail.message = _opaque(link, kind, name, letter.body, bulk, letter.ask)
@@ -393,13 +393,13 @@ class IncomingMail:
         for each in letters:
             kernel.received += 1
             ask = None if each.ask is None else self._asked(link, sender, each.id, each.ask)
-            mail = Mail(_unread(kind, each), each.id, each.cause, each.root, each.hlc, client, ask, size)
+            mail = Mail(_unread(link, kind, each), each.id, each.cause, each.root, each.hlc, client, ask, size)
             kernel.dead_letter("forbidden", mail, target, Forbidden(because))
 
 
-def _unread(kind: str, letter: Letter) -> Opaque:
-    """Return the message of a letter that becomes a dead letter, so that the log has its name."""
-    return Opaque(name=kind.partition(MARK)[0], body=letter.body)
+def _unread(link: PeerLink, kind: str, letter: Letter) -> Opaque:
+    """Return the message of a letter that becomes a dead letter, with the name and layout that the ledger needs."""
+    return Opaque(name=kind.partition(MARK)[0], body=letter.body, layout=link.layouts.get(kind))
 
 
 def _opaque(link: PeerLink, kind: str, name: str, body: Raw, bulk: tuple[bytes, ...], asked: Asked | None) -> Opaque:

@@ -6,6 +6,8 @@ sums by reason, message, sender and target. After `flush` the log has as many de
 `zactor lost` and `zactor ps` agree.
 
 A message that the sender will send again is no loss. Such a message is counted as `TAKEN_BACK`, and never logged.
+Protocols such as Raft declare this with `repeated=True` on their classes. Counted as dead letters, the heartbeats of
+one restart would hide the user's own losses.
 """
 
 from __future__ import annotations
@@ -17,12 +19,11 @@ from typing import TYPE_CHECKING
 from zactor.kernel.addresses import ROUTED, WhoLeads, sort_in
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, sender_name
 from zactor.kernel.connections.lane import Lane
-from zactor.kernel.delivery.between_copies import BETWEEN_COPIES
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
-from zactor.message import Message, format_id
+from zactor.message import Message, format_id, is_repeated
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -40,9 +41,12 @@ _REPEATED_AFTER = {FIRST: _AWAY, AGAIN: _AWAY, TOLD: (*_AWAY, "full", "expired")
 """For each sort of numbered ask: the reasons after which the ask is sent again. A client gives up at the deadline."""
 
 
-def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> str:
-    """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again."""
-    if reason in _REPEATED_AFTER[TOLD] and wire.partition(MARK)[0] in BETWEEN_COPIES:
+def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None, *, repeated: bool = False) -> str:
+    """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again.
+
+    `repeated` says whether the class of the message has `repeated=True`.
+    """
+    if repeated and reason in _REPEATED_AFTER[TOLD]:
         return TAKEN_BACK
     if ask is None:
         return reason
@@ -53,10 +57,15 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
         return reason
     sort = sort_in(numbers)
     if len(numbers) == 2:
-        is_repeated = reason in _REPEATED_AFTER.get(sort, ())
+        is_sent_again = reason in _REPEATED_AFTER.get(sort, ())
     else:  # a router reports its losses itself
-        is_repeated = sort in (TOLD, *ROUTED) and reason in _REPEATED_AFTER[TOLD]
-    return TAKEN_BACK if is_repeated else reason
+        is_sent_again = sort in (TOLD, *ROUTED) and reason in _REPEATED_AFTER[TOLD]
+    return TAKEN_BACK if is_sent_again else reason
+
+
+def reason_of_unsent(reason: str, lane: Lane, kind: str, letter: Letter) -> str:
+    """Return the reason under which a letter is counted that has never left its lane."""
+    return reason_of(reason, kind, letter, repeated=kind in lane.repeated_kinds)
 
 
 def _chain_before(ask: Wait | RemoteAsk | Letter) -> Chain:
@@ -67,12 +76,17 @@ def _chain_before(ask: Wait | RemoteAsk | Letter) -> Chain:
 
 
 def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
-    """Return how many of these asks were in flight in the lanes of a lost session, and will be sent again."""
+    """Return how many of these asks were in flight in the lanes of a lost session, and will be sent again.
+
+    Asks with `repeated=True` are left out, since `Lane.in_flight` has not counted them.
+    """
     count = 0
     for ask in asks:
+        if ask.message is None or is_repeated(ask.message):
+            continue
         lane = lanes[lane_of(ask.message)]
         was_in_flight = lane.arrived < ask.id <= lane.asked
-        if was_in_flight and ask.message is not None and reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK:
+        if was_in_flight and reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK:
             count += 1
     return count
 
@@ -112,7 +126,8 @@ class DeadLetterCounts:
     def add_mail(self, reason: str, mail: Mail, target: str) -> None:
         """Count one dead letter. Log the letter by itself, or in a sum if there are many of that reason."""
         kernel = self._kernel
-        if reason_of(reason, getattr(mail.message, "wire", ""), mail.ask) == TAKEN_BACK:
+        wire = getattr(mail.message, "wire", "")
+        if reason_of(reason, wire, mail.ask, repeated=is_repeated(mail.message)) == TAKEN_BACK:
             kernel.dead[TAKEN_BACK] += 1
             return
         name = shown_name(mail.message)
@@ -155,15 +170,20 @@ class DeadLetterCounts:
                     if letter.ask is None:
                         on_unsent_tell(target, 1 + letter.count)
         if not self.is_on:
-            asks = (each for lane in lanes if lane.last_ask > lane.asked for each in lane.abandon())
-            again = sum(1 + letter.count for kind, *_, letter in asks if reason_of(reason, kind, letter) == TAKEN_BACK)
+            again = sum(
+                1 + letter.count
+                for lane in lanes
+                if lane.repeated_kinds or lane.last_ask > lane.asked
+                for kind, *_, letter in lane.abandon()
+                if reason_of_unsent(reason, lane, kind, letter) == TAKEN_BACK
+            )
             self._kernel.dead += Counter({reason: count - again, TAKEN_BACK: again})
             return
         # `count` has a published message once, but each subscriber gets a dead letter. `unsent` takes the difference.
         self._kernel.unsent += count
         for lane in lanes:
             for kind, target, sender, letter in lane.abandon():
-                counted = reason_of(reason, kind, letter)
+                counted = reason_of_unsent(reason, lane, kind, letter)
                 for name in targets_of(target):
                     self._kernel.unsent -= 1 + letter.count
                     self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)

@@ -35,11 +35,10 @@ from zactor.kernel.connections.link import (
     PeerLink,
     SessionLost,
 )
-from zactor.kernel.delivery.between_copies import joins_only_copies
 from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
 from zactor.kernel.delivery.heartbeats import FailureDetector
-from zactor.kernel.delivery.ledger import reason_of, sent_again
+from zactor.kernel.delivery.ledger import reason_of_unsent, sent_again
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES
 from zactor.kernel.formats.wire import (
     BULK,
@@ -438,8 +437,7 @@ class Peers:
         if not is_usual:
             self.warned_of.add(link.process)
         unconfirmed = self._forget(link, lost, "peer lost", ConnectionLost(lost.because, "not sent"))
-        in_flight = 0 if joins_only_copies(kernel, link.process) else lost.in_flight
-        at_most = max(0, in_flight - sent_again(asks, lost.lanes)) + sum(unconfirmed.values())
+        at_most = max(0, lost.in_flight - sent_again(asks, lost.lanes)) + sum(unconfirmed.values())
         peer = PROGRAM if link.is_client else link.process
         if at_most:
             self.lost_messages[peer] += at_most
@@ -496,7 +494,7 @@ class Peers:
             for kind, target, sender, letter in lane.renew(left_ns):
                 message = Opaque(name=kind, body=letter.body)
                 mail = Mail(message, letter.id, letter.cause, letter.root, 0, sender)
-                kernel.dead_letter(reason_of(reason, kind, letter), mail, target)
+                kernel.dead_letter(reason_of_unsent(reason, lane, kind, letter), mail, target)
 
     def _asks_of(self, link: PeerLink) -> list[Wait]:
         """Return the asks that wait for an answer from that process."""

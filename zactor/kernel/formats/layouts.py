@@ -9,6 +9,8 @@ on each lane. A reader with the same mark decodes as usual. Any other reader mat
 - A new field gets the default, and a field that is gone is left out.
 - If each side has a field that the other side lacks, the field may have been renamed. Nobody can know, so the message
   is refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field.
+
+The layout also says whether the class has `repeated=True`, for a kernel that has to drop the message undecoded.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ import crc32c
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.message import UNSIGNED, Message
+from zactor.message import UNSIGNED, Message, is_repeated
 from zactor.values.classes import defaults_of
 from zactor.values.codec import Pack, encode, packer
 from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
@@ -35,6 +37,7 @@ MARK = "#"
 """The sign between a wire name and the fingerprint of its layout."""
 
 _UNREADABLE = "unreadable"
+_REPEATED = "repeated"
 
 Node: TypeAlias = Any
 """A type as plain values, in the form that travels: a name such as "int", or a list that begins with the sort.
@@ -42,12 +45,14 @@ Node: TypeAlias = Any
     ["many", element]        ["tuple", [element, ...]]    ["array", class name, [field, ...]]
     ["dict", key, value]     ["union", [arm, ...]]        ["object", class name, [field, ...]]
 
-The last column has structs, by their encoding. Each field is a `_Field` as a list.
+The last column has structs, by their encoding. Each field is a `_Field` as a list. For a message whose class has
+`repeated=True`, the outermost list ends with "repeated", which does not change the mark.
 """
 
 Mapper: TypeAlias = Callable[[Any], Any]
 
 _STRUCTS = ("array", "object")
+_REPEATED_AT_END = encode(_REPEATED)  # each other layout of a message ends with a truth value or an empty list
 
 
 class _Field(NamedTuple):
@@ -74,6 +79,11 @@ class Layout(NamedTuple):
     mark: str
     text: bytes
 
+    @property
+    def is_repeated(self) -> bool:
+        """Whether the sender's class of the message has `repeated=True`."""
+        return self.text.endswith(_REPEATED_AT_END)
+
     def __str__(self) -> str:
         """As people write a message: `Count(minute, total)`."""
         try:
@@ -87,6 +97,8 @@ class Layout(NamedTuple):
 def layout_of(kind: Any) -> Layout:
     """The layout of a message, or of another type."""
     node = _node(kind, ())
+    if is_repeated(kind):
+        node = [*node, _REPEATED]
     return Layout(f"{MARK}{crc32c.crc32c(encode(_bare(node))):08x}", encode(node))
 
 
