@@ -78,7 +78,8 @@ JsonOption = Annotated[bool, typer.Option("--json", help="One JSON value a line.
 NodeOption = Annotated[str | None, typer.Option("-n", "--node", metavar="PATTERN", help="Only nodes like store/*.")]
 OutputOption = Annotated[Path | None, typer.Option("-o", metavar="FILE", help="Write it there.")]
 SinceOption = Annotated[
-    str | None, typer.Option("--since", metavar="TIME", help="Only from then on: 10:15:00, or 5m for so long ago.")
+    str | None,
+    typer.Option("--since", metavar="TIME", help="Only from then on: 10:15:00, or 5m ago, or 5s into a simulation."),
 ]
 UntilOption = Annotated[str | None, typer.Option("--until", metavar="TIME", help="Only up to then.")]
 TimeoutOption = Annotated[

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 from zactor.cli.commands.runs import home_and_run
 from zactor.cli.common import STANDARD, given_file, say, shown
+from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.plugins.apart import quietly
 from zactor.storage.atomic import write_output
-from zactor.units import parse_duration
 
 if TYPE_CHECKING:
     from zactor.debug.run import RunFolder
@@ -80,20 +80,9 @@ def read_run(where: Path) -> RunFolder:
     return run
 
 
-def times_of(run: RunFolder, since: str | None, until: str | None) -> tuple[int, int]:
-    """Return the first and the last moment of `--since` and `--until`. In a simulation `5s` counts from its start."""
-    if since is None and until is None:
-        return 0, sys.maxsize
-    from zactor.cli.commands.logs import moment_ns
-
-    def moment(written: str) -> int:
-        at_ns = moment_ns(written, 1_000) if run.note.seed is None else run.note.wall_ns + parse_duration(written)
-        return min(max(at_ns, 0), sys.maxsize)
-
-    first_ns, last_ns = 0 if since is None else moment(since), sys.maxsize if until is None else moment(until)
-    if first_ns > last_ns:
-        raise UserError(f"--since {since} is later than --until {until}")
-    return first_ns, last_ns
+def times_of(run: RunFolder, since: str | None, until: str | None) -> TimeSpan:
+    """Return the first and the last moment of `--since` and `--until`."""
+    return RunTimes(run.folder).span(since, until)
 
 
 def write_pieces(pieces: Iterable[bytes], output: Path | None) -> None:

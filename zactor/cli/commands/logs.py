@@ -7,8 +7,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
-from datetime import time as clock
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -29,14 +28,14 @@ from zactor.cli.common import (
 )
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
+from zactor.cli.selection import RunTimes, TimeSpan, check_node
 from zactor.cli.terminal import has_colours
-from zactor.debug.runlog import Event, RunLog, time_ns
+from zactor.debug.runlog import Event, RunLog
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.home.folders import command_name
+from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.message import parse_id
-from zactor.units import parse_duration
 from zactor.values.text import did_you_mean
 
 app = typer.Typer()
@@ -92,34 +91,74 @@ def logs(
     conditions = [WhereCondition(each) for each in fields or ()]
     number = None if trace is None else parse_id(trace)
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
-    tests = [each.holds for each in conditions] + _tests(node, level, span_of(since, until), names or (), grep)
+    if follow:
+        _say_if_unknown(node, where)
+    screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
+    times = RunTimes(where)
+    tests = [each.holds for each in conditions] + _tests(node, level, times, (since, until), names or (), grep)
     request = None if number is None else _OfRequest(where, number)
     may_fit = None if request else _sieve(conditions, names or (), grep)
-    screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
-    with RunLog(where) as log:
-        while True:
-            events: Iterable[Event] = log.read(is_last=not follow, may_fit=may_fit)
-            for test in tests if request is None else (request.has, *tests):
-                events = filter(test, events)
-            sys.stdout.writelines(screen.lines(events))
-            if not follow:
-                break
-            sys.stdout.flush()
-            time.sleep(FOLLOW_S)
-            if home is not None:
-                fetch_hosts(home, where, only_logs=True)
-        for name in log.unfinished():
-            say(f"{where / name}: its last line is not finished, and was left out")
+    # The id of a message means nothing in another run.
+    for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
+        for test in tests if request is None else (request.has, *tests):
+            events = filter(test, events)
+        sys.stdout.writelines(screen.lines(events, times))
+        sys.stdout.flush()
     if request is not None:
         request.say_what_is_left()
     if not screen.has_shown:
+        check_node(node, where)
         _explain_nothing(where, conditions, names or ())
 
 
+def _all(where: Path, may_fit: Callable[[bytes], bool] | None) -> Iterator[Iterable[Event]]:
+    """Yield the events of a run, once."""
+    with RunLog(where) as log:
+        yield log.read(is_last=True, may_fit=may_fit)
+        for name in log.unfinished():
+            say(f"{where / name}: its last line is not finished, and was left out")
+
+
+def _followed(
+    home: Home | None, where: Path, may_fit: Callable[[bytes], bool] | None, goes_on: bool
+) -> Iterator[Iterable[Event]]:
+    """Yield the events of a run as they are written. When a new run begins, say so; with `goes_on`, follow that."""
+    newest = where.name
+    while True:
+        with RunLog(where) as log:
+            while not goes_on or newest == where.name:
+                yield log.read(may_fit=may_fit)
+                time.sleep(FOLLOW_S)
+                if home is None:
+                    continue
+                fetch_hosts(home, where, only_logs=True)
+                if later := [each for each in home.runs() if each > newest]:
+                    newest = later[0] if goes_on else later[-1]
+                    if not goes_on:
+                        say(f"{where.name} has ended; follow {newest} with: {command_name()} logs -f -r {newest}")
+            yield log.read(is_last=True, may_fit=may_fit)
+        say(f"{where.name} has ended; following {newest}")
+        where = where.with_name(newest)
+
+
+def _say_if_unknown(node: str | None, where: Path) -> None:
+    """Say that no node fits `-n`. That is no error for `--follow`, since `up` may add the node."""
+    try:
+        check_node(node, where)
+    except UserError as problem:
+        say(str(problem))
+
+
 def _tests(
-    node: str | None, level: str, span: tuple[int, int], names: Sequence[str], grep: str | None
+    node: str | None,
+    level: str,
+    times: RunTimes,
+    written: tuple[str | None, str | None],
+    names: Sequence[str],
+    grep: str | None,
 ) -> list[Callable[[Event], bool]]:
     """Return a test for each option that is given, the cheap ones first."""
+    span = times.span(*written)
     wanted, patterns = LEVELS[LEVELS.index(level) :], [name for name in names if "*" in name]
 
     def has_name(event: Event) -> bool:
@@ -129,7 +168,7 @@ def _tests(
     tests: list[tuple[object, Callable[[Event], bool]]] = [
         (names, has_name),
         (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
-        (span != (0, sys.maxsize), lambda event: span[0] <= time_ns(event) <= span[1]),
+        (span != TimeSpan(), lambda event: span.has(times.at_ns(event))),
         (node is not None, lambda event: is_like(node_of(event), node)),
         (grep, lambda event: (grep or "") in _searched(event)),
     ]
@@ -170,9 +209,9 @@ class _Screen:
         self._as_json, self._is_coloured = as_json, has_colours()
         self._day, self._second = datetime.now().date(), 0  # of the line before
 
-    def lines(self, events: Iterable[Event]) -> Iterator[str]:
+    def lines(self, events: Iterable[Event], times: RunTimes) -> Iterator[str]:
         for event in events:
-            self.has_shown, at_ns = True, time_ns(event)
+            self.has_shown, at_ns = True, times.at_ns(event)
             if self._as_json:
                 yield msgspec.json.encode({"at_ns": at_ns} | event).decode() + "\n"
                 continue
@@ -181,7 +220,7 @@ class _Screen:
                 if (day := datetime.fromtimestamp(self._second).date()) != self._day:
                     self._day = day
                     yield f"--- {day}\n"
-            yield text_of(event, self._is_coloured, self._has_ids)
+            yield text_of(times.restamped(event), self._is_coloured, self._has_ids)
 
 
 class _OfRequest:
@@ -219,32 +258,3 @@ def _explain_nothing(where: Path, conditions: Sequence[WhereCondition], names: S
     for name in names:
         if name not in known_names and (hint := did_you_mean(name, sorted(known_names)[:NAMES_COMPARED])):
             say(f"there is no event {name!r} in {where.name}.{hint}")
-
-
-def span_of(since: str | None, until: str | None) -> tuple[int, int]:
-    """The first and the last moment that `--since` and `--until` select, in nanoseconds since 1970."""
-    first_ns = 0 if since is None else moment_ns(since)
-    last_ns = sys.maxsize if until is None else moment_ns(until)
-    if first_ns > last_ns:
-        raise UserError(f"--since {since} is later than --until {until}")
-    return first_ns, last_ns
-
-
-def moment_ns(written: str, step_ns: int = 1_000_000) -> int:
-    """Nanoseconds since 1970 of a date with a time, of `10:15:00.5` (the latest such time) or of `5m` (ago)."""
-    try:
-        return time.time_ns() - parse_duration(written)
-    except UserError:
-        pass
-    try:
-        if "-" in written:
-            found = datetime.fromisoformat(written).astimezone()
-        else:
-            now = datetime.now().astimezone()
-            found = datetime.combine(now, clock.fromisoformat(written)).astimezone()
-            if found > now:  # today's is still to come
-                found = datetime.combine(now - timedelta(days=1), clock.fromisoformat(written)).astimezone()
-    except ValueError:
-        forms = "a time such as 10:15:00 or 2026-11-23T10:15:00, or 5m for five minutes ago"
-        raise UserError(f"expected {forms}, found {written!r}") from None
-    return round(found.timestamp() * (10**9 // step_ns)) * step_ns

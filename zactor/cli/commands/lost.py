@@ -15,7 +15,6 @@ import typer
 
 from zactor.cli import client
 from zactor.cli.client import TopologyClient
-from zactor.cli.commands.logs import span_of
 from zactor.cli.commands.runs import home_and_run
 from zactor.cli.common import (
     DirOption,
@@ -36,6 +35,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.parked import give_back, parker_of, retry_all
+from zactor.cli.selection import RunTimes, check_node
 from zactor.cli.shards import one_line
 from zactor.clients.entities import node_of
 from zactor.clients.node_states import ANSWER_S, states
@@ -88,8 +88,9 @@ def lost(
         asyncio.run(_look_at(home, kept))
     logged: dict[str, ParkedMessage] = {}
     with RunLog(where) as log:
-        first_ns, last_ns = span_of(since, until)
-        losses = Losses(_noting_aside(log.read(), logged))
+        times = RunTimes(where)
+        first_ns, last_ns = times.span(since, until)
+        losses = Losses(_noting_aside(map(times.restamped, log.read()), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
     if home is not None and not is_running:
         losses.end_all()
@@ -97,6 +98,8 @@ def lost(
     known = {name: each for name, each in logged.items() if parker_of(name) not in kept}
     aside = list((known | {each.id: each for each in itertools.chain(*kept.values())}).values())
     aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and is_like(each.target, node)]
+    if not found and not aside:
+        check_node(node, where)
     if as_json:
         for one in aside:
             print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import calendar
 import contextlib
 import shutil
 import time
@@ -26,6 +25,7 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.selection import began_ns
 from zactor.errors import UserError
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.recording.file import read
@@ -135,11 +135,6 @@ def _abouts(home: Home) -> Iterator[RunSummary]:
             nodes=nodes,
             size_bytes=sum(each.st_blocks * 512 for each in files),
         )
-
-
-def began_ns(run: str) -> int:
-    """When a run began: its id says so."""
-    return calendar.timegm(time.strptime(run[:15], "%Y%m%d-%H%M%S")) * 1_000_000_000
 
 
 def home_of_run(topology: str | None, folder: Path | None) -> Home:

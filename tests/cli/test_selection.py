@@ -1,0 +1,120 @@
+"""`--since`, `--until` and `-n` mean the same in each command that reads a run."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from tests.cli.transcript import Place
+from zactor.cli.commands import logs
+from zactor.cli.selection import RunTimes
+from zactor.errors import UserError
+from zactor.home.folders import Home
+
+SECOND_NS = 10**9
+WALL_NS = 1_700_000_000 * SECOND_NS
+NODES = [{"name": "store/0", "instances": [{"name": "store/0", "node": "store", "kind": "k"}]}]
+
+
+def ns_of(text: str) -> int:
+    return round(datetime.fromisoformat(text).timestamp()) * SECOND_NS
+
+
+def write_log(folder: Path, *events: dict[str, object]) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "sim.jsonl").open("a") as file:
+        file.writelines(json.dumps({"level": "info", "node": "store/0"} | each) + "\n" for each in events)
+
+
+@pytest.fixture
+def simulated(alone: Place) -> Place:
+    """A simulated run in `./seed` with a dead letter in each second, by a node whose clock is an hour ahead."""
+    letter = {"event": "dead_letter", "reason": "full", "message": "Put", "sender": "a", "target": "store/0"}
+    stamps = [{"hlc": WALL_NS + (3600 + each) * SECOND_NS, "true_ns": each * SECOND_NS} for each in range(1, 6)]
+    write_log(alone.folder / "seed", *(letter | each | {"id": n, "count": n} for n, each in enumerate(stamps, 1)))
+    (alone.folder / "seed/trial.json").write_text(json.dumps({"seed": 1, "wall_ns": WALL_NS, "processes": NODES}))
+    return alone
+
+
+@pytest.mark.parametrize("command", ["logs", "lost"])
+@pytest.mark.parametrize("form", ["duration", "%H:%M:%S", "%Y-%m-%dT%H:%M:%S"])
+def test_times_select_by_the_true_clock_of_a_simulation(simulated: Place, command: str, form: str) -> None:
+    since, until = (
+        f"{each}s" if form == "duration" else datetime.fromtimestamp(WALL_NS / 1e9 + each).strftime(f"{form}.000")
+        for each in (2, 4)
+    )
+    until = "4001ms" if form == "duration" else until
+
+    done = simulated.command(f"zactor {command} -r ./seed --since {since} --until {until} --json")
+
+    assert [int(json.loads(line)["id"]) for line in done.out.splitlines()] == [2, 3, 4]
+
+
+def test_a_time_that_logs_shows_selects_its_event(simulated: Place) -> None:
+    line = simulated.command("zactor logs -r ./seed").out.splitlines()[2]
+    shown = line.split()[0]
+
+    assert simulated.command(f"zactor logs -r ./seed --since {shown} --until {shown}").out.splitlines()[1:] == [line]
+
+
+@pytest.mark.parametrize(
+    ("began", "ended", "written", "meant"),
+    [
+        ("2024-03-05T10:00", "2024-03-05T10:30", "10:15:00", "2024-03-05T10:15"),
+        ("2024-03-05T10:00", "2024-03-05T10:30", "11:00", "2024-03-05T11:00"),
+        ("2024-03-05T23:00", "2024-03-06T01:00", "23:30:00", "2024-03-05T23:30"),
+        ("2024-03-05T23:00", "2024-03-06T01:00", "00:30:00", "2024-03-06T00:30"),
+    ],
+)
+def test_a_time_of_day_is_on_a_day_of_the_run(tmp_path: Path, began: str, ended: str, written: str, meant: str) -> None:
+    run = tmp_path / "runs" / f"{datetime.fromtimestamp(ns_of(began) / 1e9, UTC):%Y%m%d-%H%M%S}-0000"
+    write_log(run)
+    os.utime(run / "sim.jsonl", ns=(ns_of(ended), ns_of(ended)))
+
+    assert RunTimes(run).span(written, None).first_ns == ns_of(meant)
+
+
+@pytest.mark.parametrize("written", ["10", "20261123", "noon", "", "-5m", "25:00", "0001-01-01T00:00"])
+def test_a_text_that_is_no_time_is_refused(tmp_path: Path, written: str) -> None:
+    with pytest.raises(UserError, match="expected a time such as"):
+        RunTimes(tmp_path).span(written, None)
+
+
+@pytest.mark.parametrize("command", ["logs", "lost"])
+def test_a_node_that_the_run_does_not_have_is_an_error(simulated: Place, command: str) -> None:
+    def outcome(pattern: str) -> tuple[int, str]:
+        return simulated.command(f"zactor {command} -r ./seed --since 9s -n '{pattern}'")[::2]
+
+    assert outcome("stoer") == (2, "zactor: no node of seed is like 'stoer'. Did you mean 'store'?\n")
+    assert outcome("store/7")[0] == 2
+    assert {outcome(each) for each in ("store", "st*", "store/0", "store:17", "store/0/child")} == {(0, "")}
+
+
+@pytest.mark.parametrize(("run", "events"), [("latest", ["first", "last", "new"]), ("20240305", ["first", "last"])])
+def test_follow_says_that_a_new_run_has_begun(
+    alone: Place, monkeypatch: pytest.MonkeyPatch, run: str, events: list[str]
+) -> None:
+    home = Home(alone.folder / ".zactor/stage", "stage")
+    old, new = home.run_folder("20240305-100000-0000"), home.run_folder("20240306-100000-0000")
+    write_log(old, {"event": "first"})
+    steps: list[Callable[[], None]] = [
+        lambda: (write_log(old, {"event": "last"}), write_log(new, {"event": "new"}))[0],
+        lambda: None,
+    ]
+
+    def sleep(_seconds: float) -> None:
+        if not steps:
+            raise KeyboardInterrupt
+        steps.pop(0)()
+
+    monkeypatch.setattr(logs.time, "sleep", sleep)
+
+    done = alone.command(f"zactor logs -f -t stage.yaml -r {run} --json")
+
+    assert [json.loads(line)["event"] for line in done.out.splitlines()] == events
+    assert done.err.count(f"{old.name} has ended; follow") == 1
