@@ -19,6 +19,9 @@ from .workers import BUCKETS, bucket, percentile
 SECOND_NS = 1_000_000_000
 ASK_S = 10.0
 
+LOUD_ERRORS = 10
+"""This many errors in a row are logged one by one, and later each doubling of the count. The event `load` has all."""
+
 
 class Next(Message[None]):
     """A timer message: the next request is due."""
@@ -37,6 +40,7 @@ class LoadGenerator(Actor):
     def on_start(self) -> None:
         """Start both timers."""
         self._number = self._errors = self._answered = 0
+        self._errors_in_a_row = 0
         self._latencies = [0] * BUCKETS
         self._line = ""
         self._next_ns = self.now_ns()
@@ -61,10 +65,13 @@ class LoadGenerator(Actor):
         if answer is None:
             self._errors += 1
             log = self.log.info if isinstance(error, ActorStopped) else self.log.warning  # at `down`, that is expected
-            log("job_failed", because=str(error), error=type(error).__name__)
+            self._errors_in_a_row += 1
+            if self._errors_in_a_row <= LOUD_ERRORS or self._errors_in_a_row.bit_count() == 1:
+                log("job_failed", because=str(error), error=type(error).__name__, in_a_row=self._errors_in_a_row)
             assert isinstance(error, Failure), error
         else:
             self._answered += 1
+            self._errors_in_a_row = 0
             self._latencies[bucket(self.now_ns() - since_ns)] += 1
 
     @on

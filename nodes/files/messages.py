@@ -197,7 +197,7 @@ class Inventory(msgspec.Struct, frozen=True, array_like=True):
 
 
 # --- from clients, and from server to server along a chain
-class WriteChunk(Message[None]):
+class WriteChunk(Message[None], repeated=True):
     """The next frame of a chunk that is being written; the first one, at offset 0, makes it. On the bulk lane.
 
     `content` is whole blocks, but for the chunk's last; `checksums` has one for each. Answered when this server and
@@ -213,7 +213,7 @@ class WriteChunk(Message[None]):
     checksums: tuple[Checksum, ...]
 
 
-class SealChunk(Message[None]):
+class SealChunk(Message[None], repeated=True):
     """Seals a complete chunk with this size and checksum. The answer comes when it is durable on the whole chain.
 
     `crc` is `chunks.seal_crc` of the checksums of all blocks. Sealing again what is sealed so is done, too. Raises
@@ -227,7 +227,7 @@ class SealChunk(Message[None]):
     crc: Checksum
 
 
-class ReopenChunk(Message[HeldChunk]):
+class ReopenChunk(Message[HeldChunk], repeated=True):
     """Continues a chunk whose chain broke under a higher version, cut to `size` bytes, whole blocks.
 
     One that is sealed stays sealed, and reports that. From here on older versions are refused. Raises `StaleVersion`,
@@ -239,7 +239,7 @@ class ReopenChunk(Message[HeldChunk]):
     size: Size
 
 
-class StoreSmall(Message[None]):
+class StoreSmall(Message[None], repeated=True):
     """Store a whole chunk of at most `SMALL_SIZE_MAX` bytes. Answered when it is durable here: it has no chain.
 
     `crc` is `chunks.seal_crc`, as of any chunk. Storing again what is there is done, too. Raises `Corrupt`, `NoRoom`,
@@ -251,7 +251,7 @@ class StoreSmall(Message[None]):
     crc: Checksum
 
 
-class ReadChunk(Message[Piece]):
+class ReadChunk(Message[Piece], repeated=True):
     """Reads up to `size` (at most `READ_SIZE`) bytes of a sealed chunk; `offset` is a multiple of `BLOCK_SIZE`.
 
     Raises `MissingChunk`, `BadFrame`, `Corrupt` with the block that is wrong.
@@ -262,13 +262,13 @@ class ReadChunk(Message[Piece]):
     size: Size
 
 
-class ReadChecksums(Message[bytes]):
+class ReadChecksums(Message[bytes], repeated=True):
     """Reads the checksums of all blocks of a sealed chunk, u32 little endian. Raises `MissingChunk`, `Corrupt`."""
 
     chunk: ChunkId
 
 
-class CopyChunk(Message[None]):
+class CopyChunk(Message[None], repeated=True):
     """Fetch a sealed chunk from one of `sources`, trying each. Answered when it is durable here with this size and
     checksum.
 
@@ -283,7 +283,7 @@ class CopyChunk(Message[None]):
 
 
 # --- from the metadata server
-class Survey(Message[Inventory]):
+class Survey(Message[Inventory], repeated=True):
     """Asks for the inventory. The first survey binds a server to its volume. Raises `WrongVolume`, `Superseded`.
 
     `fence`: that of the leader (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the
@@ -299,7 +299,7 @@ class Survey(Message[Inventory]):
     since_ns: int = 0
 
 
-class ListBucket(Message[HeldPage]):
+class ListBucket(Message[HeldPage], repeated=True):
     """Lists the sealed chunks of one bucket, with ids above `after`. Raises `WrongVolume`."""
 
     volume: Volume
@@ -307,7 +307,7 @@ class ListBucket(Message[HeldPage]):
     after: Size = 0
 
 
-class DropChunks(Message[None]):
+class DropChunks(Message[None], repeated=True):
     """Remove chunks that no file has, in whatever state they are. Raises `WrongVolume`, `Superseded`."""
 
     volume: Volume
@@ -315,7 +315,7 @@ class DropChunks(Message[None]):
     fence: Size = 0
 
 
-class SetAside(Message[None]):
+class SetAside(Message[None], repeated=True):
     """Quarantine chunks that should not be here, so that a person can inspect them.
 
     Raises `WrongVolume`, `Superseded`.

@@ -14,7 +14,7 @@ ONCE = -128
 """The `poll` of a single request, by which the sender only measures this clock and does not set its own."""
 
 
-class Request(Message[None]):
+class Request(Message[None], repeated=True):
     """A client asks for the time (mode 3). `transmit` is no time: it is random, and comes back as `origin`.
 
     In interleaved mode (RFC 9769) `origin` is the `receive` of the last response, of which it wants to know when that
@@ -28,7 +28,7 @@ class Request(Message[None]):
     version: int = 4
 
 
-class Response(Message[None]):
+class Response(Message[None], repeated=True):
     """A server tells the time (mode 4): `receive` when the request came, `transmit` when the response left.
 
     `stratum` 0 is a kiss-o'-death: then `reference_id` says why. `udp` is where the server receives datagrams.

@@ -10,6 +10,8 @@ from collections.abc import Container
 from functools import partial
 from typing import TYPE_CHECKING
 
+from zactor.replication.election_log import ElectionLog
+
 from .ballots import Ballot
 from .configs import decode_quorums
 from .core import MultiPaxos, PaxosReady, shown
@@ -28,6 +30,7 @@ class PaxosActions:
         self._parts = member._member_parts
         self._storage = storage
         self._paxos = paxos
+        self._election_log = ElectionLog(member)
 
     def order(self, body: bytes) -> tuple[int, Ballot] | None:
         """Propose a batch for the next slot. Return the slot and the ballot."""
@@ -39,7 +42,7 @@ class PaxosActions:
         notes = self._paxos.notes
         self._paxos.notes = []
         for event, fields in notes:
-            self._member.log.info(event, **fields)
+            self._election_log.note(event, fields)
 
     def save(self, ready: PaxosReady) -> None:
         """Begin to make promises and values durable."""

@@ -32,42 +32,42 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True):
     value: str
 
 
-class Prepare(Message[None]):
+class Prepare(Message[None], repeated=True):
     """Asks for a promise, and for the proposal that was accepted before."""
 
     ballot: Ballot
 
 
-class Promise(Message[None]):
+class Promise(Message[None], repeated=True):
     """Promises to accept no lower ballot any more. `accepted`: the highest proposal that was accepted until now."""
 
     ballot: Ballot
     accepted: Proposal | None
 
 
-class Accept(Message[None]):
+class Accept(Message[None], repeated=True):
     """Asks to accept a proposal."""
 
     proposal: Proposal
 
 
-class Accepted(Message[None]):
+class Accepted(Message[None], repeated=True):
     """Reports that a proposal was accepted."""
 
     proposal: Proposal
 
 
-class Preempted(Message[None]):
+class Preempted(Message[None], repeated=True):
     """Refuses a ballot, because `promised` is higher. The refusal only saves the proposer a timeout (end of 2.2)."""
 
     promised: Ballot
 
 
-class WhatAccepted(Message[None]):
+class WhatAccepted(Message[None], repeated=True):
     """Asks an acceptor which proposal it has accepted: an earlier report may have been lost (2.3)."""
 
 
-class Chosen(Message[None]):
+class Chosen(Message[None], repeated=True):
     """Tells others which value is chosen (2.3)."""
 
     value: str

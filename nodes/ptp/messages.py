@@ -27,7 +27,7 @@ class PortIdentity(msgspec.Struct, frozen=True, order=True):
     port: int = 1
 
 
-class Announce(Message[None]):
+class Announce(Message[None], repeated=True):
     """A master announces its quality and its grandmaster (13.5)."""
 
     source: PortIdentity
@@ -45,7 +45,7 @@ class Announce(Message[None]):
     domain: int = 0
 
 
-class Sync(Message[None]):
+class Sync(Message[None], repeated=True):
     """A master sends the time; when this left is in the `FollowUp` (13.6, two-step)."""
 
     source: PortIdentity
@@ -56,7 +56,7 @@ class Sync(Message[None]):
     domain: int = 0
 
 
-class FollowUp(Message[None]):
+class FollowUp(Message[None], repeated=True):
     """When the `Sync` of that number had left (13.7). `bound_ns`: how far that can be from the grandmaster's time."""
 
     source: PortIdentity
@@ -68,7 +68,7 @@ class FollowUp(Message[None]):
     domain: int = 0
 
 
-class DelayReq(Message[None]):
+class DelayReq(Message[None], repeated=True):
     """A slave asks when this arrives (13.6)."""
 
     source: PortIdentity
@@ -77,7 +77,7 @@ class DelayReq(Message[None]):
     domain: int = 0
 
 
-class DelayResp(Message[None]):
+class DelayResp(Message[None], repeated=True):
     """When the `DelayReq` of that port and number had arrived (13.8).
 
     `left_ns`: when this leaves itself, which actors tell each other; 0 in packets.

@@ -13,6 +13,8 @@ from collections.abc import Container
 from functools import partial
 from typing import TYPE_CHECKING
 
+from zactor.replication.election_log import ElectionLog
+
 from .core import Raft, RaftReady, RaftSettings
 from .log import RaftLog
 from .messages import EntryType
@@ -30,6 +32,7 @@ class RaftActions:
         self._parts = member._member_parts
         self._storage = storage
         self._explains = explains
+        self._election_log = ElectionLog(member)
         self.saved_index = 0
 
     def begin(self, me: str, found: RaftDiskState) -> None:
@@ -73,9 +76,8 @@ class RaftActions:
         roles = raft.roles
         raft.roles = []
         for role in roles:
-            self._member.log.info(
-                f"became_{role.name}", term=role.term, leader=role.leader, because=role.because, rule=role.rule
-            )
+            fields = {"term": role.term, "leader": role.leader, "because": role.because, "rule": role.rule}
+            self._election_log.note(f"became_{role.name}", fields)
         if self._member.has_stopped_serving():
             self._parts.founding.give_up(self._member.not_leader())
 

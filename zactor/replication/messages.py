@@ -50,11 +50,11 @@ class OutOfWindow(Refused):
     """The number of a change is too low, since its answer was acknowledged, or too far ahead."""
 
 
-class OpenSession(Message[int]):
+class OpenSession(Message[int], repeated=True):
     """Begins a session. The answer is its id, which is never given twice."""
 
 
-class Renew(Message[None]):
+class Renew(Message[None], repeated=True):
     """Renews a session; any change does so, too. Raises `SessionExpired`."""
 
     session: Session
@@ -66,7 +66,7 @@ class EndSession(Message[None]):
     session: Session
 
 
-class Submit(Message[tuple[bytes, ...]]):
+class Submit(Message[tuple[bytes, ...]], repeated=True):
     """Makes changes, once and in order, as submit number `sequence` of a session.
 
     The answer has the machine's answer to each change, and comes when the changes are committed and applied. The client
@@ -114,7 +114,7 @@ class Deposed(NotLeader):
     """The replica stopped leading while the change was in its log. The next leader may commit the change, or not."""
 
 
-class Query(Message[bytes]):
+class Query(Message[bytes], repeated=True):
     """A query to the state machine. A linearizable answer has the state of some moment between query and answer.
 
     At the level `session`, the state has reached the index `at_least`. At the level `bounded`, the state is at most
@@ -128,7 +128,7 @@ class Query(Message[bytes]):
     bound_ns: Number = 0
 
 
-class Watch(Message[bytes]):
+class Watch(Message[bytes], repeated=True):
     """Asks for changes. The answer comes as soon as there are some, or is b"" after `wait_ns`.
 
     Any replica that has reached the index `at_least` can answer.
