@@ -15,11 +15,13 @@ all files of an actor, by their names.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Mapping
 from pathlib import Path
+from typing import Any
 
 from zactor.actor import Actor
 from zactor.errors import UserError
+from zactor.judges import roles
 from zactor.plugins import registry
 
 Actors = Mapping[str, Actor]
@@ -30,16 +32,32 @@ Invariant = Callable[[Actors], str | None]
 
 
 def broken(invariants: Mapping[str, Invariant], actors: Actors) -> tuple[str, str] | None:
-    """Return the first invariant that does not hold, with its violation. Raises `UserError` for one that raises."""
+    """Return the first invariant that does not hold, with its violation.
+
+    Raises `UserError` for one that raises, or returns neither a sentence nor None.
+    """
     for name, invariant in invariants.items():
         try:
             problem = invariant(actors)
-        except Exception as error:
-            text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-            raise UserError(f"the invariant {name} failed: {text}") from error
-        if problem is not None:
-            return name, problem
+        except roles.BUGS as error:
+            raise UserError(f"the invariant {name} failed: {roles.described(error)}") from error
+        if problem is None:
+            continue
+        if not isinstance(problem, str) or not problem:
+            expected = "a sentence that says what is wrong, or None if all is right"
+            raise UserError(f"the invariant {name} returned {roles.discard(problem)}; expected {expected}")
+        return name, problem
     return None
+
+
+def call_method(name: str, method: Callable[[Any], object], value: object) -> None:
+    """Call `hear`, `see_files` or `see_folders` of an invariant. Raises `UserError` if it raises, or does not run."""
+    try:
+        result = method(value)
+    except roles.BUGS as error:
+        raise UserError(f"the invariant {name} failed: {roles.described(error)}") from error
+    if result is not None and isinstance(result, Coroutine | Generator | AsyncGenerator):
+        raise UserError(f"a method of the invariant {name} returned {roles.discard(result)}; expected None")
 
 
 def invariant_named(name: str, base: Path | None) -> Invariant:
@@ -48,11 +66,14 @@ def invariant_named(name: str, base: Path | None) -> Invariant:
     if name not in known and not registry.is_file(name):
         hint = registry.did_you_mean(name, known) or f" There are: {', '.join(sorted(known)) or 'none'}."
         raise UserError(f"there is no invariant {name!r}.{hint}")
-    invariant: Invariant = registry.load(known.get(name, name), base)
-    if isinstance(invariant, type):
-        invariant = invariant()
+    invariant: Invariant = roles.made(registry.load(known.get(name, name), base), f"the invariant {name}")
     if not callable(invariant):
         raise UserError(
             f"{name!r} is no invariant: expected a function of all actors (see zactor/judges/invariants.py)"
         )
+    roles.check_plain(invariant, f"the invariant {name}")
+    for method in roles.INVARIANT_METHODS:
+        roles.check_plain(getattr(invariant, method, None), f"`{method}` of the invariant {name}")
+    if roles.declared_role(invariant, name) == "judge":
+        raise UserError(f"{name!r} is a judge of operations, and an invariant is expected here; {roles.FORMS}")
     return invariant

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 from zactor.errors import UserError
+from zactor.judges import roles
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.history import Operation
 from zactor.judges.linearizability import LINEARIZABLE, SEQUENTIAL, Criterion, judge_order
 from zactor.judges.models import BUILT_IN, Model
 from zactor.judges.sessions import GUARANTEES, judge_sessions
-from zactor.judges.verdict import Verdict
+from zactor.judges.verdict import Verdict, Word
 from zactor.plugins import registry
 from zactor.units import parse_duration
 
@@ -41,17 +43,25 @@ def judge_named(name: str, steps_max: int | None = None, base: Path | None = Non
         return lambda operations, _model: judge_sessions(operations, (name,))
     known = registry.judges()
     if name in known or registry.is_file(name):
-        found: Callable[[Sequence[Operation]], Verdict] = registry.load(known.get(name, name), base)
-        return lambda operations, _model: found(operations)
+        found = _users_judge(registry.load(known.get(name, name), base), name)
+        return lambda operations, _model: _verdict_of(found, name, operations)
+    if name in registry.invariants():
+        raise UserError(_no_judge(name))
     names = [*NAMES, *sorted(known)]
     hint = registry.did_you_mean(name, names) or f" There are: {', '.join(names)}; or ./file.py:judge."
     raise UserError(f"there is no judge {name!r}.{hint}")
 
 
 def is_judge(name: str, base: Path | None) -> bool:
-    """Return whether `./file.py:name` is a judge: a function that is annotated to return a `Verdict`."""
-    found = registry.load(name, base)
-    return getattr(found, "__annotations__", {}).get("return") in (Verdict, "Verdict")
+    """Return whether `./file.py:name` is a judge, and no invariant. Raises `UserError` if that is not certain."""
+    found = roles.made(registry.load(name, base), repr(name))
+    if not callable(found):
+        raise UserError(f"{name!r} cannot be called; {roles.FORMS}")
+    roles.check_plain(found, repr(name))
+    role = roles.declared_role(found, name)
+    if role is None and not roles.looks_up_actors(found):
+        raise UserError(f"{name!r} may be a judge or an invariant, so annotate it: {roles.FORMS}")
+    return role == "judge"
 
 
 def holds_for_prefixes(name: str) -> bool:
@@ -74,6 +84,43 @@ def model_named(name: str, base: Path | None) -> Model:
     return _model(registry.load(known.get(name, name), base), name)
 
 
+def _users_judge(found: Any, name: str) -> Any:
+    """Return the function of a judge that is not built in. Raises `UserError` for code that cannot be one."""
+    found = roles.made(found, f"the judge {name}")
+    if not callable(found):
+        raise UserError(f"{name!r} cannot be called; {roles.FORMS}")
+    roles.check_plain(found, f"the judge {name}")
+    if roles.declared_role(found, name) == "invariant":
+        raise UserError(_no_judge(name))
+    return found
+
+
+def _no_judge(name: str) -> str:
+    return f"{name!r} is an invariant, which needs the actors of a simulation; {roles.FORMS}"
+
+
+def _verdict_of(judge: Any, name: str, operations: Sequence[Operation]) -> Verdict:
+    """Call a judge that is not built in. Raises `UserError` if it raises, or gives no proper verdict."""
+    try:
+        verdict = judge(list(operations))  # a copy, which it may sort or empty before the next judge gets them
+    except UserError:
+        raise
+    except roles.BUGS as error:
+        raise UserError(f"the judge {name} failed: {roles.described(error)}") from error
+    if verdict is None and roles.may_return_none(judge):
+        return Verdict("ok", f"{name} found nothing wrong with {len(operations)} operations")
+    if not isinstance(verdict, Verdict):
+        hint = "; if None means ok, annotate it with `-> Verdict | None`" if verdict is None else ""
+        raise UserError(f"the judge {name} returned {roles.discard(verdict)}; expected a Verdict{hint}")
+    if verdict.word not in get_args(Word):
+        expected = ", ".join(map(repr, get_args(Word)))
+        raise UserError(f"the judge {name} returned a Verdict with the word {verdict.word!r}; expected {expected}")
+    evidence: object = verdict.evidence or ()
+    if not isinstance(evidence, tuple | list) or not all(isinstance(each, Operation) for each in evidence):
+        raise UserError(f"the judge {name} gave the evidence {roles.discard(evidence)}; expected a tuple of operations")
+    return Verdict(verdict.word, str(verdict.because), tuple(evidence))
+
+
 def _criterion(name: str) -> Criterion | None:
     if name.startswith(BOUNDED):
         bound = name.removeprefix(BOUNDED)
@@ -89,12 +136,13 @@ def _demanded(model: Model | None, name: str) -> Model:
 
 def _model(found: Any, name: str) -> Model:
     """Return an instance of a model's class, or the object itself."""
-    try:
-        model: Model = found() if isinstance(found, type) else found
-    except Exception as error:
-        text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-        raise UserError(f"the model {name!r} cannot be made: {text}") from error
+    model: Model = roles.made(found, f"the model {name!r}")
     missing = [part for part in ("reads", "writes", "initial", "step", "partition") if not hasattr(model, part)]
     if missing:
         raise UserError(f"{name!r} is no model: it has no {' and no '.join(missing)} (see zactor/judges/models.py)")
+    for method in ("step", "partition", "states", "shown"):
+        roles.check_plain(getattr(model, method, None), f"`{method}` of the model {name!r}")
+    for part in ("reads", "writes"):
+        if not isinstance(functions := getattr(model, part), AbstractSet):
+            raise UserError(f"`{part}` of the model {name!r} is {roles.discard(functions)}; expected a set of names")
     return model

@@ -18,14 +18,16 @@ The parts take turns under one budget of steps, so that a violation is found eve
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
 from zactor.errors import UserError
+from zactor.judges import roles
 from zactor.judges.counterexample import GaveUp, smallest
 from zactor.judges.history import Call, Operation, are_mixed, told_apart
 from zactor.judges.models import Model, Overwriting, Showing
@@ -79,6 +81,7 @@ def judge_order(
             known = ", ".join(sorted(model.reads | model.writes))
             found = f"operation {operation.id} is '{operation.call}'"
             raise UserError(f"{type(model).__name__} knows {known}; {found}: is this the model of that history?")
+    _check_results(model, operations)
     steps_max = steps_max or max(STEPS_MAX, STEPS_EACH * len(operations))
     if criterion != LINEARIZABLE and _is_linearizable(operations, model, steps_max // 4):
         return Verdict("ok", f"{_counted(len(operations))} {criterion.name}")
@@ -95,6 +98,25 @@ def judge_order(
         because = f"after {steps_max:,} steps nobody knows whether {names} can be ordered; all others can"
         return Verdict("unknown", because)
     return Verdict("ok", f"{_counted(len(operations))} {criterion.name}")
+
+
+def _check_results(model: Model, operations: Sequence[Operation]) -> None:
+    """Raise `UserError` for a model whose results the search would misread. One call of each function is tried."""
+    for call in {operation.call.function: operation.call for operation in operations}.values():
+        try:
+            part, result = model.partition(call), cast("object", model.step(model.initial, call))
+        except Exception:  # noqa: S112 - the search reports it, if it ever makes this call in this state
+            continue
+        if inspect.isgenerator(part) or inspect.iscoroutine(part):
+            raise UserError(f"`partition` of {type(model).__name__} returned {roles.discard(part)}; expected a key")
+        if not isinstance(result, tuple | list) or len(result) != 2 or _is_swapped(result, model.initial):
+            found = f"`step` of {type(model).__name__} returned {roles.discard(result)} for '{call}'"
+            raise UserError(f"{found}; expected a pair: whether the answer is possible, and the next state")
+
+
+def _is_swapped(result: Sequence[object], initial: object) -> bool:
+    """Return whether the result of a step has the state first, and then the truth value."""
+    return type(result[0]) is type(initial) is not bool and initial is not None and isinstance(result[1], bool)
 
 
 def _violation(

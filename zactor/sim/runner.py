@@ -11,6 +11,7 @@ import gc
 import traceback
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
@@ -18,7 +19,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.judges.invariants import Invariant, broken, invariant_named
+from zactor.judges.invariants import Invariant, broken, call_method, invariant_named
 from zactor.judges.judge import is_judge, judge_named, model_named
 from zactor.judges.verdict import lines
 from zactor.judges.workload import Workload
@@ -206,12 +207,15 @@ def check(topology: Topology) -> None:
         raise UserError(f"{topology.file}: sim.workload: {trial.workload}: model: {problem}") from None
     try:
         invariants = invariants_of(topology, trial.judges)
-        invariants_of(topology, trial.settles)
         for name in trial.judges:
             if name not in invariants:
                 judge_named(name, base=Path(topology.folder))
     except UserError as problem:
         raise UserError(f"{topology.file}: sim.judges: {problem}") from None
+    try:
+        settles_of(topology)
+    except UserError as problem:
+        raise UserError(f"{topology.file}: sim.settles: {problem}") from None
 
 
 Booted = Callable[[Kernel, Sequence[Instance]], None]
@@ -270,7 +274,7 @@ class _Run:
         self._invariants = invariants_of(topology, self._trial.judges)
         self._local = {name: each for name, each in self._invariants.items() if getattr(each, "is_local", False)}
         self._global = {name: each for name, each in self._invariants.items() if name not in self._local}
-        self._settles = invariants_of(topology, self._trial.settles)
+        self._settles = settles_of(topology)
         self._states: dict[str, object] = {}
         self._ready: dict[str, Actor] = {}
         if self._invariants:
@@ -279,12 +283,15 @@ class _Run:
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
             sim.listen.append(listen)
-        sim.listen += [each.hear for each in self._invariants.values() if hasattr(each, "hear")]
-        for each in (*self._invariants.values(), *self._settles.values()):
+        self._bug: UserError | None = None  # of an invariant's `hear`
+        for name, each in self._invariants.items():
+            if hasattr(each, "hear"):
+                sim.listen.append(partial(self._pass_on, name, each.hear))
+        for name, each in (*self._invariants.items(), *self._settles.items()):
             if hasattr(each, "see_files"):
-                each.see_files(self._file_of)
+                call_method(name, each.see_files, self._file_of)
             if hasattr(each, "see_folders"):
-                each.see_folders(self._folder_of)
+                call_method(name, each.see_folders, self._folder_of)
         self._listener = listen
         self._escapes: list[str] = []
         self._clients = [client_of(topology, number) for number in plan.clients]
@@ -308,6 +315,8 @@ class _Run:
             over = _Over("ok", "")
         except _Over as end:
             over = end
+        if self._bug is not None:
+            raise self._bug
         return self._result(over)
 
     def _course(self) -> None:
@@ -385,6 +394,8 @@ class _Run:
                 place = traceback.extract_tb(error.__traceback__)[-1]
                 text = f"{type(error).__name__}: {error} ({place.filename}:{place.lineno})"
                 raise _Over("violation", f"zactor itself failed: {text}", "kernel") from error
+            if self._bug is not None:
+                raise self._bug
             if self._escapes:
                 raise _Over("violation", self._escapes[0], "escape")
             if self._wrong is not None:
@@ -406,6 +417,13 @@ class _Run:
         return ", ".join(f"{cell.name} ({cell.handled})" for cell in cells[:3])
 
     # --- what is seen
+    def _pass_on(self, name: str, hear: Callable[[Log], object], log: Log) -> None:
+        """Give a log event to an invariant. Its error is kept for later: here it would fail the actor that logs."""
+        try:
+            call_method(name, hear, log)
+        except UserError as bug:
+            self._bug = self._bug or bug
+
     def _look(self, world: ProcessWorld) -> None:
         """Check the invariants after a pass of a process."""
         if world.process[:1] == "@" or self._wrong is not None:
@@ -573,6 +591,15 @@ def invariants_of(topology: Topology, names: Sequence[str]) -> dict[str, Invaria
     known, folder = registry.invariants(), Path(topology.folder)
     found = [name for name in names if name in known or (registry.is_file(name) and not is_judge(name, folder))]
     return {name: invariant_named(name, folder) for name in found}
+
+
+def settles_of(topology: Topology) -> dict[str, Invariant]:
+    """Return the invariants that must hold at the end. Raises `UserError` for each name that is none."""
+    names, folder = trial_of(topology).settles, Path(topology.folder)
+    for name in names:
+        if name in registry.judges() or (registry.is_file(name) and is_judge(name, folder)):
+            raise UserError(f"{name!r} is a judge of operations, and no invariant: name it under `judges`")
+    return {name: invariant_named(name, folder) for name in names}
 
 
 def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]]:

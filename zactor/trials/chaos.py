@@ -355,8 +355,8 @@ class ChaosTrial:
 
     def _judge(self) -> None:
         invariants = runner.invariants_of(self._topology, self._trial.judges)
-        if invariants:
-            self._say(f"not checked, since only the simulator sees all actors: {', '.join(invariants)}")
+        if unchecked := dict.fromkeys([*invariants, *self._trial.settles]):
+            self._say(f"not checked, since only the simulator sees all actors: {', '.join(unchecked)}")
         judges = [name for name in self._trial.judges if name not in invariants]
         found = self._seen.judge(judges, Path(self._topology.folder))
         if found is not None:

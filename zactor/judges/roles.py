@@ -1,0 +1,169 @@
+"""Tells a judge from an invariant, and refuses code that could be neither.
+
+A topology names both in one list. A judge that is taken for an invariant gets a few actors in the place of many
+operations, finds nothing wrong, and every seed passes. So the role must be certain: annotations and the name of the
+parameter say it, or the code is seen to look up an actor. Everything else is refused.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import re
+import reprlib
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Literal
+
+from zactor.errors import UserError
+from zactor.plugins import registry
+
+Role = Literal["judge", "invariant"]
+
+FORMS = (
+    "a judge is `def f(operations: Sequence[Operation]) -> Verdict`, "
+    "and an invariant is `def f(actors: Mapping[str, Actor]) -> str | None`"
+)
+
+BUGS = (Exception, SystemExit)
+"""The errors of a user's judge or invariant. A `sys.exit(0)` in it must not end a trial as a success."""
+
+INVARIANT_METHODS = ("hear", "see_files", "see_folders")
+
+_PARAMETER_ROLES: dict[str, Role] = {"operations": "judge", "history": "judge", "actors": "invariant"}
+
+
+def made(found: Any, what: str) -> Any:
+    """Return an object of a class, and a function as it is. `what` names it in errors. Raises `UserError`."""
+    if not isinstance(found, type):
+        return found
+    try:
+        return found()
+    except BUGS as error:
+        raise UserError(f"{what} cannot be made: {described(error)}") from error
+
+
+def check_plain(function: Any, what: str) -> None:
+    """Raise `UserError` for a function whose body would not run when it is called: it is async, or a generator."""
+    for each in (function, _body_of(function)):
+        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
+            raise UserError(f"{what} is async, and nothing awaits it: {_place(each)}write `def` for `async def`")
+        if inspect.isgeneratorfunction(each):
+            raise UserError(f"{what} is a generator, so its body would never run: {_place(each)}write no `yield`")
+
+
+def declared_role(function: Any, name: str) -> Role | None:
+    """Return the role that a callable's signature shows, or None. Raises `UserError` if it shows both."""
+    signs = dict(_signs(function))
+    if len(signs) > 1:
+        both = f"{signs['judge']} as a judge does, and {signs['invariant']} as an invariant does"
+        raise UserError(f"{name!r} {both}; {FORMS}")
+    return next(iter(signs), None)
+
+
+def may_return_none(function: Any) -> bool:
+    """Return whether the return annotation of a function allows None."""
+    with contextlib.suppress(TypeError, ValueError):
+        return re.search(r"\b(None|Optional)\b", _text(_signature(function).return_annotation)) is not None
+    return False
+
+
+def looks_up_actors(function: Callable[[Any], object]) -> bool:
+    """Return whether a function uses its argument as a mapping. The call ends at the first such use."""
+    actors = _NoActors()
+    with contextlib.suppress(_LookedUp, *BUGS):  # a judge fails, since the names of actors are no operations
+        discard(function(actors))
+    return actors.is_used
+
+
+def described(error: BaseException) -> str:
+    """Return the place, the class and the text of an error in a user's code."""
+    return f"{registry.place_of(error)}{type(error).__name__}: {error}"
+
+
+def discard(result: object) -> str:
+    """Return a wrong result as an error shows it. A coroutine is closed, since Python would warn of it."""
+    if inspect.iscoroutine(result):
+        result.close()
+        return "a coroutine, which nothing awaits"
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        return "a generator, whose body has not run"
+    shortener = reprlib.Repr()
+    shortener.maxstring = shortener.maxother = 200
+    return shortener.repr(result)
+
+
+def _signs(function: Any) -> Iterator[tuple[Role, str]]:
+    """Yield each role of which a callable has a sign, with that sign."""
+    if any(hasattr(function, part) for part in (*INVARIANT_METHODS, "is_local")):
+        yield "invariant", "has further parts"
+    try:
+        signature = _signature(function)
+    except (TypeError, ValueError):  # it is not callable, or written in C
+        return
+    returned = _text(signature.return_annotation)
+    if re.search(r"\bVerdict\b", returned):
+        yield "judge", "returns a Verdict"
+    elif re.search(r"\bstr\b", returned):
+        yield "invariant", "returns a text"
+    for parameter in list(signature.parameters.values())[:1]:
+        taken = _text(parameter.annotation)
+        if re.search(r"\b(Actors?|Mapping|[dD]ict)\b", taken):
+            yield "invariant", "takes actors"
+        elif re.search(r"\bOperation\b", taken):
+            yield "judge", "takes operations"
+        elif parameter.name in _PARAMETER_ROLES:
+            yield _PARAMETER_ROLES[parameter.name], f"takes {parameter.name}"
+
+
+def _signature(function: Any) -> inspect.Signature:
+    """Return a signature whose annotations are evaluated if that is possible: a name may be an alias."""
+    with contextlib.suppress(Exception):  # an annotation names a class of `TYPE_CHECKING`
+        return inspect.signature(function, eval_str=True)
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
+    return inspect.signature(function)
+
+
+def _text(annotation: object) -> str:
+    return "" if annotation is inspect.Signature.empty else str(annotation)
+
+
+def _body_of(function: Any) -> Any:
+    """Return the function that a call of a partial or of an object runs."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    return function if inspect.isroutine(function) or not callable(function) else type(function).__call__
+
+
+def _place(function: Any) -> str:
+    code = getattr(function, "__code__", None)
+    return "" if code is None else f"{code.co_filename}:{code.co_firstlineno}: "
+
+
+class _LookedUp(BaseException):
+    """Ends the call of `looks_up_actors`. No `except Exception` of the function catches it."""
+
+
+class _NoActors(Mapping[str, Any]):
+    """A mapping with one name, which notes whether anybody looks for an actor in it."""
+
+    is_used = False
+
+    def __getitem__(self, name: str) -> Any:
+        if not isinstance(name, str):  # an index or a slice of operations
+            raise KeyError(name)
+        self.is_used = True
+        raise _LookedUp
+
+    def __iter__(self) -> Iterator[str]:
+        return iter([""])
+
+    def __len__(self) -> int:
+        return 1
+
+    def keys(self) -> Any:
+        return self[""]
