@@ -349,7 +349,7 @@ class Counted(msgspec.Struct, frozen=True, array_like=True, tag="n"):
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, tag="l"):
-    """A lease, by the time of the last log entry: `left_ns` is 0 when it ends with the next one."""
+    """A lease, by the log's time now: `left_ns` is 0 when it ends with the next entry."""
 
     revision: Number
     lease: LeaseId

@@ -33,6 +33,7 @@ class Store:
     def __init__(self) -> None:
         self.revision = 0
         self.time_ns = 0
+        self._read_log_time_ns: Callable[[], int] | None = None
         self._set_up(Items(), LeaseTable(), Backlog())
         self._operations: dict[type, Callable[[Any], Any]] = {
             op.Put: self._put, op.CompareAndSet: self._compare_and_set, op.Delete: self._delete,
@@ -122,6 +123,14 @@ class Store:
     def due_ns(self) -> int:
         """The time of entries at which the next lease ends; 0: there is none."""
         return self.leases.due_ns
+
+    def show_log_time_by(self, read_ns: Callable[[], int]) -> None:
+        """Let queries show the log's time now, and not the time of the last entry."""
+        self._read_log_time_ns = read_ns
+
+    @property
+    def _shown_time_ns(self) -> int:
+        return self.time_ns if self._read_log_time_ns is None else max(self.time_ns, self._read_log_time_ns())
 
     # --- watches
     def watch(self, token: int, body: bytes) -> bytes | None:
@@ -297,7 +306,7 @@ class Store:
 
     def _get_lease(self, question: op.GetLease) -> op.Lease:
         held = self.leases.find(question.lease)
-        left_ns = max(0, held.expires_ns - self.time_ns)
+        left_ns = max(0, held.expires_ns - self._shown_time_ns)
         return op.Lease(self.revision, held.lease, held.ttl_ns, left_ns, tuple(self.leases.keys(held.lease)))
 
     def _get_leases(self, question: op.GetLeases) -> op.Leases:
@@ -308,7 +317,7 @@ class Store:
         return op.Status(
             self.revision,
             self.backlog.compacted,
-            self.time_ns,
+            self._shown_time_ns,
             len(self.items.by_key),
             self.items.size,
             len(self.leases.by_id),

@@ -74,7 +74,7 @@ def test_a_lease_and_a_watch_end_in_time_without_regular_ticks(virtual, kind, le
 
     assert has_changed == (lease_s < wait_s)
     assert 7.0 <= (virtual.now_ns - began_ns) / 1e9 < 7.1
-    assert cell.handled - handled < 25
+    assert cell.handled - handled < 25 + 2 * 7  # a tick and a sync each second commit the time
     virtual.run(20.0)
     assert inputs_within(virtual, 100.0) == 0
 

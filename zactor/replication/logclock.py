@@ -6,12 +6,30 @@ monotonic clock. The time without a leader is lost, which only makes leases long
 
 To stay near the real time, the log's time is drawn slowly towards the leader's time of day. Only a new log begins at
 the time of day.
+
+A peer that restarts knows only the time of the last entry. So while a lease exists, the leader of a quiet log commits
+the time every `STAMP_NS`, and a restart gives the lease at most that much time again.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
+
+STAMP_NS = 10**9
+"""The longest time without an entry while something is going to expire. Each entry costs each peer a sync."""
+
 DRAWN = 16
 """The log's time runs at most one sixteenth faster or slower than the leader's monotonic clock."""
+
+
+@runtime_checkable
+class ShowsLogTime(Protocol):
+    """A state machine whose queries show times, such as the rest of a lease."""
+
+    def show_log_time_by(self, read_ns: Callable[[], int]) -> None:
+        """Take a function that returns the log's time now. Only queries may call it: peers get different answers."""
+        ...
 
 
 class LogClock:
@@ -39,6 +57,10 @@ class LogClock:
         drawn_ns_max = passed_ns // DRAWN
         self._time_ns += max(-drawn_ns_max, min(drawn_ns_max, wall_ns - self._time_ns))
         return self._time_ns
+
+    def peek(self, now_ns: int) -> int:
+        """Return the time now, to be shown. The clock does not change."""
+        return self._time_ns if self._at_ns is None else self._time_ns + now_ns - self._at_ns
 
     def reaches_at(self, time_ns: int) -> int:
         """Return the earliest time of the monotonic clock at which `read` can return `time_ns`."""

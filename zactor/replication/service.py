@@ -17,8 +17,9 @@ from zactor.errors import Failure
 from zactor.replication.statemachine import StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
+from .former_rules import replays_rules_of_0_3
 from .lineage import floor_above
-from .logclock import LogClock
+from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
 from .messages import Deposed, NoSpace
 from .protocols import InstalledHead
 from .reads import NEVER_NS, Reads
@@ -64,6 +65,10 @@ class Service:
         self.floor = 0
         """`applied` has to jump to this count before the next change; see `lineage.py`."""
         self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
+        self._stamps_time = not replays_rules_of_0_3(actor.disk)
+        self._is_stamping = False  # an empty change with the time is on its way
+        if self._stamps_time and isinstance(machine, ShowsLogTime):
+            machine.show_log_time_by(self._time_now_ns)
 
     # --- after a snapshot was loaded
     def start(self, index: int, applied: int, time_ns: int) -> None:
@@ -128,9 +133,26 @@ class Service:
         self._rewinds.append(answer)
 
     def keep_time(self) -> None:
-        """Propose an empty change if a lease or the like is due: the machine learns the time only from entries."""
-        if self.is_serving and self._timed is not None and self._is_due(self._timed.due_ns):
+        """Propose an empty change if a lease or the like is due: the machine learns the time only from entries.
+
+        While a lease is waiting for its end, also do so when the log has been quiet for `STAMP_NS`.
+        """
+        if not self.is_serving or self._timed is None or not (expiry_ns := self._timed.due_ns):
+            return
+        reached_ns = self._clock.read(self._actor.now_ns(), self._actor.wall_ns())
+        if expiry_ns <= reached_ns:
             self.replica.propose(b"", _nothing)
+        elif self._next_stamp_ns <= reached_ns:
+            self._is_stamping = True
+            self.replica.propose(b"", self._on_stamped)
+
+    def _on_stamped(self, _answer: bytes | Failure) -> None:
+        self._is_stamping = False
+
+    @property
+    def _next_stamp_ns(self) -> int:
+        """The log's time at which a quiet log gets an empty change, or `NEVER_NS`."""
+        return self.time_ns + STAMP_NS if self._stamps_time and not self._is_stamping else NEVER_NS
 
     @property
     def due_ns(self) -> int:
@@ -138,10 +160,15 @@ class Service:
         expiry_ns = 0 if self._timed is None else self._timed.due_ns
         if not expiry_ns:
             return NEVER_NS
-        return max(self._clock.reaches_at(expiry_ns), self._actor.now_ns() + self._actor.heartbeat)
+        due_ns = self._clock.reaches_at(expiry_ns)
+        if self._next_stamp_ns < expiry_ns:  # a stamp need not be punctual, and one tick is enough for it
+            now_ns = self._actor.now_ns()
+            left_ns = self._next_stamp_ns - self._clock.peek(now_ns)
+            due_ns = min(due_ns, now_ns + left_ns + left_ns // (DRAWN - 1))
+        return max(due_ns, self._actor.now_ns() + self._actor.heartbeat)
 
-    def _is_due(self, due_ns: int) -> bool:
-        return 0 < due_ns <= self._clock.read(self._actor.now_ns(), self._actor.wall_ns())
+    def _time_now_ns(self) -> int:
+        return self._clock.peek(self._actor.now_ns())
 
     # --- applying
     def apply(self, index: int, mark: object, body: bytes) -> None:
