@@ -12,6 +12,7 @@ import msgspec
 from zactor.clocks.clock import Interval, Lease, Steering
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
+from zactor.values.event_names import renamed
 from zactor.world import Hear, Listen, ListenAs, Say
 
 if TYPE_CHECKING:
@@ -301,8 +302,14 @@ class ClusterClock(msgspec.Struct):
         kernel.clock.steer(steering, is_step=is_step)
 
 
+_UNNAMED: Any = ...
+"""The name of an event that is given by keyword, as in `self.log.info(event="started")`."""
+
+
 class Log:
     """`self.log`: writes events with fields, such as `self.log.info("became_leader", term=4)`.
+
+    A field never replaces one of the event's own: `level`, `node`, `cause` and the like become `level_`, and so on.
 
     Events of structlog and `logging` go into the same log. Your configuration of them holds for a process:
 
@@ -312,8 +319,7 @@ class Log:
       message gives its name.
     - A file, or another handler, gets what it would get in a script, and nothing of `self.log`.
     - A logger with `propagate=False` and no handler for the console stays out of the log.
-    - A field named `node`, `process`, `level` or `cause` becomes `node_`, and so on. The level CRITICAL becomes
-      `error`, with `critical=true`.
+    - The level CRITICAL becomes `error`, with `critical=true`.
     - Each line of loguru, `warnings` or another library that prints is an event `printed`.
 
     An event of a thread that a library starts itself has no message, and a node only if that is alone in its process.
@@ -330,31 +336,35 @@ class Log:
         """Whether debug events are kept. Check this before computing expensive fields."""
         return self._cell.kernel.log_debug
 
-    def debug(self, event: str, **fields: Any) -> None:
+    def debug(self, event: str = _UNNAMED, /, **fields: Any) -> None:
         """Log an event for the author of a kind; not kept unless asked for."""
         self._write("debug", event, fields)
 
-    def info(self, event: str, **fields: Any) -> None:
+    def info(self, event: str = _UNNAMED, /, **fields: Any) -> None:
         """Log a change that a reader of the logs wants to see."""
         self._write("info", event, fields)
 
-    def warning(self, event: str, **fields: Any) -> None:
+    def warning(self, event: str = _UNNAMED, /, **fields: Any) -> None:
         """Log a problem that somebody should look at."""
         self._write("warning", event, fields)
 
-    def error(self, event: str, **fields: Any) -> None:
+    def error(self, event: str = _UNNAMED, /, **fields: Any) -> None:
         """Log a failure."""
         self._write("error", event, fields)
 
-    def exception(self, event: str, **fields: Any) -> None:
+    def exception(self, event: str = _UNNAMED, /, **fields: Any) -> None:
         """Log a failure with the exception that is being handled, as the fields `error` and `traceback`."""
         self.error(event, **{"exc_info": True} | fields)
 
-    def bind(self, **fields: Any) -> BoundLog:
+    def bind(self, /, **fields: Any) -> BoundLog:
         """Return a log that adds these fields to each of its events: `log = self.log.bind(order=17)`."""
         return BoundLog(self._cell, fields)
 
     def _write(self, level: Level, event: str, fields: dict[str, Any]) -> None:
+        if event is _UNNAMED:
+            if "event" not in fields:
+                raise TypeError(f'a log event needs a name, as in self.log.{level}("order_placed", order=17)')
+            event = fields.pop("event")
         self._cell.kernel.log(level, self._cell, event, fields, True)
 
 
@@ -371,9 +381,11 @@ class BoundLog(Log):
         return f"BoundLog({self.fields})"
 
     def _write(self, level: Level, event: str, fields: dict[str, Any]) -> None:
+        if event is _UNNAMED and "event" in fields:  # a bound field `event` is no name
+            event = fields.pop("event")
         super()._write(level, event, self.fields | fields)
 
-    def bind(self, **fields: Any) -> BoundLog:
+    def bind(self, /, **fields: Any) -> BoundLog:
         """Return a log with these fields, too."""
         return BoundLog(self._cell, self.fields | fields)
 
@@ -394,5 +406,7 @@ def with_traceback(fields: dict[str, Any]) -> dict[str, Any]:
         error = sys.exception() if error else None
     if error is None:
         return fields
+    if "traceback" in fields:
+        fields = renamed(fields, ("traceback",))
     summary = traceback.format_exception_only(error)[0].strip()
     return fields | {"error": fields.get("error", summary), "traceback": "".join(traceback.format_exception(error))}

@@ -11,11 +11,11 @@ from typing import Any
 from zactor.cli.common import clock_of, print_json, to_json, with_units
 from zactor.cli.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_colours
 from zactor.debug.runlog import Event, time_ns
-from zactor.kernel.events import STAMPS
 from zactor.live.logs import PRINTED
+from zactor.values.event_names import BY_USER, STAMPS
 from zactor.values.text import harmless
 
-HIDDEN = STAMPS | {"process", "true_ns"}
+HIDDEN = STAMPS | {"process", "true_ns", BY_USER}
 """Fields that only `--json` shows."""
 
 LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
@@ -46,8 +46,8 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
     `has_id`: the id of its message is the last field, by which other commands find that. A failure always has it.
     """
     name, left_out = event.get("event", ""), _NO_FIELDS
-    if name == PRINTED:
-        name, left_out = event.get("text", ""), _NO_FIELDS_OF_PRINTED
+    if name == PRINTED and BY_USER not in event and "text" in event:
+        name, left_out = event["text"], _NO_FIELDS_OF_PRINTED
     pairs = [
         f"{key}={value if (kind := value.__class__) is int or (kind is str and _is_word(value)) else _json(value)}"
         for key, value in event.items()

@@ -11,10 +11,10 @@ from typing import Any
 
 from zactor.cli.common import with_units
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
-from zactor.kernel.events import STAMPS
 from zactor.sim.world import Log
+from zactor.values.event_names import BY_USER, STAMPS
 
-LEFT_OUT = STAMPS | {"traceback"}
+LEFT_OUT = STAMPS | {"traceback", BY_USER}
 
 
 class StoryPrinter:
@@ -30,7 +30,7 @@ class StoryPrinter:
     def hear(self, log: Log) -> None:
         """An event."""
         at_ns, _, node, event, fields = log
-        if event in (INVOKED, ANSWERED, FAILED, UNKNOWN):
+        if event in (INVOKED, ANSWERED, FAILED, UNKNOWN) and BY_USER not in fields:
             told = self._operation(node, event, fields)
             if told is None:
                 return

@@ -24,13 +24,14 @@ import msgspec
 
 from zactor.debug.formatting import Contents
 from zactor.debug.runlog import Event, stamp_of, time_ns
-from zactor.debug.trace import events_with
+from zactor.debug.trace import events_with, own_events
 from zactor.errors import UserError
 from zactor.message import encode, format_id, parse_id
 from zactor.recording.entities import HANDLED
 from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, INPUT_VALUES, KIND, RING_BYTES, ROUTED, EntrySearch, read
 from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
+from zactor.values.event_names import own_name
 from zactor.values.text import harmless, readable
 from zactor.values.words import to_json
 from zactor.version import VERSION
@@ -70,9 +71,9 @@ class Reports:
         """Return the log events of all crashes, oldest first."""
         found: list[Event] = []
         for content in self._logs("*"):
-            found += [each for each in events_with(content, b'"event":"handler_failed"') if "traceback" in each]
+            found += [each for each in own_events(content, "handler_failed") if "traceback" in each]
             ends = events_with(content, b'"process":"@launcher","event":"process_')
-            found += [each for each in ends if _ENDED.search(str(each.get("because")))]
+            found += [each for each in ends if own_name(each) and _ENDED.search(str(each.get("because")))]
         return sorted((each for each in found if isinstance(each.get("node"), str)), key=stamp_of)
 
     def write_all(self, fetched_ns: int = 1 << 64) -> None:

@@ -15,6 +15,7 @@ import msgspec
 
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.values.event_names import own_name
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
 """The events by which a launcher says that a process has ended."""
@@ -71,7 +72,7 @@ class Losses:
             self.jobs[process] += held
 
     def _take(self, event: Event) -> DeadLetter | None:
-        name, process = event.get("event"), str(event.get("process", ""))
+        name, process = own_name(event), str(event.get("process", ""))
         if name in ("dead_letter", "dead_letters"):
             fields: dict[str, Any] = {key: str(event[key]) for key in ("reason", "message", "id", "sender", "target")}
             fields["count"] = event["more"] if name == "dead_letters" else 1

@@ -14,6 +14,7 @@ from zactor.debug.runlog import Event, RunLog
 from zactor.debug.trace import CAUSES_MAX, Traces
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
+from zactor.values.event_names import own_name
 
 
 class RequestMessages:
@@ -56,7 +57,7 @@ class RequestMessages:
 
     def has(self, event: Event) -> bool:
         """Return whether an event belongs to the request. Give it all events in their order, also later ones."""
-        is_dead = event.get("event") == "dead_letter"
+        is_dead = own_name(event) == "dead_letter"
         own, root = (event.get("id"), event.get("root")) if is_dead else (event.get("message_id"), event.get("root_id"))
         if not isinstance(own, str):
             return False
@@ -79,7 +80,7 @@ def _naming(number: str) -> Callable[[bytes], bool]:
 
 def _links(event: Event) -> Iterator[tuple[int, int, int]]:
     """Yield id, cause and root of the message that an event names, if it does."""
-    names = ("id", "cause", "root") if event.get("event") == "dead_letter" else ("message_id", "cause", "root_id")
+    names = ("id", "cause", "root") if own_name(event) == "dead_letter" else ("message_id", "cause", "root_id")
     with contextlib.suppress(UserError, KeyError, TypeError):  # an older event, or an actor's own fields
         own, cause, root = (event[name] for name in names)
         yield parse_id(own), parse_id(cause) if cause else 0, parse_id(root)

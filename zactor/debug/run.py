@@ -207,9 +207,9 @@ class RunFolder:
         if durable:  # an ask that did not reach such a node is repeated, or its asker gets an error
             messages.flags[np.isin(messages.target, durable) & (messages.flags & ASK != 0)] &= ~np.uint8(LOST)
         for line in self.lines:
-            if line.event == "handler_failed":
+            if line.own_event == "handler_failed":
                 self._end(line, FAILED, f"FAILED: {line.fields.get('error')}")
-            elif line.event == "dead_letter":
+            elif line.own_event == "dead_letter":
                 line.message = str(line.fields.get("id"))
                 self._end(line, LOST, f"LOST: {line.fields.get('reason')}")
 

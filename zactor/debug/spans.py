@@ -9,6 +9,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.debug.sim_info import TrialNote
+from zactor.values.event_names import BY_USER
 
 Sort = Literal["lead", "role", "down", "cut", "slow", "fault"]
 
@@ -31,6 +32,11 @@ class LogMark(msgspec.Struct, gc=False):
     event: str
     message: str
     fields: dict[str, Any]
+
+    @property
+    def own_event(self) -> str:
+        """The name of the event, or "" if a user has only borrowed that name from one of zactor's events."""
+        return "" if BY_USER in self.fields else self.event
 
 
 class Span(msgspec.Struct):
@@ -70,7 +76,7 @@ class Spans:
         return self._found
 
     def _take(self, line: LogMark) -> None:
-        event, fields = line.event, line.fields
+        event, fields = line.own_event, line.fields
         if event.startswith("became_") or event == "port_state":
             role = (str(fields.get("state")) if event == "port_state" else event.removeprefix("became_")).lower()
             text = ", ".join([role, *(f"{key} {fields[key]}" for key in ("term", "ballot") if key in fields)])

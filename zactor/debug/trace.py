@@ -49,6 +49,7 @@ from zactor.recording.file import (
     read,
 )
 from zactor.recording.scan import RecordingFacts
+from zactor.values.event_names import own_name
 
 MESSAGES_MAX = 10_000
 """Messages of a tree that are shown; nobody reads more."""
@@ -118,7 +119,7 @@ class Traces:
                             return hop.root
         for path in sorted(self._folder.glob("*.jsonl")):  # a dead letter that has left no process
             for event in events_with(path.read_bytes(), f'"id":"{format_id(number)}"'.encode()):
-                if event.get("event") == "dead_letter" and "root" in event:
+                if own_name(event) == "dead_letter" and "root" in event:
                     return parse_id(event["root"])
         return None
 
@@ -230,13 +231,13 @@ class Traces:
         for path in sorted(self._folder.glob("*.jsonl")):
             content = path.read_bytes()
             for event in events_with(content, f'"root":"{format_id(root)}"'.encode()):
-                if event.get("event") != "dead_letter":
+                if own_name(event) != "dead_letter" or "target" not in event:
                     continue  # an actor's own
                 number, cause = parse_id(event["id"]), parse_id(event["cause"]) if event["cause"] else 0
                 hop = hop_of(hops, number, cause, root, event["message"], event["sender"], event["target"])
                 hop.lost = event["reason"]
                 hop.sent_ns = hop.sent_ns or _time(event["hlc"])
-            for event in events_with(content, b'"event":"handler_failed"'):
+            for event in own_events(content, "handler_failed"):
                 failed = hops.get(parse_id(event["message_id"])) if event.get("message_id") else None
                 if failed is not None:
                     failed = failed.to(event.get("node", ""))
@@ -319,6 +320,11 @@ def events_with(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
         except msgspec.MsgspecError:
             pass
         at = content.find(needle, end)
+
+
+def own_events(content: bytes, name: str) -> Iterator[dict[str, Any]]:
+    """Yield zactor's own events of one name from a log."""
+    return (event for event in events_with(content, f'"event":"{name}"'.encode()) if own_name(event) == name)
 
 
 def _with_copies(hops: dict[int, Hop]) -> list[Hop]:

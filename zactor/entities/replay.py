@@ -46,6 +46,7 @@ from zactor.recording.objects import Needed
 from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.table import Table
 from zactor.values.codec import decode_any, read
+from zactor.values.event_names import BY_USER
 from zactor.values.secret import Secret, blanked
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
@@ -339,7 +340,7 @@ class EntityReplay(EntityTap):
     def _logged(self, level: str, _node: str, event: str, fields: dict[str, Any]) -> None:
         if self._is_shown:
             self._on_log(level, self._address, event, fields)
-            if event in ("handler_failed", "run_parked") and "error" in fields:
+            if event in ("handler_failed", "run_parked") and "error" in fields and BY_USER not in fields:
                 self._errors[event] = fields["error"]
                 is_new = self._input.deeds is None
                 self._failures.add(self._kernel.current, event, fields, is_new=is_new)

@@ -7,7 +7,7 @@ the history that judges read. So it is the same in a simulation and in a topolog
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 from zactor.actor import Actor, on
 from zactor.message import Message
@@ -60,7 +60,7 @@ class Workload(Actor):
     async def work(self, message: Work) -> None:  # noqa: ARG002 - it has no fields
         """Work until the end."""
         await self.run()
-        self.log.info(FINISHED)
+        _record(self, "info", FINISHED)
 
     async def run(self) -> None:
         """Make the client's operations, one after another, for ever."""
@@ -69,21 +69,27 @@ class Workload(Actor):
     def invoke(self, function: str, *arguments: Any, key: str = "") -> int:
         """Record an operation before it is sent. Return its number."""
         self._operations += 1
-        self.log.info(INVOKED, operation=self._operations, function=function, arguments=arguments, key=key)
+        _record(self, "info", INVOKED, operation=self._operations, function=function, arguments=arguments, key=key)
         return self._operations
 
     def answered(self, operation: int, result: Any = None) -> None:
         """Record the answer of an operation."""
-        self.log.info(ANSWERED, operation=operation, result=result)
+        _record(self, "info", ANSWERED, operation=operation, result=result)
 
     def failed(self, operation: int, because: object) -> None:
         """Record that an operation certainly did not happen."""
-        self.log.info(FAILED, operation=operation, because=str(because))
+        _record(self, "info", FAILED, operation=operation, because=str(because))
 
     def unknown(self, operation: int, because: object) -> None:
         """Record that it is unknown whether an operation happened, or will."""
-        self.log.info(UNKNOWN, operation=operation, because=str(because))
+        _record(self, "info", UNKNOWN, operation=operation, because=str(because))
 
     def bad_answer(self, because: str) -> None:
         """Record an answer that no correct system gives."""
-        self.log.error(BAD_ANSWER, because=because)
+        _record(self, "error", BAD_ANSWER, because=because)
+
+
+def _record(client: Workload, level: Literal["info", "error"], event: str, **fields: object) -> None:
+    """Log an event of the history as one of zactor's own. Judges ignore an event of `self.log` with such a name."""
+    cell = client._cell
+    cell.kernel.log(level, cell, event, fields)

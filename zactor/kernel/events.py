@@ -16,6 +16,8 @@ from zactor.context import with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
+from zactor.values.event_names import BY_USER, OWN_EVENTS, OWN_FIELDS, renamed, with_key
+from zactor.values.event_names import STAMPS as STAMPS
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -23,9 +25,6 @@ if TYPE_CHECKING:
 Level: TypeAlias = Literal["debug", "info", "warning", "error"]
 
 LEVELS = ("debug", "info", "warning", "error")
-
-STAMPS = frozenset({"hlc", "message_id", "cause", "root_id"})
-"""The fields that say when an event happened, and for which message. Texts for people leave them out."""
 
 _digest = functools.lru_cache(1024)(digest_of)
 _origin = functools.lru_cache(1024)(lambda origin: format_id(origin << SEQUENCE_BITS)[:-1])
@@ -81,8 +80,10 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         return
     if "exc_info" in fields:
         fields = with_traceback(fields)
+    if is_own and not OWN_FIELDS.isdisjoint(fields):
+        fields = renamed(fields)
     if cell.sharding is not None and cell.durable is not None and (key := cell.durable.key):
-        fields = {"key": key} | fields
+        fields = with_key(key, fields) if is_own and "key" in fields else {"key": key} | fields
     through = outlet if is_own else None
     write = None if through is None else through.beside(cell)
     if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events
@@ -95,6 +96,8 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         if processed is None:
             return
         event, fields = processed
+    if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text
+        fields = fields | {BY_USER: True}
     if write is None:
         kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
     else:  # a replay runs no thread, so the event of a thread is no output

@@ -23,6 +23,7 @@ from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
 from zactor.live import masking
 from zactor.live.logs import PRINTED, Lines
+from zactor.values.event_names import with_key
 from zactor.values.secret import Secret
 
 if TYPE_CHECKING:
@@ -51,6 +52,8 @@ class Speaker(NamedTuple):
         """Write an event to the log at once, from any thread."""
         lines = self.world.lines
         if lines is not None:
+            if self.key and "key" in fields:
+                fields = with_key(self.key, fields)
             lines.add(self._head(lines, level, event) | fields)
             lines.flush()
 

@@ -18,7 +18,7 @@ class RoutineLog(Log):
 
     __slots__ = ()
 
-    def info(self, event: str, **fields: object) -> None:
+    def info(self, event: str = "", /, **fields: object) -> None:
         """Log a routine event. Unlike with `debug`, the world always gets the event: simulations count these events."""
         if event in NOTABLE:
             super().info(event, **fields)

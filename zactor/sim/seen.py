@@ -17,6 +17,7 @@ from zactor.judges.verdict import Verdict
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 from zactor.plugins import registry
 from zactor.sim.tracebacks import places_in
+from zactor.values.event_names import BY_USER
 
 ENOUGH_AFTER = 3
 """The number of operations of each client that must succeed after the healing."""
@@ -64,6 +65,8 @@ class ClientHistory:
 
     def hear(self, level: str, node: str, event: str, fields: Mapping[str, Any]) -> None:
         """Handle a log event: of a client, or of any actor if a handler failed."""
+        if BY_USER in fields:
+            return
         if event == INVOKED:
             call = self.history.invoke(node, fields["function"], *fields["arguments"], key=fields["key"])
             self._open[node, fields["operation"]] = (call, fields["function"])

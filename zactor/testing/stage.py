@@ -42,6 +42,7 @@ from zactor.topics import Interest, Interests
 from zactor.topology.model import Instance, Process
 from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
+from zactor.values.event_names import LoggedFields
 
 if TYPE_CHECKING:
     from zactor.clients.blocking import AsyncClient
@@ -482,7 +483,7 @@ class Stage(ClientCalls):
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
         """Return the fields of all log events of that name, in their order. With `node`, only those of that node."""
         name = None if node is None else name_of(node)
-        found = [(who, fields) for _, _, who, what, fields in self._story.logs if what == event]
+        found = [(who, LoggedFields(fields)) for _, _, who, what, fields in self._story.logs if what == event]
         whole, _, key = (name or "").partition(":")
         if whole not in self._sharded:
             return [fields for who, fields in found if name in (None, who)]

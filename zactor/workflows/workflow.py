@@ -74,7 +74,7 @@ class _RunLog(BoundLog):
         if not self._workflow._execution.is_silent:
             super()._write(level, event, fields)
 
-    def bind(self, **fields: object) -> BoundLog:
+    def bind(self, /, **fields: object) -> BoundLog:
         return _RunLog(self._workflow, self.fields | fields)
 
     def unbind(self, *names: str) -> BoundLog:

@@ -47,6 +47,7 @@ from zactor.errors import Failure
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.kernel.addresses import Sharding, slots_of
 from zactor.units import format_duration
+from zactor.values.event_names import own_name
 
 app = Commands()
 
@@ -187,11 +188,11 @@ def drop(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags 
 def _noting_aside(events: Iterable[Event], aside: dict[str, ParkedMessage]) -> Iterator[Event]:
     """Pass events on, and note which messages are parked after them."""
     for event in events:
-        if event.get("event") == "message_set_aside":
+        if own_name(event) == "message_set_aside":
             with contextlib.suppress(KeyError, msgspec.ValidationError):  # an actor's own event of that name
                 found = msgspec.convert([event[name] for name in ParkedMessage.__struct_fields__], ParkedMessage)
                 aside[found.id] = found
-        elif event.get("event") in ("message_given_back", "message_dropped"):
+        elif own_name(event) in ("message_given_back", "message_dropped"):
             aside.pop(str(event.get("id")), None)
         yield event
 

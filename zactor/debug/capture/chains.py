@@ -18,9 +18,10 @@ from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
 from zactor.debug.capture import listeners
-from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of
+from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
 from zactor.debug.capture.listeners import Write
 from zactor.kernel import events
+from zactor.values.event_names import BY_USER
 
 Processor = Callable[[Any, str, Fields], Any]
 
@@ -115,15 +116,30 @@ def _with_our_end(bound: Any) -> Any:
     *processors, last = list(bound._processors) or [lambda _logger, _method, fields: fields]
     if not found[1]:
         processors = [each for each in processors if each not in _unwanted]
-    return _structlog.BoundLoggerBase(
-        bound._logger, [*processors, functools.partial(_end, processors, last, *found)], bound._context
-    )
+    given: Fields = {}
+
+    def begin(_logger: Any, _method: str, fields: Fields) -> Fields:
+        given.update(fields)
+        return fields
+
+    end = functools.partial(_end, processors, last, given, *found)
+    return _structlog.BoundLoggerBase(bound._logger, [begin, *processors, end], bound._context)
 
 
 def _end(
-    before: list[Processor], last: Processor, write: Write, echoes: bool, logger: Any, method: str, fields: Fields
+    before: list[Processor],
+    last: Processor,
+    given: Fields,
+    write: Write,
+    echoes: bool,
+    logger: Any,
+    method: str,
+    fields: Fields,
 ) -> Any:
-    """Be the last processor: write the event, and call the one that was last if anybody needs its text."""
+    """Be the last processor: write the event, and call the one that was last if anybody needs its text.
+
+    `given` has the fields as they were before the first processor.
+    """
     is_console = listeners.is_console(getattr(logger, "_file", logger))
     if is_console and not echoes and isinstance(last, _structlog.dev.ConsoleRenderer):
         rendered = None  # it would take longer than all else
@@ -132,6 +148,8 @@ def _end(
     named = _named(fields, before)
     name = named.get("event", "")
     fields = named if _is_renderer(last) else _named(as_rendered(fields, rendered, str(name)), before)
+    if "level" in given and "level" in fields:
+        fields = with_given_level(number_of(method), fields, given["level"])
     if isinstance(logger, logging.Logger | logging.LoggerAdapter):  # its levels and handlers decide
         _rendered.set((rendered, fields))
         return rendered
@@ -220,8 +238,9 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
             for last in processors[-1:]:
                 found = _finished(last, logger, level, found)
         found = _named(found, processors)
-        own = {key: found.pop(key) for key in fields if key in found}  # `self.log` may use zactor's names
+        own = {key: found.pop(key) for key in fields if key in found}  # `event_of` takes `message` for a name
         _, name, added = event_of(number_of(level), found, event)
+        added.pop(BY_USER, None)  # the kernel adds it
     except _structlog.DropEvent:
         return None
     except Exception as error:  # the fields are left out: the processor may be the one that hides passwords

@@ -9,12 +9,9 @@ from typing import Any
 import msgspec
 
 from zactor.context import with_traceback
-from zactor.kernel.events import STAMPS
+from zactor.values.event_names import BY_USER, OWN_EVENTS, renamed
 
 Fields = dict[str, Any]
-
-TAKEN = STAMPS | {"level", "node", "process", "event"}
-"""Fields that zactor writes. A library's field of such a name gets a `_` at its end."""
 
 _NAMES = ("event", "message", "msg")
 """The fields in which renderers have the name of an event."""
@@ -41,7 +38,23 @@ def event_of(number: int, fields: Fields, otherwise: object = "") -> tuple[str, 
             fields.setdefault("traceback", fields.pop(key))
     if "exc_info" in fields:
         fields = with_traceback(fields)
-    return _level(number), str(name), {f"{key}_" if key in TAKEN else str(key): fields[key] for key in fields}
+    fields = renamed({str(key): value for key, value in fields.items()})
+    if str(name) in OWN_EVENTS:
+        fields[BY_USER] = True
+    return _level(number), str(name), fields
+
+
+def with_given_level(number: int, fields: Fields, given: object) -> Fields:
+    """Return the fields with `level_` for the `level` that a caller has given. `number` is the level of the call.
+
+    `event_of` takes a field `level` for the work of a processor, and structlog's usual processors overwrite it.
+    """
+    if isinstance(given, str) and _LEVELS.get(given.lower()) == number:  # it only repeats the level of the call
+        return fields
+    found = renamed(fields | {"level": given}, ("level",))
+    if "level" in fields and str(fields["level"]) != str(given):
+        found["level"] = fields["level"]
+    return found
 
 
 def as_rendered(fields: Fields, rendered: Any, *parts: str) -> Fields:

@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeAlias
 from zactor.kernel.cell import Cell
 from zactor.kernel.events import stamps
 from zactor.kernel.scheduler import Kernel
+from zactor.values.event_names import with_key
 
 Write: TypeAlias = Callable[[str, str, dict[str, Any]], None]
 """Writes an event of a node that is known: its level, its name and its fields."""
@@ -82,9 +83,13 @@ class InTurns:
             return None
         cell: Cell = frame.f_locals["cell"]
         kernel = cell.kernel
-        return lambda level, event, fields: kernel.world.log(
-            level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields
-        )
+
+        def write(level: str, event: str, fields: dict[str, Any]) -> None:
+            if cell.sharding is not None and cell.durable is not None and cell.durable.key:
+                fields = with_key(cell.durable.key, fields)
+            kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
+
+        return write
 
     def beside(self, cell: Cell) -> Write | None:  # noqa: ARG002
         """Return None: all runs in turns."""

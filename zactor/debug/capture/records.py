@@ -14,9 +14,10 @@ from contextvars import ContextVar
 from typing import Any
 
 from zactor.debug.capture import chains, listeners
-from zactor.debug.capture.fields import Fields, as_rendered, event_of
+from zactor.debug.capture.fields import Fields, as_rendered, event_of, with_given_level
 from zactor.debug.capture.listeners import Write
 from zactor.kernel import events
+from zactor.values.event_names import renamed
 
 _OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
 
@@ -42,6 +43,8 @@ class _Delivery:
             return
         try:
             fields = _fields_of(record, formatter)
+            if "level" in vars(record) and "level" in fields:
+                fields = with_given_level(record.levelno, fields, vars(record)["level"])
         except Exception as error:  # values that do not fit their text, or a formatter that fails
             fields = {"event": record.msg if isinstance(record.msg, str) else "", "log_error": repr(error)}
         write(*event_of(record.levelno, {"logger": record.name} | fields, record.msg if fields else ""))
@@ -135,6 +138,8 @@ def _fields_of(record: logging.LogRecord, formatter: logging.Formatter | None) -
         return processed
     fields = {key: value for key, value in vars(record).items() if key not in _OF_ALL_RECORDS and key[:1] != "_"}
     fields |= {key: getattr(record, key) for key in ("exc_info", "stack_info") if getattr(record, key)}
+    if "event" in fields:
+        fields = renamed(fields, ("event",))
     of_structlog = record.msg if isinstance(record.msg, dict) else chains.before_rendering(record.msg)
     fields |= {"event": record.getMessage()} if of_structlog is None else of_structlog
     if "exception" in fields:
@@ -142,4 +147,6 @@ def _fields_of(record: logging.LogRecord, formatter: logging.Formatter | None) -
     if formatter is None or formatter.__class__ is logging.Formatter:
         return fields
     error = record.exc_info[1] if record.exc_info else None
-    return as_rendered(fields, formatter.format(record), record.getMessage(), str(error or ""))
+    rendered = as_rendered(fields, formatter.format(record), record.getMessage(), str(error or ""))
+    is_extra = "event" in vars(record) and str(rendered.get("event")) == str(vars(record)["event"])
+    return renamed(rendered, ("event",)) if is_extra else rendered

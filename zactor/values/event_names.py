@@ -1,0 +1,75 @@
+"""Keeps the names of users' log events and fields apart from the names that zactor writes and reads.
+
+A log event is one flat object. So a user's field `level` would replace the event's level, and a user's event
+`handler_failed` would pass for a failure. Two rules prevent that:
+
+- A user's field with a name in `OWN_FIELDS` gets a `_` at its end.
+- A user's event with a name in `OWN_EVENTS` keeps its name, and gets the field `BY_USER`. Code that reads meaning into
+  the name of an event asks `own_name`, which knows no other names than those in `OWN_EVENTS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from typing import Any
+
+STAMPS = frozenset({"hlc", "message_id", "cause", "root_id"})
+"""The fields that say when an event happened, and for which message. Texts for people leave them out."""
+
+BY_USER = "by_user"
+"""The field that marks a user's event with the name of one of zactor's events."""
+
+OWN_FIELDS = STAMPS | {"level", "node", "process", "event", "at_ns", "true_ns", BY_USER}
+"""The fields that zactor adds to an event, in a log or in `--json`. An event of an entity also has `key`."""
+
+FAILURE_EVENTS = frozenset({"handler_failed", "on_stop_failed", "on_stop_cut_off", "close_failed", "run_parked"})
+"""The events that report a failure of an actor's code."""
+
+OWN_EVENTS = frozenset(
+    {
+        *FAILURE_EVENTS,
+        *("refused", "supervised", "printed", "fault_begun", "fault_ended"),
+        *("dead_letter", "dead_letters", "books", "peer_lost", "jobs_held", "messages_held"),
+        *("message_set_aside", "message_given_back", "message_dropped"),
+        *("process_ends", "process_restarting", "process_waiting", "process_gone", "process_stopped", "process_killed"),
+        *("log_rotated", "lines_lost", "unreadable_line"),
+        *("operation_invoked", "operation_answered", "operation_failed", "operation_unknown"),
+        *("workload_finished", "bad_answer"),
+    }
+)
+"""The events from which commands and trials draw conclusions."""
+
+
+class LoggedFields(dict[str, Any]):
+    """The fields of an event in a test. A renamed field is also found under the name that the actor gave it."""
+
+    def __missing__(self, name: str) -> Any:
+        if name in OWN_FIELDS and f"{name}_" in self:
+            return self[f"{name}_"]
+        raise KeyError(name)
+
+
+def renamed(fields: Mapping[Any, Any], taken: Container[str] = OWN_FIELDS) -> dict[str, Any]:
+    """Return the fields with a `_` after each taken name, or with several if another field has that name."""
+    found = {}
+    for name, value in fields.items():
+        free = name
+        if name in taken:
+            while free in fields:
+                free = f"{free}_"
+        found[free] = value
+    return found
+
+
+def with_key(key: str, fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a user's event after the key of its entity. A field `key` with another value is renamed."""
+    given = fields.get("key", key)
+    if given.__class__ is not str or given != key:
+        fields = renamed(fields, ("key",))
+    return {"key": key} | fields
+
+
+def own_name(event: Mapping[str, Any]) -> str:
+    """Return the name of an event in a log if it is one of zactor's `OWN_EVENTS`, and else ""."""
+    name = event.get("event")
+    return name if name.__class__ is str and name in OWN_EVENTS and BY_USER not in event else ""
