@@ -31,10 +31,14 @@ from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.system.machine import steady_clock_id
+from zactor.values.event_names import BY_USER
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
 
 LEAVE_S = 0.5
+
+LATE_NS = 1_000_000
+"""A log event that comes this long after the start of its turn gets its own time. Logs show milliseconds."""
 
 ALARM_SLACK_S = 0.0002
 """Seconds added to an alarm, since a loop's timer may come a little early, and an alarm must not."""
@@ -298,9 +302,11 @@ class LiveWorld:
             return
         if kernel.turning is None:  # the stamp is that of the last pass, which may be long ago
             kernel.hlc = max(kernel.hlc, hlc.from_wall(self.wall_ns()))
+        elif (wall_ns := self.wall_ns()) > kernel.hlc + LATE_NS:  # a handler has worked since the turn was stamped
+            kernel.peers.heartbeats.logged_hlc = self._lines.read_at = wall_ns & hlc.WALL_MASK
         head = {"level": level, "hlc": kernel.hlc, "node": node, "process": kernel.process, "event": event}
         self._lines.add(head | fields)
-        if event == "handler_failed":
+        if event == "handler_failed" and BY_USER not in fields:
             self.has_crash = True
         if not kernel.armed:
             self._lines.flush()

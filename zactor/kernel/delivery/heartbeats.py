@@ -48,6 +48,8 @@ class FailureDetector:
         self._beat_ns = 0  # the time of the next heartbeat
         self._late_ns = 0  # how late the last heartbeat was
         self._busy_ns = 0  # `Kernel.busy_ns` at the last heartbeat
+        self.logged_hlc = 0
+        """The stamp of a log event of this pass that is later than the stamp of its turn, or 0."""
 
     def begin(self) -> None:
         """Start the heartbeats once, unless the timeout is 0."""
@@ -96,6 +98,21 @@ class FailureDetector:
                 fields = {"function": name_of(wait.operation.function), "late_ms": round(self._late_ns / 1e6)}
                 kernel.world.log("warning", wait.cell.name, "interpreter_blocked", fields | {"because": GIL_ADVICE})
                 return
+
+    def share_logged_stamp(self) -> None:
+        """Add a heartbeat with `logged_hlc` to each frame that is about to leave.
+
+        The letters have the stamps of their turns. A receiver whose clock is behind would else log an effect before
+        the event that led to it.
+        """
+        kernel = self._kernel
+        kernel.hlc = max(kernel.hlc, self.logged_hlc)
+        self.logged_hlc = 0
+        for link in self._peers.due:
+            if link.is_open and not (link.is_client or link.is_leaving or self._peers.leaving):
+                for lane in link.lanes:
+                    if lane.batch.count:
+                        lane.post("$beat", "", "", (0, 0, 0, kernel.hlc), self._late_ns)
 
     def late_ns(self) -> int:
         """Return how late this loop was for its last heartbeat, or is for the next."""

@@ -279,6 +279,8 @@ class Peers:
         """Send all letters that were posted in this pass."""
         kernel = self._kernel
         send = kernel.world.send if kernel.tap is None else self.ship
+        if self.heartbeats.logged_hlc:
+            self.heartbeats.share_logged_stamp()
         due = self.due
         self.due = {}
         for link in due:
