@@ -86,7 +86,7 @@ def rm(
 ) -> None:
     """Remove runs: their logs and recordings."""
     home = home_of_run(*flags)
-    _remove(home, [_one_of(home, each) for each in run])
+    _remove(home, list(dict.fromkeys(_one_of(home, each) for each in run)))
 
 
 @app.command()
@@ -98,7 +98,7 @@ def prune(
     home = home_of_run(*flags)
     lock = home.running()
     ended = [each for each in home.runs() if lock is None or each != lock.run]
-    _remove(home, ended[: len(ended) - keep] if keep else ended)
+    _remove(home, ended[:-keep] if keep else ended)
 
 
 def _remove(home: Home, names: list[str]) -> None:
@@ -207,7 +207,7 @@ def _one_of(home: Home, run: str) -> str:
     known = home.runs()
     if not known:
         raise NotRunning(f"{home.name} has not run yet, or its runs were removed")
-    fitting = known[-1:] if run == "latest" else [each for each in known if each.startswith(run)]
+    fitting = known[-1:] if run == "latest" else [each for each in known if run and each.startswith(run)]
     if len(fitting) != 1:
         many = "several runs begin" if fitting else "no run begins"
         raise UserError(f"{home.name}: {many} with {run!r}; the runs are {', '.join(known)}")
