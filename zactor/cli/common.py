@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import fnmatch
 import functools
+import os
 import signal
 import sys
 import time
@@ -15,7 +16,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zactor.cli import terminal
+from zactor.cli import meant, terminal
+from zactor.cli.invocation import CURRENT
 from zactor.errors import UserError
 from zactor.home import discovery
 from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
@@ -44,7 +46,10 @@ DEADLINE = 124
 INTERRUPTED = 130
 """The exit code after Ctrl-C."""
 
-DEFAULT_FILE = Path("topology.yaml")
+DEFAULT_FILE = Path(meant.DEFAULT_NAME)
+
+FILES_NAMED_MAX = 3
+"""Most files of a folder that a message lists."""
 
 STANDARD = Path("-")
 """The name that means standard input or standard output, wherever a file is named."""
@@ -103,10 +108,36 @@ def what_to_do(problem: AlreadyRunning) -> str:
 
 
 def find_running(topology: str | None, folder: Path | None) -> tuple[Home, LockFile]:
-    """Return the running topology for `-t` and `--dir`. Raises `NotRunning`, or `UserError` when there are several."""
+    """Return the running topology for `-t` and `--dir`. Raises `NotRunning`.
+
+    Raises `UserError` when there are several, and when a command that destroys may mean the topology of this folder.
+    """
     if topology == str(STANDARD):
         topology = given_file(STANDARD).named().name
-    return discovery.find_running(topology, folder, "-t NAME or -t FILE")
+    home, lock = discovery.find_running(topology, folder, "-t NAME or -t FILE")
+    if topology in (None, home.name):
+        _check_meant(home, lock, topology, folder)
+    return home, lock
+
+
+def _check_meant(home: Home, lock: LockFile, name: str | None, folder: Path | None) -> None:
+    """Refuse or warn if the running topology is not that of this folder."""
+    is_destructive = CURRENT.get().is_destructive
+    if not is_destructive and os.path.dirname(lock.file) == os.path.realpath("."):  # another file of the same project
+        return
+    files = [os.path.relpath(each) for each in meant.rivals(home, lock, name, folder)]
+    if not files:
+        return
+    own, other = files[0] if len(files) == 1 else "FILE", shown(Path(lock.file))
+    listed = ", ".join(files[:FILES_NAMED_MAX]) + ", ..." * (len(files) > FILES_NAMED_MAX)
+    if not is_destructive:
+        say(f"using {home.name} of {other}, which runs, and not this folder's {listed}; choose with -t FILE")
+        return
+    word = other if Path(lock.file).is_file() else home.name
+    raise UserError(
+        f"nothing was done: this folder has {listed}, but {home.name} of {other} is running; "
+        f"say which you mean: -t {own}, or -t {word}"
+    )
 
 
 def home_for(topology: Topology, folder: Path | None) -> Home:

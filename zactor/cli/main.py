@@ -138,6 +138,8 @@ def zactor(
 ) -> None:
     """Launch topologies of actors, talk to them, and read what they did."""
     if version:
+        if context.invoked_subcommand is not None:
+            raise UserError(f"--version runs no command; leave it out, or leave out {context.invoked_subcommand!r}")
         typer.echo(f"zactor {VERSION}")
         raise typer.Exit
     if context.invoked_subcommand is None:
@@ -198,12 +200,12 @@ def run(arguments: list[str]) -> int:
     except UserError as problem:
         return _say(str(problem), 1)
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
-    from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable, command_name
+    from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable
     from zactor.topology.diagnostics import TopologyError
 
     try:
         _to_cluster(arguments)
-        code = typer.main.get_command(app).main(arguments, prog_name=command_name(), standalone_mode=False)
+        code = _invoke(arguments)
     except TyperException as problem:
         return _refuse(problem)
     except (typer.Abort, KeyboardInterrupt):
@@ -234,6 +236,23 @@ def run(arguments: list[str]) -> int:
             raise
         return _say(f"{problem.filename}: {problem.strerror}", FAILED)
     return code if isinstance(code, int) else OK
+
+
+def _invoke(arguments: list[str]) -> object:
+    """Say what a command would ignore, and call it. Return its result."""
+    from zactor.cli.common import say
+    from zactor.cli.invocation import CURRENT, read_invocation
+    from zactor.home.folders import command_name
+
+    root = typer.main.get_command(app)
+    invocation = read_invocation(root, arguments)
+    for line in invocation.ignored():
+        say(line)
+    before = CURRENT.set(invocation)
+    try:
+        return root.main(invocation.words, prog_name=command_name(), standalone_mode=False)
+    finally:
+        CURRENT.reset(before)
 
 
 def _about_zactor(arguments: list[str]) -> int:

@@ -62,9 +62,13 @@ class GivenTopology(msgspec.Struct, frozen=True):
 
     def named(self) -> Topology:
         """Return a topology with only the name and the folder of this one. Raises `TopologyError` without a name."""
+        return self.only_named() or self.load()  # it says what is wrong
+
+    def only_named(self) -> Topology | None:
+        """Return what `named` does, or None without a name."""
         name = composed(self.text, self.path, self.overrides, Diagnostics(str(self.path), self.text)).get("name")
         if name is None or not isinstance(name.value, str) or not is_name(name.value):
-            return self.load()  # it says what is wrong
+            return None
         return Topology(name.value, str(self.path), str(Path(os.path.abspath(self.path)).parent), {}, (), ())
 
     def _read(self, *, inline: bool = False) -> Topology:

@@ -44,7 +44,7 @@ from zactor.cli.common import (
 )
 from zactor.errors import UserError
 from zactor.home.discovery import running
-from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name
+from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name, file_of
 from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
@@ -170,6 +170,8 @@ def up(
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
+        if lock.file != file_of(topology):
+            say(f"{topology.name} was launched from {shown(Path(lock.file))}; it is changed to what {file} says")
         warn_of_launcher(home, lock, topology)
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
@@ -210,6 +212,9 @@ def down(
         if not delete_state or not is_given(path):
             raise
         home_found = home_of_file(path, folder)
+        if (other := home_found.running()) is not None:
+            same = f"{shown(Path(other.file))} is running with the same name and state as {path}"
+            raise UserError(f"nothing was done: {same}; if you mean that, name it with -t") from None
         confirm_removal(home_found, yes=yes)
         _delete_state(home_found)
         return

@@ -1,0 +1,237 @@
+"""A command that destroys acts only on the topology that the user meant, and no command ignores a flag silently."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import typer
+
+from nodes.kv import saving
+from tests.cli.transcript import Outcome, Place
+from zactor.cli import effects
+from zactor.cli.invocation import read_invocation
+from zactor.cli.main import app
+from zactor.errors import UserError
+from zactor.home.folders import Home
+
+ROOT: Any = typer.main.get_command(app)
+OLD_RUN, RUN = "20240305-100000-0000", "20240306-100000-0000"
+
+
+def commands_below(group: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    context = typer.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if not hasattr(command, "list_commands") or command.invoke_without_command:
+            yield path + name, command
+        if hasattr(command, "list_commands"):
+            yield from commands_below(command, f"{path}{name} ")
+
+
+def write(file: Path, name: str) -> Path:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"name: {name}\nnodes:\n  greeter: {{kind: hello.greeter}}\n")
+    return file
+
+
+@contextlib.contextmanager
+def locked(file: Path, name: str) -> Iterator[Home]:
+    """Hold the lock of a topology as a launcher does. It has an old run, and no processes."""
+    home = Home(file.parent / ".zactor" / name, name)
+    home.make()
+    home.make_run(OLD_RUN)
+    home.make_run(RUN)
+    home.acquire(RUN, str(write(file, name).resolve()))
+    try:
+        yield home
+    finally:
+        home.release()
+
+
+@pytest.fixture
+def place(alone: Place, monkeypatch: pytest.MonkeyPatch) -> Place:
+    monkeypatch.setenv("XDG_RUNTIME_DIR", alone.environment["XDG_RUNTIME_DIR"])
+    return alone
+
+
+def called_in(place: Place, folder: str, line: str) -> Outcome:
+    place.folder = place.base / folder
+    place.folder.mkdir(parents=True, exist_ok=True)
+    return place.command(f"zactor {line}")
+
+
+def test_each_command_declares_whether_it_destroys() -> None:
+    declared = [*effects.DESTRUCTIVE, *effects.HARMLESS, *effects.WITHOUT_CHOICE]
+
+    assert sorted(dict(commands_below(ROOT))) == sorted(declared), "add the command to zactor/cli/effects.py"
+
+
+def test_the_tables_name_only_flags_that_are_there() -> None:
+    commands = dict(commands_below(ROOT))
+    named = {path: " ".join(" ".join(rule[:3]) for rule in rules) for path, rules in effects.IDLE_FLAGS.items()}
+
+    for path, terms in (named | effects.DESTRUCTIVE_WITH).items():
+        known = {name for each in commands[path].params for name in (each.name, *each.opts)}
+        assert {term.partition("=")[0] for term in terms.split()} <= known, path
+
+
+WORDS = {
+    "state erase": "carts:ada --yes",
+    "workflow start": "orders:1 Order --again",
+    "fault slow": "x --by 1s",
+    "fault skew": "x --by 1s",
+    "kv put": "key value",
+    "kv txn": "--if 'a version = 0' --then 'delete a'",
+    "kv lease revoke": "1",
+    "kv restore": "saved.kv",
+    "state restore": "counter saved.state --yes",
+    "fs put": "topology.yaml /",
+    "fs cp": "/a /b",
+    "fs mv": "/a /b",
+    **dict.fromkeys(("runs prune", "kv load", "paxos resign"), ""),
+    "down": "--delete-state --yes",
+}
+
+
+@pytest.mark.parametrize("command", sorted({*effects.DESTRUCTIVE, *effects.DESTRUCTIVE_WITH}))
+def test_a_command_that_destroys_asks_which_topology_is_meant(
+    place: Place, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    trial = write(place.base / "trial/topology.yaml", "trial").parent
+    (trial / "saved.kv").write_bytes(b"".join(saving.written(1, [])))
+    (trial / "saved.state").touch()
+    monkeypatch.setattr("zactor.cli.commands.state.read_copy", lambda _content: None)
+
+    with locked(place.base / "books/topology.yaml", "books"):
+        done = called_in(place, "trial", f"{command} {WORDS.get(command, 'x')}")
+
+    assert done.code == 2
+    assert done.err.replace(str(place.base.resolve()), "") == (
+        "zactor: nothing was done: this folder has topology.yaml, but books of /books/topology.yaml is running; "
+        "say which you mean: -t topology.yaml, or -t /books/topology.yaml\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("running", "others", "folder", "flags", "is_meant"),
+    [
+        ("books/topology.yaml", "trial/topology.yaml=trial", "trial/src/deep", "", False),
+        ("books/topology.yaml", "trial/dev.yml=trial trial/prod.yaml=prod", "trial", "", False),
+        ("books/topology.yaml", "trial/deploy/topology.yaml=trial", "trial", "", False),
+        ("books/topology.yaml", "trial/topology.yaml=books", "trial", "", False),
+        ("books/topology.yaml", "trial/topology.yaml=books", "trial", "-t books", False),
+        ("books/topology.yaml", "trial/topology.yaml=[", "trial", "", False),
+        ("books/topology.yaml", "books/trial/topology.yaml=trial", "books/trial", "", False),
+        ("trial/books/topology.yaml", "trial/topology.yaml=trial", "trial", "", False),
+        ("books/prod.yaml", "books/topology.yaml=trial", "books", "", False),
+        ("books/prod.yaml", "books/topology.yaml=trial", "books", "-t books", True),
+        ("books/prod.yaml", "books/topology.yaml=books", "books", "", True),
+        ("books/prod.yaml", "books/dev.yaml=trial", "books", "", True),
+        ("books/configs/prod.yaml", "books/dev.yaml=trial", "books", "", True),
+        ("books/topology.yaml", "books/dev.yaml=trial", "books/src", "", True),
+        ("books/topology.yaml", "trial/topology.yaml=trial", "elsewhere", "", True),
+        ("books/topology.yaml", "trial/topology.yaml=trial", "trial", "-t books", True),
+        ("books/topology.yaml", "trial/topology.yaml=books", "trial", "-t ../books/topology.yaml", True),
+    ],
+)
+def test_the_topology_of_a_folder(
+    place: Place, running: str, others: str, folder: str, flags: str, is_meant: bool
+) -> None:
+    for file, _, name in (each.partition("=") for each in others.split()):
+        write(place.base / file, name)
+
+    with locked(place.base / running, "books") as home:
+        done = called_in(place, folder, f"runs prune --keep 0 {flags}")
+
+    assert (done.code, home.runs()) == ((0, [RUN]) if is_meant else (2, [OLD_RUN, RUN])), done.err
+
+
+def test_projects_that_share_a_name_and_a_folder_for_state_differ(place: Place) -> None:
+    write(place.base / "trial/topology.yaml", "books")
+
+    with locked(place.base / "books/topology.yaml", "books") as home:
+        done = called_in(place, "trial", f"runs prune --keep 0 --dir {home.folder.parent}")
+
+    assert (done.code, home.runs()) == (2, [OLD_RUN, RUN])
+
+
+def test_a_command_that_reads_says_which_topology_it_uses(place: Place) -> None:
+    write(place.base / "trial/topology.yaml", "trial")
+    (place.base / "tools").mkdir()
+    (place.base / "tools/compose.yaml").write_text("name: tools\nservices: {}\n")
+
+    with locked(place.base / "books/topology.yaml", "books"):
+        done, elsewhere = called_in(place, "trial", "runs"), called_in(place, "tools", "runs")
+
+    assert (done.code, RUN in done.out, elsewhere.err) == (0, True, "")
+    assert done.err.startswith("zactor: using books of ")
+
+
+def test_state_is_not_deleted_under_another_file_of_the_same_name(place: Place) -> None:
+    write(place.base / "books/copy.yaml", "books")
+
+    with locked(place.base / "books/topology.yaml", "books") as home:
+        done = called_in(place, "books", "down --delete-state --yes -t copy.yaml")
+
+    assert (done.code, home.state.exists()) == (2, True)
+
+
+def test_prune_keeps_all_runs_if_there_are_fewer_than_it_should_keep(place: Place) -> None:
+    with locked(place.base / "books/topology.yaml", "books") as home:
+        pass
+
+    called_in(place, "books", "runs prune --keep 3")
+
+    assert home.runs() == [OLD_RUN, RUN]
+
+
+def test_a_flag_before_a_subcommand_counts(place: Place) -> None:
+    with locked(place.base / "trial/topology.yaml", "trial") as trial:
+        pass
+
+    with locked(place.base / "books/topology.yaml", "books") as books:
+        called_in(place, "books", "runs -t ../trial/topology.yaml prune --keep 0")
+
+    assert (trial.runs(), books.runs()) == ([], [OLD_RUN, RUN])
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("logs -n a --node b", "-n takes one value, so only the last of its 2 counts"),
+        ("logs -n a -na --event a --event b", ""),
+        ("stop a b", ""),
+        ("logs -t a -r some/folder", "-t has no effect beside -r some/folder"),
+        ("logs -t a -r 2024", ""),
+        ("up --yes", "--yes has no effect without --take"),
+        ("up --yes --take", ""),
+        ("sim seed-1.json --seed 2 -j2", "--seed and -j have no effect beside FILE seed-1.json"),
+        ("kv get a --bound 1s", "--bound has no effect without --read bounded"),
+        ("kv get a --bound 1s --read bounded", ""),
+        ("kv elect a --ttl 1s", "--ttl has no effect without VALUE"),
+        ("kv lock a -- grep -n 1 -n 2", ""),
+        ("kv range a b --prefix", "END has no effect beside --prefix"),
+    ],
+)
+def test_a_command_says_what_it_ignores(line: str, said: str) -> None:
+    assert "".join(read_invocation(ROOT, line.split()).ignored()) == said
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("down -t a -t b", "-t takes one value, found a and b"),
+        ("down --delete-state --topology=", "-t is empty"),
+        ("up --take --dry-run", "--dry-run cannot be used beside --take"),
+        ("kv delete a b --prefix", "END cannot be used beside --prefix"),
+        ("kv get a -o file --json", "-o cannot be used beside --json"),
+        ("lost -n counter drop counter:1", "`lost drop` takes no -n"),
+    ],
+)
+def test_a_command_does_nothing_if_it_would_do_something_else(line: str, said: str) -> None:
+    with pytest.raises(UserError, match=said):
+        read_invocation(ROOT, line.split()).ignored()

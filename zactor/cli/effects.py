@@ -1,0 +1,104 @@
+"""What each command does to a topology, and which of its flags have no effect beside others.
+
+Each command that zactor ships stands in one of the three sets below, and a test fails for one that does not. The code
+of a command needs no check of its own: `zactor.cli.invocation` and `find_running` read these tables.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+def _commands(*lines: str) -> frozenset[str]:
+    """Expand lines such as `fs: rm mv`."""
+    groups = (line.rpartition(": ") for line in lines)
+    return frozenset(f"{group} {name}".strip() for group, _, names in groups for name in names.split())
+
+
+DESTRUCTIVE = _commands(
+    "down stop restart kill",
+    "key: revoke",
+    "state: erase recover drain upgrade restore adopt",
+    "workflow: cancel",
+    "runs: rm prune",
+    "lost: drop",
+    "fault: cut pause slow skew",
+    "balancer: drain",
+    "fs: put restore cp mv rm drain",
+    "kv: put delete txn restore load",
+    "kv lease: revoke",
+    "paxos: resign reconfigure recover",
+    "raft: transfer add remove snapshot recover",
+)
+"""Commands that delete, replace or stop something in a running topology. In doubt they ask for `-t`."""
+
+DESTRUCTIVE_WITH = {"workflow start": "--again"}
+"""Commands that replace something only with this flag."""
+
+HARMLESS_WITH = ("--dry-run", "--check")
+"""Flags with which a command changes nothing."""
+
+HARMLESS = _commands(
+    "save ps top start ask send logs runs lost trace why replay view diagram diff",
+    "export: perfetto",
+    "key: new list",
+    "state: list get follow query save",
+    "workflow: start result follow status list retry export",
+    "lost: retry",
+    "fault: resume heal",
+    "balancer: status undrain",
+    "fs: get cat save mkdir ls tree stat du df undrain fsck s3",
+    "kv: get range watch lock elect status save",
+    "kv lease: grant keep show ls",
+    "paxos: status",
+    "raft: status",
+    "time: status exchange matrix plot",
+)
+"""Commands that read, add or resume. In doubt they go on, and say which topology they use."""
+
+WITHOUT_CHOICE = _commands(
+    "new help kinds schema doctor completion up ls check graph restore sim chaos judge",
+    "export: kubernetes systemd",
+    "workflow: check",
+)
+"""Commands that never choose a running topology: they need none, or take a file, by default that of this folder."""
+
+
+class IdleFlags(NamedTuple):
+    """Flags and arguments that have no effect `beside` one of some others, or `without` all of some others.
+
+    An argument goes by the name of its parameter. `--flag=PATTERN` means a flag with such a value. With `is_refused`
+    the command does nothing, since it would do something else than it was asked to.
+    """
+
+    flags: str
+    beside: str = ""
+    without: str = ""
+    is_refused: bool = False
+
+
+_NAMED_RUN = IdleFlags("-t", beside="-r=*/*")
+_END = IdleFlags("end", beside="--prefix")
+_BOUND = IdleFlags("--bound", without="--read=bounded")
+
+IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
+    "up": (
+        IdleFlags("--dry-run", beside="--take --pods", is_refused=True),
+        IdleFlags("--yes", without="--take"),
+        IdleFlags("-d --watch --inline --record --set --metrics --discard-state --adopt-state", beside="--pods"),
+    ),
+    **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
+    "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml")),
+    "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
+    "state query": (IdleFlags("-t", beside="--save"),),
+    "workflow check": (IdleFlags("--timeout", beside="--runs"),),
+    "export kubernetes": (IdleFlags("--yes", beside="--offline"),),
+    "fs put": (IdleFlags("--resume", beside="local=-"),),
+    "fs get": (IdleFlags("--resume", beside="local=-"),),
+    "kv get": (IdleFlags("-o=[!-]*", beside="--json", is_refused=True), _BOUND),
+    "kv delete": (_END._replace(is_refused=True),),
+    "kv range": (_END, IdleFlags("--limit --keys-only", beside="--count")),
+    "kv watch": (_END,),
+    "kv elect": (IdleFlags("--ttl --wait", without="value"), IdleFlags("--json", beside="value")),
+    "kv load": (_BOUND,),
+}

@@ -1,0 +1,156 @@
+"""Reads a command line before its command runs: which command it is, and what of it would be ignored.
+
+A parser takes the last of two values for a flag without a word, and a group drops the flags before its subcommand. So
+`runs -t other.yaml prune` would prune the runs of another topology. Such flags are passed on, named or refused here,
+for all commands at once.
+"""
+
+from __future__ import annotations
+
+import copy
+import fnmatch
+from contextvars import ContextVar
+from typing import Any, NamedTuple
+
+import typer
+from typer.exceptions import TyperException
+
+from zactor.cli import effects
+from zactor.errors import UserError
+
+TARGETS = ("-t", "-n", "--dir")
+"""Flags that say on what a command acts."""
+
+
+class GivenValues(NamedTuple):
+    """A flag or an argument that is on the command line, with all its values. A switch has none."""
+
+    parameter: Any
+    values: tuple[str, ...]
+
+    @property
+    def name(self) -> str:
+        """The flag as the help shows it first, or the argument in capitals."""
+        name: str = self.parameter.opts[0]
+        return name if name.startswith("-") else name.upper()
+
+
+class Invocation(NamedTuple):
+    """A command such as `kv lease revoke`, the words to run, and what was given to it, under each of its names."""
+
+    command: str = ""
+    words: tuple[str, ...] = ()
+    given: dict[str, GivenValues] = {}  # noqa: RUF012 - never changed
+
+    @property
+    def is_destructive(self) -> bool:
+        """Whether it deletes, replaces or stops something in a running topology."""
+        if any(flag in self.given for flag in effects.HARMLESS_WITH):
+            return False
+        return self.command in effects.DESTRUCTIVE or effects.DESTRUCTIVE_WITH.get(self.command) in self.given
+
+    def value(self, flag: str) -> str | None:
+        """Return the value of a flag that counts, or None if the flag was not given."""
+        found = self.given.get(flag)
+        return found.values[-1] if found is not None and found.values else None
+
+    def ignored(self) -> list[str]:
+        """Return a sentence for each part of the command line that has no effect. Raises `UserError` for a risk."""
+        if "--help" in self.given:
+            return []
+        if self.value("-t") == "":  # a variable of a script is not set
+            raise UserError("-t is empty; give the name of a topology, or its file")
+        return self._repeated() + [
+            line for rule in effects.IDLE_FLAGS.get(self.command, ()) for line in self._idle(rule)
+        ]
+
+    def _repeated(self) -> list[str]:
+        lines = []
+        for name, each in self.given.items():
+            if name == each.name and not each.parameter.multiple and len(set(each.values)) > 1:
+                if self.is_destructive and name in TARGETS:
+                    raise UserError(f"{name} takes one value, found {' and '.join(each.values)}; nothing was done")
+                lines.append(f"{name} takes one value, so only the last of its {len(each.values)} counts")
+        return lines
+
+    def _idle(self, rule: effects.IdleFlags) -> list[str]:
+        idle = " and ".join(self._present(rule.flags))
+        if rule.beside:
+            reason = "".join(f"beside {each}" for each in self._present(rule.beside, has_value=True)[:1])
+        else:
+            needed = rule.without.replace("=", " ") if rule.without.startswith("-") else rule.without.upper()
+            reason = "" if self._present(rule.without) else f"without {needed}"
+        if not (idle and reason):
+            return []
+        if rule.is_refused:
+            raise UserError(f"{idle} cannot be used {reason}; leave one of them out")
+        return [f"{idle} {'have' if ' and ' in idle else 'has'} no effect {reason}"]
+
+    def _present(self, terms: str, *, has_value: bool = False) -> list[str]:
+        """Return the names of those terms of a rule that are on the command line."""
+        found = []
+        for name, _, pattern in (term.partition("=") for term in terms.split()):
+            value = self.value(name) or ""
+            if name in self.given and fnmatch.fnmatchcase(value, pattern or "*"):
+                label = name if name.startswith("-") else self.given[name].name
+                found.append(f"{label} {value}" if has_value and pattern else label)
+        return found
+
+
+CURRENT: ContextVar[Invocation] = ContextVar("invocation", default=Invocation())  # noqa: B039 - never changed
+"""The command line that is being run. It is empty for a program that calls the function of a command."""
+
+
+def read_invocation(root: Any, words: list[str]) -> Invocation:
+    """Find the command that some words call. Raises `UserError` for a flag that is not for that command.
+
+    Words that cannot be parsed are returned as they are: running them reports the error.
+    """
+    command, rest = root, list(words)
+    path: list[str] = []
+    try:
+        given, rest = _parsed(root, rest)
+        while not (given and command is root) and rest and hasattr(command, "get_command"):
+            inner = command.get_command(typer.Context(command), rest[0])
+            if inner is None:
+                return Invocation(" ".join(path), tuple(words))
+            path.append(rest[0])
+            if given and (moved := _moved(given, inner, " ".join(path))):
+                words = [*path, *moved, *rest[1:]]
+            command = inner
+            given, rest = _parsed(command, words[len(path) :] if words[: len(path)] == path else rest[1:])
+    except TyperException:
+        return Invocation(" ".join(path), tuple(words))
+    return Invocation(" ".join(path), tuple(words), given)
+
+
+def _moved(given: dict[str, GivenValues], inner: Any, path: str) -> list[str]:
+    """Return the flags of one of zactor's groups as words for its subcommand. A plugin's group reads its own."""
+    if "--help" in given or path not in effects.DESTRUCTIVE | effects.HARMLESS:
+        return []
+    known = {flag for each in inner.params for flag in each.opts}
+    words = []
+    for name, each in given.items():
+        if name not in known:
+            raise UserError(f"`{path}` takes no {name}; see: {path} --help")
+        if name == each.name:
+            words += [word for value in each.values for word in (name, value)] or [name]
+    return words
+
+
+def _parsed(command: Any, words: list[str]) -> tuple[dict[str, GivenValues], list[str]]:
+    """Parse the words of one command, and keep each value of a repeated flag. Return them, and the remaining words."""
+    context = typer.Context(command, **command.context_settings)
+    keeping = copy.copy(command)
+    keeping.params = [copy.copy(each) for each in command.params]
+    for each in keeping.params:
+        each.multiple = each.param_type_name == "option" and not each.is_flag
+    values, rest, _ = keeping.make_parser(context).parse_args(args=list(words))
+    given: dict[str, GivenValues] = {}
+    for each in command.get_params(context):
+        value = values.get(each.name)
+        if value not in (None, ()):
+            texts = [value] if isinstance(value, str) else value if isinstance(value, list | tuple) else []
+            is_flag = each.param_type_name == "option"
+            given |= dict.fromkeys(each.opts if is_flag else [each.name], GivenValues(each, tuple(texts)))
+    return given, rest

@@ -1,0 +1,93 @@
+"""Compares the running topology that a command has found with the topology of the folder in which it was called.
+
+Commands find the only running topology from anywhere. But a user who stands in a project means that project, also
+while only another one runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+from pathlib import Path
+
+from zactor.errors import UserError
+from zactor.home.folders import FILE_SUFFIXES, Home, LockFile, chosen_folder, home_of
+
+DEFAULT_NAME = "topology.yaml"
+
+HEAD_BYTES = 1 << 16
+"""Bytes of a YAML file that are read to tell whether it is a topology."""
+
+_HAS_NAME = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?name["']? *:""", re.MULTILINE)
+_HAS_NODES = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?(nodes|include)["']? *:""", re.MULTILINE)
+
+
+def rivals(home: Home, lock: LockFile, name: str | None, folder: Path | None) -> list[Path]:
+    """Return the files of this folder's topologies if the running one is none of them, and otherwise nothing.
+
+    `name` is the name that the user has given: then only topologies of that name can be meant. `folder` is `--dir`.
+    """
+    running = Path(lock.file)
+    files = _local_files(running, is_named=name is not None)
+    if any(os.path.realpath(file) == lock.file for file in files):
+        return []
+    # Projects that share one `--dir` get the same home by the same name. A pod has only its own topology.
+    is_shared = chosen_folder(folder) is not None and name is None and "ZACTOR_LAUNCHER" not in os.environ
+    found = []
+    for file in files:
+        own = _home_of(file, folder)
+        has_name = own is not None and own.name == home.name
+        if own is not None and own.folder == home.folder and (not is_shared or file.parent == running.parent):
+            return []
+        if has_name and lock.is_hand:  # an agent on this host runs a part of it
+            return []
+        if has_name or name is None:
+            found.append(file)
+    return found
+
+
+def _local_files(running: Path, *, is_named: bool) -> list[Path]:
+    """Return the topologies of the current folder, or else of the nearest folder above it that has some."""
+    try:
+        here = Path.cwd()
+    except OSError:  # it was removed
+        return []
+    for place in (here, *here.parents):
+        with contextlib.suppress(OSError):  # a folder that cannot be read
+            if place != here and place.stat().st_mode & stat.S_ISVTX:  # such as /tmp, which is nobody's project
+                break
+            if (place / DEFAULT_NAME).is_file() and not is_named:
+                return [place / DEFAULT_NAME]
+            if running.is_relative_to(place) and not (place / DEFAULT_NAME).is_file():
+                break
+            files = sorted(filter(_is_topology, place.iterdir()))
+            if place == here:
+                files = files or sorted(place.glob(f"*/{DEFAULT_NAME}"))
+            if files:
+                return files
+    return []
+
+
+def _is_topology(file: Path) -> bool:
+    """Return whether a file looks like a topology. It need not be a correct one."""
+    if file.suffix not in FILE_SUFFIXES or not file.is_file():
+        return False
+    try:
+        with file.open("rb") as opened:
+            head = opened.read(HEAD_BYTES)
+    except OSError:
+        return False
+    return file.name == DEFAULT_NAME or bool(_HAS_NAME.search(head) and _HAS_NODES.search(head))
+
+
+def _home_of(file: Path, folder: Path | None) -> Home | None:
+    """Return the home of the topology in a file, or None if its name cannot be read. No code is imported."""
+    from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import
+
+    try:
+        named = GivenTopology.of(file, ()).only_named()
+    except (UserError, OSError):
+        return None
+    return None if named is None else home_of(named, folder)
