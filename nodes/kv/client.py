@@ -22,6 +22,7 @@ from zactor.units import TimeSpan, to_seconds
 
 from . import operations as op
 from .limits import check_encoded, check_limits
+from .lockkeys import LockKeys
 
 T = TypeVar("T")
 
@@ -275,6 +276,7 @@ class HeldLease:
         self.ttl_s = ttl_s
         self._begun_ns = begun_ns
         self._is_over = False
+        self.lock_keys = LockKeys()
 
     @property
     def left_s(self) -> float:
