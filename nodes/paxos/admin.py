@@ -5,11 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from zactor.errors import Failure, Refused
+from zactor.replication.admin import AWAY_S, GroupAdmin
 from zactor.replication.admin import CHANGE_S as CHANGE_S
 from zactor.replication.admin import STATUS_S as STATUS_S
-from zactor.replication.admin import GroupAdmin
+from zactor.replication.client import RetryBudget
+from zactor.replication.messages import Unavailable
 
 from .messages import PaxosStatus, Reconfigure, Resign, Status
+
+RESIGN_AGAIN_NS = 2 * 10**9
+"""The time after which a leader that nobody has replaced is asked again."""
 
 
 class PaxosAdmin(GroupAdmin[PaxosStatus]):
@@ -18,12 +23,40 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
     status_query = Status()
 
     async def resign(self) -> None:
-        """Make the leader hand over."""
-        await self._client.ask(Resign(), attempt_s=STATUS_S)
+        """Ask the leader to hand over. It goes on leading if no other proposer takes over."""
+        await self._client.ask(Resign(), self._first, STATUS_S)
+
+    async def hand_over(self, proposers: Collection[str]) -> str:
+        """Make the leader resign, wait until another of the `proposers` leads, and return that node.
+
+        Raises `Refused` after `AWAY_S` if no other proposer answers, and `Unavailable`.
+        """
+        backoff = RetryBudget(self._caller, self._give_up_s)
+        patience = RetryBudget(self._caller, AWAY_S)
+        former = ""
+        next_ns = 0
+        while True:
+            answered = {name: peer for name, peer in await self.status() if isinstance(peer, PaxosStatus)}
+            leaders = [name for name, peer in answered.items() if peer.role == "leader"]
+            leader = max(leaders, key=lambda name: answered[name].ballot, default="")
+            former = former or leader
+            if leader and leader != former:
+                return leader
+            if leader and not answered.keys() & set(proposers) - {leader}:
+                others = ", ".join(name for name in proposers if name != leader)
+                fix = f"start one of {others}" if others else "the group has none"
+                await patience.pause(Refused(f"{leader} goes on leading, since no other proposer answers: {fix}"))
+                continue
+            if leader and self._caller.now_ns() >= next_ns:
+                self._first = self.member(leader)
+                await self.resign()
+                next_ns = self._caller.now_ns() + RESIGN_AGAIN_NS
+            trouble = f"{former} has resigned, and no other proposer has taken over" if former else "nobody leads"
+            await backoff.pause(Unavailable(f"{trouble}; see: zactor paxos status"))
 
     async def reconfigure(self, acceptors: Sequence[str]) -> tuple[str, ...]:
         """Make these nodes the acceptors. Raises `Refused`."""
-        return await self._client.ask(Reconfigure(acceptors=tuple(acceptors)), attempt_s=CHANGE_S)
+        return await self._client.ask(Reconfigure(acceptors=tuple(acceptors)), self._first, CHANGE_S)
 
 
 def why_nobody_leads(

@@ -72,12 +72,14 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
 
 @app.command()
 def resign(flags: PaxosFlags = ONLY) -> None:
-    """Make the leader hand over to another proposer, without an election timeout."""
+    """Make the leader hand over to another proposer. The command ends when that proposer leads."""
 
-    async def work(operator: PaxosAdmin) -> None:
-        await operator.resign()
+    async def work(client: TopologyClient) -> None:
+        await _admin(client, flags).hand_over(client.nodes(*PROPOSER_KINDS))
 
-    _run(work, flags)
+    from zactor.cli.client import run  # not needed for help
+
+    run(work, flags.topology, flags.folder)
 
 
 @app.command()
@@ -88,6 +90,7 @@ def reconfigure(
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
     async def work(operator: PaxosAdmin) -> None:
+        await operator.find_leader()
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
 
     _run(work, flags)

@@ -7,9 +7,10 @@ acceptor must first answer, and be nearly up to date.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from zactor.errors import Failure, Refused, UserError
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.identity import new_identity
 from zactor.replication.messages import Unavailable
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from zactor.replication.member_parts import MemberParts
 
     from .member import PaxosMember
+    from .regrouping import PaxosRegrouping
 
 ASK_S = 1.0
 BEHIND_MAX = 64
@@ -53,7 +55,27 @@ class Reconfiguring:
             if actor.now_ns() > until_ns:
                 raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
             await actor.sleep(LOOK_S)
+        if not replays_rules_of_0_3(actor.disk):
+            await self._until_saved(until_ns)
         return tuple(map(self._parts.roster.node_of, quorums.acceptors))
+
+    async def _until_saved(self, until_ns: int) -> None:
+        """Wait until the live replicas have saved that the former acceptors are done.
+
+        A replica that restarts without that knowledge would need their promises. Raises `NotLeader`, `Unavailable`.
+        """
+        actor = self._actor
+        regrouping = cast("PaxosRegrouping", actor.regrouping)
+        if actor.is_serving:
+            regrouping.look()  # proposes the value with which the replicas save it; later looks repeat that
+        while actor.core.leadership is not None:
+            late = regrouping.uninformed()
+            if not late:
+                return
+            if actor.now_ns() > until_ns:
+                raise Unavailable(f"the acceptors are changed, and {', '.join(late)} still needs the former ones")
+            await actor.sleep(LOOK_S)
+        raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas
 
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors, so that the former acceptors can stop."""
@@ -67,6 +89,8 @@ class Reconfiguring:
         for node in nodes:
             if not actor.may_accept(node):
                 raise Refused(f"{node} is no acceptor of this topology")
+            if node in self._parts.disk_space.full_nodes and not replays_rules_of_0_3(actor.disk):
+                raise Refused(f"{node} can accept nothing, since its disk is full; free some space first")
             progress = actor.core.leadership.progress.get(node)
             if progress is not None and progress.arrived + BEHIND_MAX < actor.core.slots.chosen:
                 raise Refused(f"{node} has not caught up yet: it has slots up to {progress.arrived}")

@@ -96,6 +96,10 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
             return False
         return identity != self._acceptors[node] or not self._knows_acceptors(node)
 
+    def uninformed(self) -> list[str]:
+        """At the leader: return the acceptors and live replicas that would need former acceptors after a restart."""
+        return sorted(node for node in self.alive() | self.voters if not self._knows_acceptors(node))
+
     def _knows_acceptors(self, node: str) -> bool:
         """Return whether a node has saved that all slots of former acceptors are chosen, or need not know that."""
         progress = self._followers.get(node)

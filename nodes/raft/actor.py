@@ -12,7 +12,6 @@ from typing import ClassVar
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
-from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
@@ -27,7 +26,6 @@ from .actions import RaftActions, become_only_voter, best_voter
 from .bulk import from_bulk, to_bulk_if_large
 from .core import Raft
 from .explain import explain
-from .forming import identity_of
 from .members import Members
 from .membership import ClaimName, Joining
 from .messages import (
@@ -260,19 +258,7 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def transfer(self, message: Transfer) -> str:
         """Hand leadership over. Raises `NotLeader`, `Refused`."""
-        raft = self.leading()
-        if message.to == self.own_name:
-            return message.to
-        to = (
-            identity_of(raft.members, message.to, self._member_parts.roster.node_of)
-            if message.to
-            else self.best_voter(self._member_parts.roster.nodes)
-        )
-        because = raft.transfer(to)
-        if because:
-            raise Refused(because)
-        self.log.info("transfer_begun", to=to, term=raft.term, because="it was asked for", rule="Raft thesis 3.10")
-        return self._member_parts.roster.node_of(to)
+        return self._joining.transfers.begin(message.to)
 
     def best_voter(self, nodes: set[str]) -> str:
         """Return the other voter with the longest log, among the `nodes` that have free space; "" if there is none."""

@@ -7,14 +7,15 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import Ref
+from zactor.replication.admin import AWAY_S, GroupAdmin
 from zactor.replication.admin import CHANGE_S as CHANGE_S
 from zactor.replication.admin import STATUS_S as STATUS_S
-from zactor.replication.admin import GroupAdmin
 from zactor.replication.client import RetryBudget
 from zactor.replication.messages import Unavailable
 
 from .members import NOT_NOW, Members
 from .messages import AddPeer, RaftStatus, RemovePeer, StandAlone, Status, TakeSnapshotNow, Transfer
+from .transfers import CANNOT_LEAD
 
 SNAPSHOT_S = 600.0
 
@@ -27,7 +28,7 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
 
     async def transfer(self, to: str = "") -> str:
         """Begin to hand leadership over, and return the successor. Raises `Refused`."""
-        return await self._client.ask(Transfer(to=to), attempt_s=CHANGE_S)
+        return await self._client.ask(Transfer(to=to), self._first, CHANGE_S)
 
     async def leader(self) -> str:
         """Return the node that claims to lead in the latest term; "" if no node does."""
@@ -40,21 +41,30 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
         return leader
 
     async def hand_over(self, to: str = "") -> str:
-        """Hand leadership over, wait until the successor leads, and return the successor. Raises `Refused`."""
+        """Hand leadership over, wait until the successor leads, and return the successor.
+
+        Raises `Refused` after `AWAY_S` if the successor is away or behind, and `Unavailable`.
+        """
         backoff = RetryBudget(self._caller, self._give_up_s)
-        to = await self.transfer(to)
-        while await self.leader() != to:
-            await backoff.pause(Unavailable(f"{to} was to lead, and does not: it is down, or does not catch up"))
+        patience = RetryBudget(self._caller, AWAY_S)
+        await self.find_leader()
+        while True:
             try:
-                await self.transfer(to)
-            except Refused:  # a leader of zactor 0.1.0 refuses a transfer to itself
-                if await self.leader() != to:
+                to = await self.transfer(to)
+            except Refused as refusal:
+                if to and await self.leader() == to:  # a leader of zactor 0.1.0 refuses a transfer to itself
+                    return to
+                if CANNOT_LEAD not in str(refusal):
                     raise
-        return to
+                await patience.pause(refusal)  # the peer may have been started a moment ago
+                continue
+            if await self.leader() == to:
+                return to
+            await backoff.pause(Unavailable(f"{to} was to lead, and does not: it is down, or does not catch up"))
 
     async def add(self, node: str) -> Members:
         """Add a node, first as a learner. Raises `Refused`, also while another change is in progress."""
-        return await self._client.ask(AddPeer(node=node), attempt_s=CHANGE_S)
+        return await self._client.ask(AddPeer(node=node), self._first, CHANGE_S)
 
     async def add_in_turn(self, node: str) -> Members:
         """Add a node, as soon as no other change is in progress. Raises `Refused`."""
@@ -72,7 +82,7 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
 
     async def remove(self, node: str) -> Members:
         """Remove a node, as soon as no other change is in progress. Raises `Refused`."""
-        return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), attempt_s=CHANGE_S))
+        return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), self._first, CHANGE_S))
 
     async def snapshot(self, peer: Ref[Any]) -> int:
         """Make a peer write a snapshot. Return the last index that the snapshot replaces."""

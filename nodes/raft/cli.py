@@ -107,7 +107,8 @@ def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Add a node: first as a learner, then as a voter when it has caught up."""
 
     async def work(operator: RaftAdmin, client: AsyncClient) -> None:
-        client.ref(peer)
+        await operator.check_answers(client.ref(peer))
+        await operator.find_leader()
         members = await operator.add_in_turn(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
 
@@ -119,6 +120,7 @@ def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Remove a node, unless no majority of the other voters is alive."""
 
     async def work(operator: RaftAdmin, _client: AsyncClient) -> None:
+        await operator.find_leader()
         members = await operator.remove(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
 
@@ -130,6 +132,7 @@ def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
 
     async def work(operator: RaftAdmin, client: AsyncClient) -> None:
+        await operator.check_answers(client.ref(peer))
         typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
 
     _run(work, flags)

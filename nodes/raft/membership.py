@@ -25,6 +25,7 @@ from .members import NOT_NOW, Members
 from .messages import Hello, Join, Joined, NotInvited
 from .progress import ProgressState
 from .storage import RaftDiskState, RaftStorage
+from .transfers import Transfers
 
 if TYPE_CHECKING:
     from .actor import RaftPeer
@@ -48,6 +49,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
     def __init__(self, actor: RaftPeer, storage: RaftStorage) -> None:
         super().__init__(actor)
         self._storage = storage
+        self.transfers = Transfers(actor)
         self._is_claiming_name = False
         self._refusal = ""  # the last refusal that was logged, so that a retry does not log it again
         self._waiting: list[tuple[str, Later[Any]]] = []  # with the identity that joins; "" for an operator

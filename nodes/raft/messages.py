@@ -243,7 +243,7 @@ class Status(Message[RaftStatus]):
 
 
 class Transfer(Message[str]):
-    """Hands leadership over to the node `to`, or by default to the voter with the longest log.
+    """Hands leadership over to the node `to`, or by default to the live voter with the longest log.
 
     The answer names the successor, as soon as the transfer has begun. Raises `NotLeader`, `Refused`.
     """

@@ -65,6 +65,7 @@ def report_troubles(
 async def recover_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
     """Let a peer go on alone, and report how much is kept. Return False if the operator does not confirm."""
     survivor = admin.member(peer)
+    await admin.check_answers(survivor)
     if not yes and not typer.confirm(f"Go on with what {peer} has, and give up all that only others have?", err=True):
         return False
     time_ns = (await admin.stand_alone(survivor)).time_ns
