@@ -255,14 +255,24 @@ def describe(kind: type[Actor]) -> Description:
         else:
             settings[name] = Setting(name, annotation, default)
     handled = [handler.message for handler in kind._handlers.values()]
-    messages = {
-        message.__name__: message
-        for message in handled
-        if not message.wire.startswith((BUILT_IN, "zactor.LinkChanged"))
-    }
+    messages = by_names([each for each in handled if not each.wire.startswith((BUILT_IN, "zactor.LinkChanged"))])
     durations = frozenset(name for name, setting in settings.items() if has_durations(setting.type))
     kind._description = about = Description(settings, links, messages, topics, durations)
     return about
+
+
+def by_names(messages: list[type[Message[Any]]]) -> dict[str, type[Message[Any]]]:
+    """Return messages by the names of their classes; those that share a name by their wire names, as `users.Get`.
+
+    A message of zactor itself leaves the name to that of a user.
+    """
+    found = {}
+    for message in messages:
+        others = {each.wire for each in messages if each.__name__ == message.__name__} - {message.wire}
+        if not message.wire.startswith("zactor."):
+            others = {wire for wire in others if not wire.startswith("zactor.")}
+        found[message.wire if others else message.__name__] = message
+    return found
 
 
 def _blank(kind: type[Actor]) -> dict[str, Any]:

@@ -43,6 +43,12 @@ A = TypeVar("A")
 ASKED_MAX = 16
 """Most processes that get the same query at once. Some may be busy, and the first answer counts."""
 
+UNCOUNTED_S = 1.0
+"""Seconds for making a message that are not taken from its timeout."""
+
+STEP_S_MIN = 0.5
+"""Seconds that a step gets although the earlier ones have used the timeout up."""
+
 
 class FoundMessage(NamedTuple):
     """A message, the instances of the kind that handles it, and the description of that kind."""
@@ -57,7 +63,10 @@ class TooOld(Exception):
 
 
 class NodeAsker:
-    """Sends messages to a node or entity of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
+    """Sends messages to a node or entity of a running topology. Raises `UserError`.
+
+    All steps until the answer share `timeout_s`. Each item of a stream has all of it.
+    """
 
     def __init__(self, client: TopologyClient, node: str, timeout_s: float, *, is_exact: bool = False) -> None:
         client.ref(node)
@@ -72,6 +81,7 @@ class NodeAsker:
             raise UserError(f"{node} is no node of the topology; only nodes can be asked from outside")
         self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
         self._is_send = False
+        self._began_s = time.monotonic()
         self._can_describe: set[str] = set()  # processes
 
     async def messages(self) -> dict[str, MessageDescription]:
@@ -86,7 +96,7 @@ class NodeAsker:
         found, message = await self._message(name, fields, body)
         try:
             if not found.message.is_stream:
-                yield [await self._shown(found, await self._client.ask(self._node, message, self._timeout_s))]
+                yield [await self._shown(found, await self._client.ask(self._node, message, self._left_s()))]
                 return
             async with self._client.stream(self._node, cast("Opaque", message), self._timeout_s) as stream:
                 while items := await stream.several():
@@ -110,11 +120,21 @@ class NodeAsker:
         """Tell the node something, and wait until its process has it."""
         self._is_send = True
         _, message = await self._message(name, fields, body)
-        await self._client.send(self._node, message, self._timeout_s)
+        await self._client.send(self._node, message, self._left_s())
         if self._is_routed:
-            await self._client.flush(self._timeout_s)
+            await self._client.flush(self._left_s())
         else:
-            await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
+            await self._taken(self._left_s())
+
+    async def _taken(self, timeout_s: float) -> None:
+        try:
+            await self._client.taken(self._client.book.nodes[self._node], timeout_s)
+        except AskTimeout:
+            limit = format_duration(int(self._timeout_s * 1e9))
+            raise AskTimeout(
+                f"the process of {self._node} did not take the message within {limit}: it is busy, paused or away; "
+                "the message may still arrive"
+            ) from None
 
     async def built(self, name: str, fields: Sequence[str], body: str | None) -> Message[Any]:
         """Return a message for the node, and do not send it."""
@@ -126,10 +146,12 @@ class NodeAsker:
         found = await self._find(name)
         if self._is_send and found.message.is_stream:
             raise UserError(f"{name} is a stream, so somebody must read it: use `zactor ask` in place of `send`")
+        reading_s = time.monotonic()
         words = words_for(found.message, fields, body)
+        self._began_s += time.monotonic() - reading_s  # somebody may be typing the input
         if (kind := self._classes.get(found.instances[0].kind)) is not None:
-            return found, built(describe(kind).messages[name], words)
-        made = await self._answer(found.instances, Write(node="", message=name, words=words))
+            return found, built(describe(kind).messages[found.message.name], words)
+        made = await self._answer(found.instances, Write(node="", message=found.message.name, words=words))
         return found, Opaque(
             name=found.message.wire,
             body=msgspec.Raw(made.body),
@@ -139,13 +161,30 @@ class NodeAsker:
             is_stream=found.message.is_stream,
         )
 
+    def _left_s(self) -> float:
+        """Return the time for the next step. A quick start is not counted, so that errors name the time given."""
+        spent_s = time.monotonic() - self._began_s
+        return (
+            self._timeout_s
+            if spent_s < UNCOUNTED_S
+            else max(self._timeout_s - spent_s, min(self._timeout_s, STEP_S_MIN))
+        )
+
     async def _find(self, name: str) -> FoundMessage:
+        """Return the message of that class or wire name. The node's own comes before those that it passes on."""
         seen: list[KindDescription] = []
+        fitting: dict[str, FoundMessage] = {}  # by wire name
         async for instances, kind in self._kinds():
-            if name in kind.messages:
-                return FoundMessage(kind.messages[name], instances, kind)
             seen.append(kind)
-        raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
+            for each in _named(kind, name):
+                fitting.setdefault(each.wire, FoundMessage(each, instances, kind))
+            if fitting and instances is self._own:
+                break
+        if len(fitting) > 1:
+            raise UserError(f"{self._node} has several messages {name}; write {' or '.join(fitting)}")
+        if not fitting:
+            raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
+        return next(iter(fitting.values()))
 
     async def _kinds(self) -> AsyncIterator[tuple[list[Instance], KindDescription]]:
         """Yield the kind of the node, then the kinds to which it passes messages on, each with its instances."""
@@ -244,3 +283,10 @@ class NodeAsker:
 
     def _answered(self, name: str, query: Question) -> bytes:
         return encoded(query.answered(self._kind_of(name)))
+
+
+def _named(kind: KindDescription, name: str) -> list[MessageDescription]:
+    """Return the messages of a kind that a word may mean: one, or all whose classes share that name."""
+    if name in kind.messages:
+        return [kind.messages[name]]
+    return [each for key, each in kind.messages.items() if each.wire == name or key.endswith(f".{name}")]

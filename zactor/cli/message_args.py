@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeAlias
 import typer
 
 from zactor.actor import Actor, describe
+from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.kernel.queries.descriptions import (
     FieldArgument,
@@ -113,6 +114,8 @@ def words_for(message: MessageDescription, fields: Sequence[str], body: str | No
         name, equals, text = word.partition("=")
         if not equals or not name:
             raise UserError(f"{word!r} is no FIELD=VALUE; {message.name} has {message.listed()}")
+        if any(each.field == name for each in found):
+            say(f"{name} is given more than once, so only its last value counts")
         if name in known:
             found.append(_word(text, known[name], f"{message.name}.{name}"))
         else:

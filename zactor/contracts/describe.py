@@ -11,6 +11,7 @@ from zactor.actor import Actor, describe
 from zactor.contracts.model import FailureContract, LayoutParts, MessageContract, NodeContract
 from zactor.contracts.outputs import form_of
 from zactor.contracts.schemas import docstring_of, schema_of
+from zactor.declarations import by_names
 from zactor.errors import Failure
 from zactor.message import Message, Opaque, Ref, is_stream, item_type
 from zactor.values.secret import holds_secret
@@ -26,7 +27,10 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
         found = {}
         for name, message in messages.items():
             try:
-                if not is_published and Ref in map(class_of, types_in(message)):
+                if name != message.__name__:  # a route has only the name of the class
+                    if not message.wire.startswith("zactor."):
+                        left_out[message.__name__] = "the node has several messages of that name; rename one class"
+                elif not is_published and Ref in map(class_of, types_in(message)):
                     left_out[name] = "it has a Ref, by which a caller could reach any actor"
                 elif message is not Opaque:
                     found[name] = _contract(message, layout_of(message), is_published)
@@ -40,7 +44,7 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
 
 def published_by(kind: type[Actor]) -> dict[str, type[Message[Any]]]:
     """Return the messages that the topics of a kind name."""
-    return {message.__name__: message for messages in describe(kind).topics.values() for message in messages}
+    return by_names([message for messages in describe(kind).topics.values() for message in messages])
 
 
 def _contract(message: type[Message[Any]], layout: LayoutParts, is_published: bool) -> MessageContract:

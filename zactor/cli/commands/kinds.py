@@ -108,8 +108,8 @@ def _about(name: str) -> str:
             for each in about.links.values()
         ],
         "messages": [
-            {"name": each.__name__, "fields": describe_fields(each), "answer": type_name(each.answer)}
-            for each in about.messages.values()
+            {"name": name, "fields": describe_fields(each), "answer": type_name(each.answer)}
+            for name, each in about.messages.items()
         ],
     }
     if kind._durability is not None:
@@ -137,8 +137,8 @@ def _page(name: str) -> tuple[str, list[list[tuple[str, ...]]]]:
     ]
     links = [(each.name, _sends(each), _takes(each)) for each in about.links.values()]
     messages = [
-        (each.__name__, describe_fields(each), "-" if each.answer is None else type_name(each.answer))
-        for each in about.messages.values()
+        (name, describe_fields(each), "-" if each.answer is None else type_name(each.answer))
+        for name, each in about.messages.items()
     ]
     topics = [
         (topic, " | ".join(each.__name__ for each in kinds) or "anything") for topic, kinds in about.topics.items()

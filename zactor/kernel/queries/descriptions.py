@@ -101,7 +101,10 @@ class ShownAnswer(msgspec.Struct, frozen=True):
 
 def description_of(kind: type[Actor]) -> KindDescription:
     """Describe the messages of a kind."""
-    messages = {name: described(each) for name, each in describe(kind).messages.items() if each is not Opaque}
+    handled = describe(kind).messages.items()
+    messages = {
+        name: msgspec.structs.replace(described(each), name=name) for name, each in handled if each is not Opaque
+    }
     refusals = tuple(wire for wire, each in Failure.by_wire.items() if issubclass(each, Refused))
     return KindDescription(kind.__name__, messages, passes_on(kind), refusals)
 

@@ -1,0 +1,88 @@
+"""`ask` and `send` take the message that is meant, and speak of it in the user's words."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.cli.transcript import Place
+from zactor import Actor, Message, on
+from zactor.contracts.describe import contract_of
+from zactor.kernel.formats.layouts import layout_of
+
+SOURCE = """
+from zactor import Actor, Message, on
+import orders, users
+
+class Users(Actor):
+    @on
+    def user(self, message: users.Get) -> str:
+        return "user"
+
+class Orders(Actor):
+    @on
+    def order(self, message: orders.Get) -> str:
+        return "order"
+
+class Desk(Users, Orders):
+        pass
+"""
+
+TOPOLOGY = """
+name: desk
+nodes:
+  desk: {kind: ./desk.py:Desk}
+  users: {kind: ./desk.py:Users}
+  orders: {kind: ./desk.py:Orders}
+  pool: {kind: balancer.broker, links: {workers: [users, orders]}}
+"""
+
+
+@pytest.mark.live
+def test_two_messages_of_one_name_are_told_apart(alone: Place) -> None:
+    for module in ("users", "orders"):
+        (alone.folder / f"{module}.py").write_text(
+            "from zactor import Message\nclass Get(Message[str]):\n    n: int = 0"
+        )
+    (alone.folder / "desk.py").write_text(SOURCE)
+    (alone.folder / "desk.yaml").write_text(TOPOLOGY)
+    assert alone.run("zactor up -d desk.yaml")[::2] == (0, "")
+
+    for node in ("desk", "pool"):
+        unclear = alone.command(f"zactor ask {node} Get")
+        assert unclear.code == 2
+        assert {"several", "users.Get", "orders.Get"} <= {*unclear.err.split()}
+    answers = [alone.command(f"zactor ask desk {each}.Get").out for each in ("users", "orders")]
+    assert answers == ["user\n", "order\n"]
+    assert "n is given more than once" in alone.command("zactor ask users Get n=1 n=2").err
+
+
+@pytest.mark.live
+def test_send_to_a_paused_node_says_that_the_message_may_arrive(alone: Place) -> None:
+    alone.run("zactor up -d hello.yaml")
+    alone.command("zactor fault pause greeter")
+
+    done = alone.command("zactor send greeter Greet name=world --timeout 100ms")
+
+    assert done.code == 124
+    assert "the process of greeter did not take the message within 100ms" in done.err
+
+
+def test_a_gateway_serves_neither_of_two_messages_of_one_name() -> None:
+    class Get(Message[str], wire="users.Get"):
+        pass
+
+    first = Get
+
+    class Get(Message[str], wire="orders.Get"):  # type: ignore[no-redef]
+        pass
+
+    def handler(message: type[Message[str]]) -> object:
+        def handle(_self: Actor, message: object) -> str:
+            return ""
+
+        handle.__annotations__ = {"message": message, "return": str}
+        return on(handle)
+
+    contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
+
+    assert (contract.handled, list(contract.left_out)) == ({}, ["Get"])
