@@ -11,6 +11,7 @@ from __future__ import annotations
 import inspect
 import random
 from collections.abc import Callable, Sequence
+from contextvars import Context, copy_context
 from typing import Any, Protocol, runtime_checkable
 
 import msgspec
@@ -158,6 +159,7 @@ class Iteration:
     def __init__(self, threads: Threads | None) -> None:
         self.threads = threads
         self.state: Any = None
+        self.variables: Context = copy_context()  # for a world that runs the generator in the thread of the actors
 
     def __repr__(self) -> str:
         return "Iteration()"

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias
 
 from zactor.actor import WITH_ENVELOPE, Handler
+from zactor.classes.callables import UNRUN, check_result, unrun_error
 from zactor.durability.attributes import Attributes
 from zactor.durability.durable_asks import DurableAsk, serve_ask
 from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
@@ -95,6 +96,7 @@ class DurableContext:
         self.cell = cell
         self._kernel: RuntimeKernel = cell.kernel
         self._about = class_of(cell.kind)
+        self.variables = cell.variables  # the context variables that `on_start` has left; each handler gets a copy
         self.must_write = False
         self._in_transaction = False
         self._interruption = ""
@@ -152,8 +154,9 @@ class DurableContext:
     def _create(self, attributes: Attributes, source: Entries) -> None:
         attributes.reset(self._about.defaults)
         self.timers.begin_declaring(source)
-        self._actor.__init__()
-        self._actor.on_start()
+        self.variables = self.cell.variables.copy()
+        self.variables.run(self._actor.__init__)
+        check_result(self.variables.run(self._actor.on_start), "the on_start of a durable actor")
         attributes.note_defaults()
         self.must_write |= self.timers.declare(source)
 
@@ -175,7 +178,7 @@ class DurableContext:
         else:
             with attributes.upgrading(source):
                 self.timers.source = source
-                self._actor.upgrade(version)
+                check_result(self.variables.copy().run(self._actor.upgrade, version), "upgrade")
         if version == own_version:
             return False
         source.put(CLASS, (own_name, own_version))
@@ -228,7 +231,9 @@ class DurableContext:
         self._in_transaction = True
         try:
             try:
-                value = function(self._actor, *values)
+                value = self.variables.copy().run(function, self._actor, *values)
+                if value.__class__ in UNRUN:
+                    raise unrun_error(value, "the code of a durable actor")
             except Refused as error:
                 refusal = error.with_traceback(None) if error.__class__ is NotYet else error  # it would be a cycle
             if asked is not None and refusal is None:

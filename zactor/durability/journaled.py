@@ -7,6 +7,7 @@ keys or copies. Read `start`, `receive`, then `end_turn`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import Context
 from typing import Any
 
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
@@ -256,6 +257,10 @@ class JournaledActor(DurableContext):
     def shown_actor(self) -> Actor | None:
         """Return the object."""
         return self.cell.actor
+
+    def shown_variables(self) -> Context:
+        """Return the context variables that `on_start` has left."""
+        return self.variables
 
     def status(self) -> str:
         """Return no line: the journal has nothing to show."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
+from contextvars import Context
 from typing import Any
 
 import msgspec
@@ -138,3 +139,4 @@ class StepJob(msgspec.Struct, eq=False):
     ended: Message[None] | None = None
     batches: RecordedBatches | None = None
     has_emitted: bool = False  # the feed has items of this attempt
+    variables: Context | None = None  # what the owner's `on_start` has left; without one, those of the program

@@ -376,9 +376,10 @@ class StepRunner:
             hooked = HookedFunction(self._hooks, operation.function, is_async=is_async, has_threads=has_threads)
             operation = msgspec.structs.replace(operation, function=hooked)
         job.deadline_ns = kernel.now_ns + job.timeout_ns
-        before = step_owner.set(StepOwner(self._cell.name, job.owner))  # for the function's log events and prints
-        kernel.world.begin(token, operation)
-        step_owner.reset(before)
+        # Not the variables of the handler that has made the step: an attempt after a crash would lack them.
+        variables = (self._cell.variables if job.variables is None else job.variables).copy()
+        variables.run(step_owner.set, StepOwner(self._cell.name, job.owner))  # for its log events and prints
+        variables.run(kernel.world.begin, token, operation)
         if not 0 < self._look_ns <= job.deadline_ns:
             self._look_at(job.deadline_ns)
 

@@ -300,6 +300,7 @@ def _attempt(context: DurableContext, key: str, row: StepRow, span_ns: int, sinc
     if row.get(LOSSES) != HELD:
         job = job_of(context.cell, context.name, context.post, key, row)
         job.since_ns = since_ns
+        job.variables = context.variables
         if FEED in context.entries.values:
             context.effect(before_attempt, context, key)
         context.effect(context.step_runner().add, job)

@@ -147,7 +147,7 @@ class Entity(DurableContext):
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
         "_counters", "_first", "_head", "_is_erasing", "_sender", "_shared", "_tap",
-        "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot",
+        "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot", "variables",
     )  # fmt: skip
 
     entries: EntityEntries

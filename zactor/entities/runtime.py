@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from contextvars import Context
 from typing import Any, NoReturn
 
 from zactor.actor import SYNC, Actor, Handler, LinkChanged
@@ -453,6 +454,10 @@ class EntityRuntime:
     def shown_actor(self) -> Actor | None:
         """Return the object of an actor without keys, if this process leads."""
         return None if self.is_keyed else self.entity("")
+
+    def shown_variables(self) -> Context:
+        """Return the context variables that the `on_start` of `shown_actor` has left."""
+        return self.active[""].variables
 
     def status(self) -> str:
         """Return the line for `zactor top`."""

@@ -13,6 +13,7 @@ import random
 from asyncio import CancelledError
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextvars import Context
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
@@ -247,6 +248,7 @@ class Task(msgspec.Struct, eq=False):
     mail: Mail
     busy: bool  # the actor takes no other message meanwhile; False for an interleaved handler
     wait: Wait  # the result that the handler awaits, or awaited last
+    variables: Context  # the handler's own context variables
     on_end: Callable[[], None] | None = None  # called after the handler has ended, before the answer is sent
     is_handler: bool = True  # False: the kernel itself waits, in the name of a handler that has ended
 
@@ -318,6 +320,7 @@ class Cell:
         "track",
         "turn_messages",
         "turn_ns",
+        "variables",
         "waiters",
         "watching",
         "wires",
@@ -339,6 +342,7 @@ class Cell:
 
         # Life and family.
         self.actor: Actor | None = None  # the user's object; None between a failure and the restart
+        self.variables: Context = kernel.variables.copy()  # what `on_start` has left; each handler gets a copy
         self.given = given  # settings and links, for each new object
         self.state = "created"
         self.generation = 0  # the number of restarts

@@ -8,6 +8,7 @@ the messages and the end of each turn go to a `DurableRuntime`, which calls the 
 from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping
+from contextvars import Context
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
@@ -86,6 +87,9 @@ class DurableRuntime(Protocol):
     # --- for `ps` and for recordings
     def shown_actor(self) -> Actor | None:
         """Return the object whose `status` and `early_warnings` stand for this process, if it has one now."""
+
+    def shown_variables(self) -> Context:
+        """Return the context variables that the `on_start` of `shown_actor` has left."""
 
     def status(self) -> str:
         """Return the lines of the store for `zactor top`."""

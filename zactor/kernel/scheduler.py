@@ -23,12 +23,13 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any, TypeVar
 
 from zactor.actor import SYNC, Actor, LinkChanged
+from zactor.classes.callables import UNRUN, unrun_error
 from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
-from zactor.context import Later
 from zactor.errors import ActorStopped, Overloaded
 from zactor.kernel import events
 from zactor.kernel.actors.dispatcher import Dispatcher
@@ -36,7 +37,7 @@ from zactor.kernel.actors.following import Following
 from zactor.kernel.actors.left_threads import LeftThreads
 from zactor.kernel.actors.life import Lifecycle
 from zactor.kernel.actors.stopping import Stopping
-from zactor.kernel.actors.tasks import ask_now, call, go_on, resume, synced
+from zactor.kernel.actors.tasks import NO_ANSWERS, ask_now, call, go_on, no_answer, resume, synced
 from zactor.kernel.actors.unhandled import expired, handler_raised
 from zactor.kernel.actors.waits import ALARM_STALE, Waits
 from zactor.kernel.actors.watching import Watching
@@ -154,6 +155,7 @@ class Kernel:
         "tap",
         "turning",
         "unsent",
+        "variables",
         "waits",
         "watching",
         "world",
@@ -190,6 +192,7 @@ class Kernel:
         self.turning: Cell | None = None  # the actor that has its turn now
         self.current: Mail = NOTHING  # the message being handled: the cause of all that is sent now
         self._last: Mail = NOTHING  # the last message of this turn: the cause of all that `on_turn_end` sends
+        self.variables = copy_context()  # the context variables of the program, with which each actor begins
         self.fatal: str | None = None  # why the process has to end
 
         # Time. `now_ns` and `hlc` stand still within a turn, so a recording needs them once for each turn.
@@ -488,8 +491,11 @@ class Kernel:
             if ask is not None and ask.deadline_ns <= self.now_ns:
                 expired(self, cell, mail)
             elif handler.mode == SYNC:
-                result = handler.function(cell.actor, message)
-                if ask is not None and result.__class__ is not Later:
+                variables = cell.variables.copy()
+                result = variables.run(handler.function, cell.actor, message)
+                if result.__class__ in NO_ANSWERS:
+                    no_answer(self, cell, mail, result, variables)
+                elif ask is not None:
                     self.answer(cell, ask, result, None)
             else:
                 call(self, cell, handler, mail)
@@ -514,6 +520,7 @@ class Kernel:
             budget = waiting
         if self.tap is not None:
             self.tap.mail(cell, budget)
+        new_variables = cell.variables.copy
         kind: type | None = None
         taken = 0
         freed = 0
@@ -533,13 +540,14 @@ class Kernel:
                     kind = message.__class__
                     is_sync = handler.mode == SYNC
                     function = handler.function
-                if ask is None and is_sync:
-                    function(actor, message)
-                elif ask is not None and ask.deadline_ns <= self.now_ns:
+                if ask is not None and ask.deadline_ns <= self.now_ns:
                     expired(self, cell, mail)
                 elif is_sync:
-                    result = function(actor, message)
-                    if result.__class__ is not Later:
+                    variables = new_variables()
+                    result = variables.run(function, actor, message)
+                    if result is not None and result.__class__ in NO_ANSWERS:
+                        no_answer(self, cell, mail, result, variables)
+                    elif ask is not None:
                         self.answer(cell, ask, result, None)
                 else:
                     call(self, cell, handler, mail)
@@ -646,10 +654,10 @@ class Kernel:
             return
         self.current = without_ask(self._last)
         try:
-            if cell.durable is None:
-                actor.on_turn_end()
-            else:
+            if cell.durable is not None:
                 cell.durable.end_turn()
+            elif (result := cell.variables.copy().run(actor.on_turn_end)).__class__ in UNRUN:
+                raise unrun_error(result, "on_turn_end")
         except FAILURES as error:
             self.life.failed(cell, NOTHING, error, "on_turn_end")
         self.current = NOTHING

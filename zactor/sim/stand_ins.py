@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from zactor.errors import Cancelled
 from zactor.kernel.events import step_owner
 from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
-from zactor.world import Call, CallCancelled, InThread, Iterate, as_result
+from zactor.world import Call, CallCancelled, InThread, Iterate, Iteration, as_result
 
 
 class AsyncStep(NamedTuple):
@@ -23,7 +23,8 @@ class AsyncStep(NamedTuple):
 def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
     """Return what `self.call` or `self.in_thread` gives. A coroutine needs a stand-in, unless it is a step."""
     if isinstance(operation, Iterate):  # the steps of a generator share their context variables
-        return _outcome_of(operation, stand_ins)
+        iteration: Iteration = operation.iteration
+        return iteration.variables.run(_outcome_of, operation, stand_ins)
     return contextvars.copy_context().run(_outcome_of, operation, stand_ins)  # as a thread or a task has its own
 
 

@@ -533,4 +533,4 @@ def _end_tasks(cell: Cell) -> None:
     for task in cell.tasks or ():
         task.mail = NOTHING
         with suppress(Exception):  # from a `finally` that raises, or awaits
-            task.coroutine.close()
+            task.variables.run(task.coroutine.close)

@@ -22,8 +22,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.actor import ASYNC, SYNC, Handler
+from zactor.classes.callables import UNRUN, unrun_error
 from zactor.context import Later
-from zactor.kernel.actors.tasks import begin, call
+from zactor.kernel.actors.tasks import begin, call, no_answer
 from zactor.kernel.actors.unhandled import convert, expired, unhandled
 from zactor.kernel.cell import FAILURES, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED
@@ -271,11 +272,14 @@ class Dispatcher:
             kernel._last = whole
             kernel.current = whole
             try:
-                result = handler.function(cell.actor, messages)
-                if handler.mode == SYNC:
-                    kernel.answer(cell, whole.ask, result, None)
+                variables = cell.variables.copy()
+                result = variables.run(handler.function, cell.actor, messages)
+                if handler.mode != SYNC:
+                    begin(kernel, cell, result, whole, handler.mode == ASYNC, variables)
+                elif result.__class__ in UNRUN:
+                    no_answer(kernel, cell, whole, result, variables)
                 else:
-                    begin(kernel, cell, result, whole, handler.mode == ASYNC)
+                    kernel.answer(cell, whole.ask, result, None)
             except FAILURES as error:
                 kernel.life.failed(cell, whole, error, "handler")
             self._hold_place(handler, whole)
@@ -293,7 +297,9 @@ class Dispatcher:
         kernel.current = first
         laters: list[Later[Any]] = [Later(cell, mail) for mail in mails]
         try:
-            handler.function(cell.actor, messages, laters)
+            result = cell.variables.copy().run(handler.function, cell.actor, messages, laters)
+            if result.__class__ in UNRUN:
+                raise unrun_error(result, "a handler with `laters`")
         except FAILURES as error:
             whole = _as_one(mails)
             assert isinstance(whole.ask, BatchAsk)

@@ -22,11 +22,13 @@ import re
 import traceback
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from zactor.actor import Actor, Down, Up, assemble, describe
+from zactor.classes.callables import RETURNED, UNRUN, check_result
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused, UserError
 from zactor.jobs.limit import Limit
 from zactor.kernel.actors.awaiting import advice_for
@@ -64,6 +66,7 @@ class Lifecycle:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.has_failed = False  # whether any handler has failed; the owner of the recording resets the flag
+        self._has_begun = False  # whether the code of any actor has run
         self.leaving: dict[Cell, str] = {}
         """The actors that wait for an async `on_stop`, their own or a child's, with the reasons for the stops."""
 
@@ -207,7 +210,11 @@ class Lifecycle:
         given = cell.given
         if given:  # the object may change a mutable setting, and a restart must not inherit that change
             cell.given = _copy_of(cell.kind, given)
-        cell.actor = assemble(cell.kind, cell, given)
+        if not self._has_begun:  # the kinds are imported now. Later, the world may call us with a handler's variables
+            self._has_begun = True
+            self._kernel.variables = copy_context()
+        cell.variables = self._kernel.variables.copy()  # a child does not keep those of the request that has made it
+        cell.actor = cell.variables.run(assemble, cell.kind, cell, given)
         cell.state = "starting"
         if cell.kind.on_start is Actor.on_start and cell.durable is None:
             self.ready(cell)
@@ -219,11 +226,12 @@ class Lifecycle:
         if self._kernel.tap is not None:
             self._kernel.tap.input(cell, "start")
         try:
-            coroutine = actor.on_start() if cell.durable is None else cell.durable.start()
+            coroutine = cell.variables.run(actor.on_start if cell.durable is None else cell.durable.start)
+            _check_awaitable(coroutine, "on_start")
             if coroutine is None:
                 self.ready(cell)
             else:
-                begin(self._kernel, cell, coroutine, NOTHING, busy=True)
+                begin(self._kernel, cell, coroutine, NOTHING, busy=True, variables=cell.variables)
         except FAILURES as error:
             self.failed(cell, NOTHING, error, "on_start")
 
@@ -289,14 +297,14 @@ class Lifecycle:
         self._end_handlers(cell, ActorStopped(f"{cell.name}: {because}"))
         left_ns = kernel.stopping.left_ns(cell)
         kernel.current = NOTHING
-        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, busy=True)
+        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, busy=True, variables=cell.variables)
         kernel.current = before
         if cell.state != "stopped":
             kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", ON_STOP.id))
 
-    async def _on_stop(self, cell: Cell, coroutine: Awaitable[None]) -> None:
+    async def _on_stop(self, cell: Cell, coroutine: Awaitable[object]) -> None:
         try:
-            await coroutine
+            check_result(await coroutine, RETURNED)
         except FAILURES as error:
             self._on_stop_failed(cell, error)
 
@@ -386,11 +394,12 @@ class Lifecycle:
             cell.durable.stop(because)
         elif cell.kind.on_stop is not Actor.on_stop:
             try:
-                result = cell.actor.on_stop()
+                result = cell.variables.run(cell.actor.on_stop)  # no copy: it may `reset` what `on_start` has set
+                _check_awaitable(result, "on_stop")
             except FAILURES as error:
                 self._on_stop_failed(cell, error)
             else:
-                return result if inspect.iscoroutine(result) else None
+                return result if result.__class__ in UNRUN else None
         return None
 
     def _on_stop_failed(self, cell: Cell, error: BaseException) -> None:
@@ -461,7 +470,7 @@ class Lifecycle:
     def _close(self, cell: Cell, task: Task) -> None:
         self._kernel.current = task.mail
         try:
-            task.coroutine.close()
+            task.variables.run(task.coroutine.close)
         except FAILURES as problem:  # a `finally` that raises, or awaits
             self._kernel.log("error", cell, "close_failed", {"error": repr(problem)})
         self._kernel.current = NOTHING
@@ -613,6 +622,12 @@ class Lifecycle:
         """Deliver a notice past the mailbox, unless the watch has ended or the watcher has no such handler."""
         if cell.watching is not None and notice.ref.name in cell.watching and type(notice) in cell.handlers:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.ref.name))
+
+
+def _check_awaitable(result: object, hook: str) -> None:
+    """Raise TypeError if a hook that may be async has returned a generator."""
+    if not inspect.isawaitable(result):
+        check_result(result, hook)
 
 
 def _is_told_by_another(cell: Cell, mail: Mail) -> bool:

@@ -6,14 +6,20 @@ or `go_on`, and is kept as a `Task`. When the result has come, the actor's next 
 
 While a handler waits, another handler could change the actor's state. So by default a task is *busy*: `Cell.held` is
 set, and the actor takes no other message. A handler with `interleave=True` gives up that protection.
+
+Each call of a handler runs in a copy of `Cell.variables`, as each task of asyncio has a `Context` of its own. Otherwise
+a request would see the context variables that another request has set.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from contextvars import Context
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE, Handler
+from zactor.classes.callables import RETURNED, UNRUN, unrun_error
 from zactor.context import Later
 from zactor.errors import Cancelled
 from zactor.kernel.actors.awaiting import wrong_await
@@ -26,10 +32,14 @@ if TYPE_CHECKING:
 PROBE_NS = 20_000_000
 """A busy handler waits this long before `asking/cycles.py` looks for a deadlock. Nearly all answers come sooner."""
 
+NO_ANSWERS = UNRUN | {Later}
+"""The classes of the results of a plain `def` that are not sent to the asker."""
+
 
 def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
     """Call a handler of any sort. The scheduler calls the simplest sort directly: a `def` without an envelope."""
     mode = handler.mode
+    variables = cell.variables.copy()
     if mode & WITH_ENVELOPE:
         ask = mail.ask
         left_ns = None if ask is None else max(0, ask.deadline_ns - kernel.now_ns)
@@ -39,15 +49,32 @@ def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
         elif sender is not None:
             sender = sender.ref()
         envelope = Envelope(sender, mail.id, mail.cause, mail.root, left_ns)
-        result = handler.function(cell.actor, mail.message, envelope)
+        result = variables.run(handler.function, cell.actor, mail.message, envelope)
         mode &= ~WITH_ENVELOPE
     else:
-        result = handler.function(cell.actor, mail.message)
-    if mode == SYNC:
-        if result.__class__ is not Later:
-            kernel.answer(cell, mail.ask, result, None)
+        result = variables.run(handler.function, cell.actor, mail.message)
+    if mode != SYNC:
+        begin(kernel, cell, result, mail, mode == ASYNC, variables)
+    elif result.__class__ in NO_ANSWERS:
+        no_answer(kernel, cell, mail, result, variables)
     else:
-        begin(kernel, cell, result, mail, busy=mode == ASYNC)
+        kernel.answer(cell, mail.ask, result, None)
+
+
+def no_answer(kernel: Kernel, cell: Cell, mail: Mail, result: Any, variables: Context) -> None:
+    """Go on after a plain `def` has returned one of `NO_ANSWERS`. A coroutine is the rest of the handler."""
+    if result.__class__ is CoroutineType:
+        begin(kernel, cell, result, mail, True, variables)
+    elif result.__class__ is not Later:
+        raise unrun_error(result, RETURNED)
+
+
+def call_hook(cell: Cell, name: str, *values: object) -> Any:
+    """Call a hook that cannot wait, with context variables of its own. Raises TypeError if its body did not run."""
+    result = cell.variables.copy().run(getattr(cell.actor, name), *values)
+    if result.__class__ in UNRUN:
+        raise unrun_error(result, name)
+    return result
 
 
 def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
@@ -106,7 +133,7 @@ def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseExceptio
         assert cell.disk is not None
         kernel.current = without_ask(cell.disk.synced_cause)
         kernel._last = kernel.current
-        cell.actor.on_synced(write_id)
+        call_hook(cell, "on_synced", write_id)
     except FAILURES as problem:
         kernel.life.failed(cell, NOTHING, problem, "on_synced")
     kernel.current = NOTHING
@@ -115,19 +142,28 @@ def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseExceptio
 def _disk_failed(kernel: Kernel, cell: Cell, error: Any) -> None:
     try:
         assert cell.actor is not None
-        cell.actor.on_disk_failed(error)
+        call_hook(cell, "on_disk_failed", error)
     except FAILURES as problem:
         kernel.life.failed(cell, NOTHING, problem, "on_disk_failed")
 
 
-def begin(kernel: Kernel, cell: Cell, coroutine: Coroutine[Any, Any, Any], mail: Mail, busy: bool) -> None:
-    """Start the coroutine of a handler. Only a coroutine that has to wait becomes a `Task`."""
+def begin(
+    kernel: Kernel,
+    cell: Cell,
+    coroutine: Coroutine[Any, Any, Any],
+    mail: Mail,
+    busy: bool,
+    variables: Context | None = None,
+) -> None:
+    """Start the coroutine of a handler, in its context `variables`. Only one that has to wait becomes a `Task`."""
+    if variables is None:
+        variables = cell.variables.copy()
     try:
-        wait = coroutine.send(None)
+        wait = variables.run(coroutine.send, None)
     except StopIteration as ended:
         _returned(kernel, cell, mail, ended.value)
         return
-    task = Task(cell, coroutine, mail, busy, wait)
+    task = Task(cell, coroutine, mail, busy, wait, variables)
     if cell.tasks is None:
         cell.tasks = {}
     cell.tasks[task] = None
@@ -153,11 +189,12 @@ def go_on(
     mail = task.mail
     kernel.current = mail
     coroutine = task.coroutine
+    variables = task.variables
     try:
         if wait is None:
-            wait = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
+            wait = variables.run(coroutine.send, None) if thrown is None else variables.run(coroutine.throw, thrown)
         while wait.__class__ is not Wait or wait.cell is not cell:
-            wait = coroutine.throw(wrong_await(cell, wait, coroutine))
+            wait = variables.run(coroutine.throw, wrong_await(cell, wait, coroutine))
         task.wait = wait
         if wait.task is None:
             wait.task = task
@@ -183,6 +220,8 @@ def go_on(
 
 def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: object) -> None:
     """Go on after a coroutine has returned: a handler, `on_start` (whose mail is `NOTHING`), or `on_stop`."""
+    if value.__class__ in UNRUN:
+        raise unrun_error(value, RETURNED)
     if mail.ask is not None and value.__class__ is not Later:
         kernel.answer(cell, mail.ask, value, None)
     elif mail is NOTHING:

@@ -30,10 +30,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextvars import Context, copy_context
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw
 
+from zactor.classes.callables import UNRUN, unrun_error
 from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, Failure, NeverAnswered, Overloaded, Refused, TooLarge, Unhandled
 from zactor.kernel.asking.forwarding import post_answer, post_ask
@@ -160,7 +163,7 @@ def ask_soon(
     wait = Wait(cell, 0)
     if cell.soon is None:
         cell.soon = deque()
-    cell.soon.append((wait, make, timeout_ns, kernel.current))
+    cell.soon.append((wait, partial(copy_context().run, make), timeout_ns, kernel.current))
     kernel.schedule(cell)
     return wait
 
@@ -169,7 +172,13 @@ def then(kernel: Kernel, wait: Wait, function: Callable[[Any, Any], None]) -> No
     """Have `function(value, error)` called with the result, in a turn of the waiting actor."""
     assert not wait.done, "a result that is there already needs no `then`"
     wait.mail = wait.mail or kernel.current
-    wait.notify = lambda done: function(done.value, done.error)
+    wait.notify = partial(_call_back, copy_context(), function)
+
+
+def _call_back(variables: Context, function: Callable[[Any, Any], object], wait: Wait) -> None:
+    result = variables.run(function, wait.value, wait.error)
+    if result.__class__ in UNRUN:
+        raise unrun_error(result, "the function of self.then")
 
 
 def answer(

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 
 from zactor.actor import Actor
 from zactor.errors import AskCancelled, Cancelled, NotBegun
-from zactor.kernel.actors.tasks import begin, go_on
+from zactor.kernel.actors.tasks import begin, call_hook, go_on
 from zactor.kernel.asking.mailboxes import find_ask, remove_ask
 from zactor.kernel.cell import (
     FAILURES,
@@ -299,6 +299,6 @@ def _forget_later(kernel: Kernel, cell: Cell, ask_id: int) -> None:
     cell.handled += 1  # so that `on_turn_end` follows
     _acknowledge(kernel, cell, ask)
     try:
-        cell.actor.on_given_up(ask_id)
+        call_hook(cell, "on_given_up", ask_id)
     except FAILURES as error:
         kernel.life.failed(cell, NOTHING, error, "on_given_up")

@@ -10,9 +10,11 @@ unusual case, and the ordinary path then does the same with all checks and error
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from zactor.classes.callables import UNRUN, unrun_error
 from zactor.context import Later
 from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking, without_ask
 from zactor.kernel.connections.link import OPEN, PeerLink
@@ -54,7 +56,7 @@ def forward(
     """Ask `target` on behalf of the asker of `later`, and have `done(tag, answer, error)` called with the result."""
     if message.is_stream and later is not None:
         relayed = kernel.streams.relay(cell, later, target, message)
-        relayed.notify = partial(_ended, done, tag)
+        relayed.notify = partial(_ended, copy_context(), done, tag)
         return relayed
     mail = without_ask(kernel.current) if later is None else later.mail
     parent = mail.ask
@@ -83,12 +85,14 @@ def forward(
         finally:
             kernel.current = before
     wait.mail = mail
-    wait.notify = partial(_ended, done, tag)
+    wait.notify = partial(_ended, copy_context(), done, tag)
     return wait
 
 
-def _ended(done: Callable[[Any, Any, Any], None], tag: object, wait: Wait) -> None:
-    done(tag, wait.value, wait.error)
+def _ended(variables: Context, done: Callable[[Any, Any, Any], object], tag: object, wait: Wait) -> None:
+    result = variables.run(done, tag, wait.value, wait.error)
+    if result.__class__ in UNRUN:
+        raise unrun_error(result, "the function of self.forward")
 
 
 def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: int) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor
+from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
 from zactor.message import BUILT_IN, format_id
@@ -159,13 +160,21 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
         return ""
     actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
     try:
-        text = str(actor.status())
+        text = str(_look(cell, actor, "status"))
     except Exception as problem:
         text = f"its status failed: {type(problem).__name__}: {problem}"
     finally:
         actor._cell = cell
     text = readable(text)
     return "\n".join(map(_short, text[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX].splitlines()[:STATUS_LINES_MAX]))
+
+
+def _look(cell: Cell, actor: Actor, hook: str, *values: object) -> Any:
+    """Call `status` or `early_warnings`, with context variables of its own."""
+    variables = cell.variables if cell.durable is None else cell.durable.shown_variables()
+    result = variables.copy().run(getattr(actor, hook), *values)
+    check_result(result, hook)
+    return result
 
 
 def early_warnings(cell: Cell) -> dict[str, str]:
@@ -181,9 +190,8 @@ def early_warnings(cell: Cell) -> dict[str, str]:
         return durable
     actor._cell = _SHUT
     try:
-        found = [
-            (str(name), str(text)) for name, text in actor.early_warnings(cell.kernel.watching.down_for(cell)).items()
-        ]
+        warnings = _look(cell, actor, "early_warnings", cell.kernel.watching.down_for(cell))
+        found = [(str(name), str(text)) for name, text in warnings.items()]
     except Exception as problem:
         found = [("early_warnings_failed", f"{type(problem).__name__}: {problem}")]
     finally:

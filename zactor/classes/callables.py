@@ -1,0 +1,211 @@
+"""Looks through decorators at the function that a user has written, and notices a call whose body did not run.
+
+Calling an `async def`, or a function with `yield`, only makes an object. A caller that drops this object has run none
+of the body, and Python says at most a warning. A decorator hides which sort of function it wraps, and may even run the
+body itself. So `check_hooks` refuses at a class's definition only what is certain, and each call of a user's code also
+compares the class of the result with `UNRUN`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+from collections.abc import Iterator
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any
+
+MARK = "__zactor_interleave__"
+"""The attribute that `on` gives to a handler."""
+
+UNRUN: frozenset[object] = frozenset(
+    {
+        CoroutineType,
+        GeneratorType,
+        AsyncGeneratorType,
+        contextlib._GeneratorContextManager,
+        contextlib._AsyncGeneratorContextManager,
+    }
+)
+"""The classes of results that stand for a body which has not run yet."""
+
+RETURNED = "the result of a handler"
+"""For `unrun_error`: a handler has returned the object, and may wait for it."""
+
+DEPTH_MAX = 12
+"""The most wrappers that are searched around one method. Real stacks of decorators have fewer than half as many."""
+
+WIDTH_MAX = 256
+"""The most callables that are searched at each depth. A wrapper may hold an object with any number of them."""
+
+_HOOK_VALUES = {
+    "__init__": 0,
+    "__post_init__": 0,
+    "__attrs_post_init__": 0,
+    "on_start": 0,
+    "on_stop": 0,
+    "on_turn_end": 0,
+    "on_given_up": 1,
+    "on_synced": 1,
+    "on_disk_failed": 1,
+    "status": 0,
+    "early_warnings": 1,
+    "checkpoint": 0,
+    "from_checkpoint": 1,
+}
+"""The methods that zactor calls on an actor, with the number of their arguments."""
+
+_CLASS_HOOKS = ("check_config", "misplaced", "needs", "disk_bytes", "room_on_disk")
+
+
+def unrun_error(result: Any, what: str) -> TypeError:
+    """Return the error for a result of one of the classes `UNRUN`. `what` names the hook or the callback."""
+    inner = getattr(result, "gen", result)
+    code = getattr(inner, "cr_code", None) or getattr(inner, "ag_code", None) or inner.gi_code
+    where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
+    if result.__class__ is CoroutineType:
+        result.close()
+        if what == RETURNED:
+            return TypeError(f"{where} was called without `await`, so its body did not run; write `return await ...`")
+        fix = "write a plain def, and do what has to wait in a handler"
+        return TypeError(f"{where} is async, but {what} cannot wait, so its body did not run; {fix}")
+    return TypeError(f"{where} has `yield`, but nobody iterates over {what}, so its body did not run; remove `yield`")
+
+
+def check_result(result: object, what: str) -> None:
+    """Raise `unrun_error` for a result of one of the classes `UNRUN`. Hot paths have this written out."""
+    if result.__class__ in UNRUN:
+        raise unrun_error(result, what)
+
+
+def place_of(function: Any) -> str:
+    """Return the file and the line of a function."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    return "<no file>" if code is None else f"{code.co_filename}:{code.co_firstlineno}"
+
+
+def place_of_class(kind: type) -> str:
+    """Return the file and the line of a class, as far as they are known."""
+    try:
+        return f"{inspect.getsourcefile(kind)}:{inspect.getsourcelines(kind)[1]}"
+    except (OSError, TypeError, SyntaxError):
+        return kind.__module__
+
+
+def is_method(member: object) -> bool:
+    """Return whether an attribute of a class can be called on its objects."""
+    if isinstance(member, classmethod | functools.partialmethod | functools.singledispatchmethod):
+        return True
+    return callable(member) and not isinstance(member, type)
+
+
+def wrappers_of(member: Any) -> Iterator[Any]:
+    """Yield a member of a class, and then each callable that it declares to wrap, from the outside in."""
+    for _ in range(DEPTH_MAX):
+        yield member
+        if isinstance(member, functools.partialmethod | functools.singledispatchmethod | functools.partial):
+            member = member.func
+        elif inspect.getattr_static(member, "__wrapped__", None) is not None:
+            member = member.__wrapped__
+        else:
+            return
+
+
+def layers_of(member: Any, name: str) -> list[Any]:
+    """Return the wrappers of the method `name`, from the outside in. The last one is the function under its `def`.
+
+    A decorator without `functools.wraps` does not say what it wraps. So what it holds is searched for that name.
+    """
+    layers = list(wrappers_of(member))
+    if inspect.isfunction(layers[-1]) and layers[-1].__code__.co_name == name:
+        return layers
+    paths = [layers]
+    seen = {id(each) for each in layers}
+    for _ in range(DEPTH_MAX):
+        longer = []
+        for path in paths[:WIDTH_MAX]:
+            for held in _held_by(path[-1]):
+                if id(held) in seen:
+                    continue
+                seen.add(id(held))
+                inner = list(wrappers_of(held))
+                if _is_written_as(inner[-1], name):
+                    return path + inner
+                longer.append(path + inner)
+        paths = longer
+    return layers
+
+
+def _is_written_as(function: Any, name: str) -> bool:
+    """Return whether a function is a `def` of this name in the body of a class."""
+    if not inspect.isfunction(function):
+        return False
+    outer, _, last = function.__code__.co_qualname.rpartition(".")
+    return last == name and outer != "" and not outer.endswith("<locals>")
+
+
+def _held_by(wrapper: Any) -> list[Any]:
+    """Return the callables in the closure and the defaults of a function, or in the attributes of another object."""
+    values: list[Any] = []
+    if inspect.isfunction(wrapper):
+        for cell in wrapper.__closure__ or ():
+            with contextlib.suppress(ValueError):  # the variable has no value yet
+                values.append(cell.cell_contents)
+        values += (wrapper.__kwdefaults__ or {}).values()
+    elif isinstance(wrapper, property):
+        values.append(wrapper.fget)
+    else:
+        values += getattr(wrapper, "__dict__", {}).values()
+    return [each for each in values if is_method(each)]
+
+
+def is_async(function: Any) -> bool:
+    """Return whether a function is an `async def`, with or without `yield`."""
+    return inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+
+
+def never_runs(layers: list[Any]) -> bool:
+    """Return whether it is certain that a call of a method, even if awaited, stops before its body for a `yield`."""
+    written = layers[-1]
+    if not inspect.isfunction(written) or written.__code__.co_flags & inspect.CO_ITERABLE_COROUTINE:
+        return False
+    if not (inspect.isgeneratorfunction(written) or inspect.isasyncgenfunction(written)):
+        return False
+    # A wrapper of the user may run the generator. Those of `contextlib` and `staticmethod` do not.
+    return all(_passes_result_on(each) for each in layers[:-1])
+
+
+def _passes_result_on(wrapper: Any) -> bool:
+    if inspect.isfunction(wrapper):
+        return wrapper.__code__.co_filename == contextlib.contextmanager.__code__.co_filename
+    return isinstance(wrapper, staticmethod | classmethod | functools.partialmethod)
+
+
+def check_hooks(kind: type, members: dict[str, Any]) -> None:
+    """Raise TypeError for a hook whose body would not run. `members` are the methods of `kind`, without handlers."""
+    for name in members.keys() & {*_HOOK_VALUES, *_CLASS_HOOKS}:
+        layers = layers_of(members[name], name)
+        outer = next(filter(inspect.isfunction, layers), None)
+        if outer is None or not _is_called_as_hook(name, members[name], layers[-1]):
+            continue
+        where = f"{place_of(layers[-1])}: {kind.__name__}.{name}"
+        if is_async(outer) and name not in ("on_start", "on_stop"):
+            fix = "write a plain def, and do what has to wait in a handler; or choose another name"
+            raise TypeError(f"{where} is async, but zactor calls this hook without waiting for it; {fix}")
+        if name in _HOOK_VALUES and never_runs(layers):
+            fix = "set up in on_start, and clean up in on_stop" if name == "on_start" else "or choose another name"
+            raise TypeError(f"{where} has `yield`, so its body would never run; remove `yield`; {fix}")
+
+
+def _is_called_as_hook(name: str, member: Any, written: Any) -> bool:
+    """Return False for a method that only has the name of a hook: zactor's call of it fails by its arguments."""
+    if name in _CLASS_HOOKS:
+        return isinstance(member, classmethod | staticmethod)
+    if name.startswith("__"):
+        return True
+    count = _HOOK_VALUES[name] if isinstance(member, staticmethod) else _HOOK_VALUES[name] + 1
+    try:
+        inspect.signature(written).bind(*[None] * count)
+    except (TypeError, ValueError):
+        return False
+    return True
