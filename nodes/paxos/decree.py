@@ -14,6 +14,8 @@ that value, and its own value only if there is none.
 | `Promise` | acceptor, proposer | 1 (b) |
 | `Accept` | proposer, acceptors | 2 (a) |
 | `Accepted` | acceptor, learners | 2 (b) |
+
+The field `quorums` is not in the paper, where the acceptors never change: see `lesson/council.py`.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ import msgspec
 from zactor.message import Message
 
 from .ballots import Ballot
+from .quorums import Quorums
 
 
 class Proposal(msgspec.Struct, frozen=True, array_like=True):
@@ -36,6 +39,7 @@ class Prepare(Message[None], repeated=True):
     """Asks for a promise, and for the proposal that was accepted before."""
 
     ballot: Ballot
+    quorums: Quorums | None = None
 
 
 class Promise(Message[None], repeated=True):
@@ -49,12 +53,14 @@ class Accept(Message[None], repeated=True):
     """Asks to accept a proposal."""
 
     proposal: Proposal
+    quorums: Quorums | None = None
 
 
 class Accepted(Message[None], repeated=True):
     """Reports that a proposal was accepted."""
 
     proposal: Proposal
+    quorums: Quorums | None = None
 
 
 class Preempted(Message[None], repeated=True):
@@ -66,8 +72,22 @@ class Preempted(Message[None], repeated=True):
 class WhatAccepted(Message[None], repeated=True):
     """Asks an acceptor which proposal it has accepted: an earlier report may have been lost (2.3)."""
 
+    quorums: Quorums | None = None
+
+
+class OtherQuorums(Message[None], repeated=True):
+    """Refuses a request that names other quorums than the decree has."""
+
+    because: str
+
 
 class Chosen(Message[None], repeated=True):
     """Tells others which value is chosen (2.3)."""
+
+    value: str
+
+
+class FinishBallot(Message[None], repeated=True):
+    """Asks a proposer for another ballot, which shows a learner what is chosen (2.3). An acceptor has `value`."""
 
     value: str

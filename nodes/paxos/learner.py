@@ -3,6 +3,9 @@
 A value is chosen when a quorum has accepted it *in one ballot*, even if nobody knows that yet. It is not enough that a
 quorum has the same value from different ballots: a ballot between these ballots may have another value, and the next
 proposer may find that ballot to be the highest. So the learner counts proposals, and not values.
+
+A learner may have missed the acceptances, so it asks until it knows the value. But the answers may not show a choice:
+an acceptor of the quorum is down, or has accepted a later ballot since. Then a proposer has to do another ballot (2.3).
 """
 
 from __future__ import annotations
@@ -27,6 +30,13 @@ class Learner:
     def on_start(self) -> list[Effect]:
         """Ask for proposals that were accepted while the learner was not running."""
         return [Send(acceptor, WhatAccepted()) for acceptor in self.quorums.acceptors]
+
+    @property
+    def undecided(self) -> Proposal | None:
+        """The highest proposal that an acceptor has reported, while no value is known to be chosen."""
+        if self.chosen is not None:
+            return None
+        return max(self._accepted.values(), key=lambda proposal: proposal.ballot, default=None)
 
     def on_accepted(self, source: str, message: Accepted) -> list[Effect]:
         """Count an acceptance. Report each ballot that reaches a quorum, since its proposer waits for the report."""

@@ -7,26 +7,44 @@ other.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Iterator
-from typing import Any
+from typing import Any, cast
 
 from zactor.actor import Actor, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Ref, Refs
+from zactor.sansio.effects import Effect, Send
 from zactor.sansio.shell import Due, Shell
-from zactor.units import Duration
+from zactor.units import Duration, format_duration
 
 from ..acceptor import Acceptor, AcceptorState
 from ..ballots import ZERO, Ballot
-from ..decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, WhatAccepted
+from ..decree import (
+    Accept,
+    Accepted,
+    Chosen,
+    FinishBallot,
+    OtherQuorums,
+    Preempted,
+    Prepare,
+    Promise,
+    Proposal,
+    WhatAccepted,
+)
 from ..learner import Learner
-from ..proposer import Proposer
+from ..proposer import DOUBLINGS_MAX, Proposer
 from ..quorums import Quorums, flexible
+from .council import Council
 from .explain import explain
-from .messages import Propose, WhatChosen
+from .messages import AskAgain, Propose, WhatChosen
 
 ASKED_MAX = 1_000
 """Most users that wait for a proposer. Users that gave up still count."""
+
+PATIENCE_NS_MIN = 10**6
+
+ASK_AGAIN_S = 2.0
+"""Seconds between two rounds of questions of a learner that knows of no chosen value."""
 
 
 class LessonAcceptor(Actor):
@@ -43,6 +61,8 @@ class LessonAcceptor(Actor):
     async def on_start(self) -> None:
         """Load the promise and the accepted proposal. Raises `Corrupt`: without them the acceptor takes no part."""
         self._shell = Shell(self, self.learners, explain)
+        self._council = Council(self)
+        await self._council.load()
         memory = await self._shell.recover(AcceptorState)
         self._acceptor = Acceptor(_names(self.learners), memory or AcceptorState())
         if memory is not None:
@@ -52,18 +72,28 @@ class LessonAcceptor(Actor):
     async def prepare(self, message: Prepare, envelope: Envelope) -> None:
         """Do phase 1 (b)."""
         await _think(self, self.pace)
-        self._shell.do(self._acceptor.on_prepare(_sender(envelope), message))
+        if await self._takes_part(message, envelope):
+            self._shell.do(self._acceptor.on_prepare(_sender(envelope), message))
 
     @on
     async def accept(self, message: Accept, envelope: Envelope) -> None:
         """Do phase 2 (b)."""
         await _think(self, self.pace)
-        self._shell.do(self._acceptor.on_accept(_sender(envelope), message))
+        if await self._takes_part(message, envelope):
+            self._shell.do(self._council.stamped(self._acceptor.on_accept(_sender(envelope), message)))
 
     @on
-    def what_accepted(self, message: WhatAccepted, envelope: Envelope) -> None:
+    async def what_accepted(self, message: WhatAccepted, envelope: Envelope) -> None:
         """Repeat the accepted proposal for a learner that missed it."""
-        self._shell.do(self._acceptor.on_what_accepted(_sender(envelope), message))
+        if await self._takes_part(message, envelope):
+            self._shell.do(self._council.stamped(self._acceptor.on_what_accepted(_sender(envelope), message)))
+
+    async def _takes_part(self, message: Prepare | Accept | WhatAccepted, envelope: Envelope) -> bool:
+        """Return whether a request is for the quorums of this acceptor's decree. Refuse any other."""
+        because = await self._council.objection(message.quorums)
+        if because:
+            self._shell.do([Send(_sender(envelope), OtherQuorums(because=because))])
+        return not because
 
     def on_synced(self, write_id: int) -> None:
         """Send the messages that waited for this write."""
@@ -97,44 +127,88 @@ class LessonProposer(Actor):
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Find quorums that need not intersect, and a proposer without acceptors."""
-        return _wrong_quorums(placed)
+        """Find quorums that need not intersect, a proposer without acceptors, and one without patience."""
+        yield from _wrong_quorums(placed)
+        if placed.settings["patience"] < PATIENCE_NS_MIN:
+            yield "patience", f"expected at least 1ms, found {format_duration(placed.settings['patience'])}"
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        """Find a proposer whose ballots all time out, or that no learner tells of the choice."""
+        acceptors = placed.linked["acceptors"]
+        # A ballot takes two messages of an acceptor and one of the proposer, each at least half of its pace.
+        least_ns = placed.settings["pace"] // 2 + min((each.settings.get("pace", 0) for each in acceptors), default=0)
+        if placed.settings["patience"] << DOUBLINGS_MAX < least_ns:
+            yield f"its patience is too short for the pace: no ballot ends in less than {format_duration(least_ns)}"
+        learners = [learner for acceptor in acceptors for learner in acceptor.linked.get("learners", ())]
+        told = {name for learner in learners for name in learner.links.get("proposers", placed.instances)}
+        if untold := [name for name in placed.instances if name not in told]:
+            yield f"no learner links to {', '.join(untold)}, so it is never told what is chosen, and answers nobody"
 
     async def on_start(self) -> None:
-        """Load the last ballot, and propose."""
+        """Load the last ballot, and propose. Raises `UserError` if the quorums were changed."""
         self._shell = Shell(self, self.acceptors, explain)
         quorums = flexible(_names(self.acceptors), self.phase1, self.phase2)
+        self._council = Council(self)
+        await self._council.begin(quorums)
         ballot = await self._shell.recover(Ballot)
         self._proposer = Proposer(self.ref.name, quorums, self.patience, self.rng, ballot or ZERO)
         self._asked: list[Later[str]] = []
         if self.value:
-            self._shell.do(self._proposer.propose(self.value))
+            self._do(self._proposer.propose(self.value))
 
     @on
     def propose(self, message: Propose) -> Later[str]:
-        """Propose a user's value. The answer comes when any value is chosen. Raises `Refused` if too many wait."""
+        """Propose a value. The answer comes when any value is chosen. Raises `Refused`."""
+        if self._is_shut_out:
+            raise Refused(self._council.trouble)
         if len(self._asked) >= ASKED_MAX:
             raise Refused(f"{ASKED_MAX} others wait already until something is chosen: are enough acceptors up?")
         later: Later[str] = self.later()
         self._asked.append(later)
-        self._shell.do(self._proposer.propose(message.value))
+        self._do(self._proposer.propose(message.value))
         return later
+
+    @on
+    def finish_ballot(self, message: FinishBallot) -> None:
+        """Do a ballot for a learner that cannot tell whether a value is chosen."""
+        self._do(self._proposer.propose(message.value))
+
+    def _do(self, effects: list[Effect]) -> None:
+        self._shell.do(self._council.stamped(effects))
+
+    @on
+    def other_quorums(self, message: OtherQuorums, envelope: Envelope) -> None:
+        """Note that an acceptor does not take part. Refuse the users if the other acceptors are too few."""
+        self._council.on_refusal(_sender(envelope), message.because)
+        while self._is_shut_out and self._asked:
+            self._asked.pop().fail(Refused(self._council.trouble))
+
+    @property
+    def _is_shut_out(self) -> bool:
+        quorums = self._proposer.quorums
+        others = set(quorums.acceptors).difference(self._council.refusals)
+        return not (quorums.has_phase1(others) and quorums.has_phase2(others))
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn of an acceptor that does not take part."""
+        return _warnings(self._council)
 
     @on
     async def promise(self, message: Promise, envelope: Envelope) -> None:
         """Do phase 2 (a) when a quorum has promised."""
         await _think(self, self.pace)
-        self._shell.do(self._proposer.on_promise(_sender(envelope), message))
+        self._do(self._proposer.on_promise(_sender(envelope), message))
 
     @on
     def preempted(self, message: Preempted, envelope: Envelope) -> None:
         """Note that another proposer has a higher ballot."""
-        self._shell.do(self._proposer.on_preempted(_sender(envelope), message))
+        self._do(self._proposer.on_preempted(_sender(envelope), message))
 
     @on
     def chosen(self, message: Chosen) -> None:
         """Stop proposing, and answer the users: a value is chosen."""
-        self._shell.do(self._proposer.on_chosen(message))
+        self._do(self._proposer.on_chosen(message))
         asked = self._asked
         self._asked = []
         for later in asked:
@@ -144,7 +218,7 @@ class LessonProposer(Actor):
     def due(self, message: Due) -> None:
         """Try again."""
         if self._shell.is_due(message):
-            self._shell.do(self._proposer.on_timer())
+            self._do(self._proposer.on_timer())
 
     def on_synced(self, write_id: int) -> None:
         """Use the ballot, which is now durable."""
@@ -183,16 +257,47 @@ class LessonLearner(Actor):
                 if mine != other:
                     yield name, f"expected the same as {proposer.name!r} has, {other}, found {mine}"
 
-    def on_start(self) -> None:
-        """Ask the acceptors what was accepted before."""
+    async def on_start(self) -> None:
+        """Ask the acceptors what was accepted before. Raises `UserError` if the quorums were changed."""
         self._shell = Shell(self, (*self.acceptors, *self.proposers), explain)
         self._learner = Learner(flexible(_names(self.acceptors), self.phase1, self.phase2), _names(self.proposers))
-        self._shell.do(self._learner.on_start())
+        self._council = Council(self)
+        await self._council.begin(self._learner.quorums)
+        self._shell.do(self._council.stamped(self._learner.on_start()))
+        self._undecided: Proposal | None = None  # as of the last round
+        self._rounds = 0
+        if self._council.is_checked:
+            self.after(ASK_AGAIN_S, AskAgain())
+
+    @on
+    def ask_again(self, message: AskAgain) -> None:
+        """Repeat the question until a value is known. Ask for another ballot if the answers decide nothing."""
+        if self._learner.chosen is not None:
+            return
+        self.after(ASK_AGAIN_S, message)
+        for acceptor in self.acceptors:
+            self.tell(acceptor, WhatAccepted(quorums=self._council.quorums))  # not logged: it may go on for days
+        undecided = self._learner.undecided
+        if undecided is not None and undecided == self._undecided:
+            self._rounds += 1
+            proposer = self.proposers[self._rounds % len(self.proposers)]  # in turn, since any of them may be down
+            self.tell(cast("Ref[FinishBallot]", proposer), FinishBallot(value=undecided.value))
+        self._undecided = undecided
 
     @on
     def accepted(self, message: Accepted, envelope: Envelope) -> None:
-        """Count an acceptance."""
-        self._shell.do(self._learner.on_accepted(_sender(envelope), message))
+        """Count an acceptance, unless it was made under other quorums."""
+        if not self._council.differs(message.quorums):
+            self._shell.do(self._learner.on_accepted(_sender(envelope), message))
+
+    @on
+    def other_quorums(self, message: OtherQuorums, envelope: Envelope) -> None:
+        """Note that an acceptor does not take part."""
+        self._council.on_refusal(_sender(envelope), message.because)
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn of an acceptor that does not take part."""
+        return _warnings(self._council)
 
     @on
     def what_chosen(self, message: WhatChosen) -> str | None:  # noqa: ARG002 - the query has no fields
@@ -208,6 +313,10 @@ class LessonLearner(Actor):
         """Show the chosen value."""
         chosen = self._learner.chosen
         return "nothing is chosen that it knows of" if chosen is None else f"{chosen.value} is chosen"
+
+
+def _warnings(council: Council) -> dict[str, str]:
+    return {"acceptor_refuses": council.trouble} if council.trouble else {}
 
 
 def _alone(placed: NodeConfig, role: str, why: str) -> Iterator[tuple[str, str]]:

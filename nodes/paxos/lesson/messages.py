@@ -13,3 +13,7 @@ class Propose(Message[str]):
 
 class WhatChosen(Message[str | None]):
     """Asks a learner which value is chosen; None: it knows of none."""
+
+
+class AskAgain(Message[None]):
+    """A timer message of a learner that knows of no chosen value yet."""
