@@ -42,7 +42,7 @@ class Picture(Message[None]):
 
 class Emit(Message[None]):
     count: int = 1
-    keys: tuple[str, ...] = ("a",)
+    keys: tuple[Any, ...] = ("a",)
     then_tell: str = ""
 
 

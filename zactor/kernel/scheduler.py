@@ -71,6 +71,7 @@ from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.topics.publishing import Publishing
 from zactor.kernel.topics.subscribing import Subscribing
+from zactor.kernel.type_checks import TypeChecks
 from zactor.message import Message, Ref, first_id
 from zactor.world import World
 
@@ -108,6 +109,7 @@ class Kernel:
         "__dict__",
         "_first_sequence",
         "_last",
+        "answer_checks",
         "armed",
         "backlogs",
         "busy_ns",
@@ -136,6 +138,7 @@ class Kernel:
         "mail",
         "mailroom",
         "measures",
+        "message_checks",
         "now_ns",
         "peers",
         "pending",
@@ -153,6 +156,8 @@ class Kernel:
         "streams",
         "subscribing",
         "tap",
+        "trusted_answers",
+        "trusted_messages",
         "turning",
         "unsent",
         "variables",
@@ -236,6 +241,10 @@ class Kernel:
         self.mailroom = Mailroom(self)
         self.incoming = IncomingMail(self)
         self.slow = SlowHandlers(self)
+        self.message_checks = TypeChecks(self, of_answers=False)
+        self.answer_checks = TypeChecks(self, of_answers=True)
+        self.trusted_messages = self.message_checks.trusted  # here, since the fast paths look at them
+        self.trusted_answers = self.answer_checks.trusted
         self.fills = Dispatcher.fills  # a replay replaces this test, since recorded batches must not wait to fill
         if self.hooks.on_local_mail is not None:
             show_local_mail(self, self.hooks.on_local_mail)

@@ -126,6 +126,7 @@ def ask(
         receiver is not None
         and len(receiver.mailbox) < receiver.limit
         and not (receiver.held or message._may_change or depth > CHAIN_LENGTH_MAX)
+        and message.__class__ in kernel.trusted_messages
     ):
         receiver.mailbox.append(mail)
         if not receiver.queued:
@@ -195,6 +196,8 @@ def answer(
         error.__context__ = None
         error.__cause__ = None
     if ask.__class__ is Wait:
+        if error is None and ask.message.__class__ not in kernel.trusted_answers:
+            value, error = _checked(kernel, cell, ask, value)
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
@@ -262,6 +265,14 @@ def _handler_name(cell: Cell, kind: type) -> str:
     """Return class and name of the handler for a class of messages; "" if there is none."""
     handler = cell.handlers.get(kind)
     return "" if handler is None else f"{cell.kind.__name__}.{handler.function.__name__}"
+
+
+def _checked(kernel: Kernel, cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException | None]:
+    """Refuse an answer that an asker in another process would refuse. Return (value, error)."""
+    objection = kernel.answer_checks.objection(ask.message.__class__, value, cell, ask.cell)
+    if objection:
+        return None, Unhandled(f"the answer of {cell.name}: {objection}")
+    return value, None
 
 
 def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException | None]:

@@ -190,7 +190,9 @@ class Publishing:
             kernel.unsent -= 1
             if len(cell.mailbox) < cell.capacity and not cell.waiters:
                 message = detached(mail.message) if mail.message._may_change else mail.message
-                kernel.mailroom.push(cell, Published(message, number, mail.cause, mail.root, mail.hlc, mail.sender))
+                published = Published(message, number, mail.cause, mail.root, mail.hlc, mail.sender)
+                if message.__class__ in kernel.trusted_messages or kernel.mailroom.has_right_types(cell, published):
+                    kernel.mailroom.push(cell, published)
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()

@@ -1,0 +1,170 @@
+"""A value of the wrong type has the same fate in one process as in two."""
+
+from typing import Any
+
+import pytest
+
+from zactor import Actor, Failure, Message, Ref, Topic, Unhandled, on
+from zactor.kernel.type_checks import CHECKED_COUNT
+
+
+class Put(Message[None]):
+    pieces: int
+
+
+class Price(Message[int]):
+    item: str
+
+
+class Pieces(Message[str]):
+    pass
+
+
+class Call(Message[None]):
+    function: Any
+
+
+class Halve(Message[str]):
+    pieces: int
+    how: str = "tell"
+    target: str = "stock"
+
+
+class Lookup(Message[str]):
+    item: str
+    target: str = "stock"
+
+
+class Shelf(Actor):
+    pieces: float = 0
+
+    @on
+    def put(self, message: Put) -> None:
+        self.pieces += message.pieces
+
+    @on
+    def price(self, message: Price) -> int:
+        return {"tea": 250}.get(message.item)
+
+    @on
+    def report(self, message: Pieces) -> str:
+        return f"{self.pieces:g}"
+
+
+class Stock(Shelf):
+    pieces: float = 0
+
+    @on
+    def call(self, message: Call) -> None:
+        message.function()
+
+
+class DurableStock(Shelf, durable=True):
+    pieces: float = 0
+
+
+class KeyedStock(Shelf, durable=True, keyed=True):
+    pieces: float = 0
+
+
+class Shop(Actor):
+    puts: Topic[Put]
+
+    @on
+    async def halve(self, message: Halve) -> str:
+        half = message.pieces // 2 if message.pieces % 2 == 0 else message.pieces / 2
+        target = self.spawn(Stock, "own") if message.target == "own" else Ref(message.target)
+        try:
+            if message.how == "tell":
+                self.tell(target, Put(pieces=half))
+            elif message.how == "send":
+                await self.send(target, Put(pieces=half))
+            elif message.how == "publish":
+                self.publish(self.puts, Put(pieces=half))
+            elif message.how == "call":
+                self.tell(target, Call(function=lambda: None))
+            else:
+                await self.ask(target, Put(pieces=half))
+        except Unhandled as error:
+            return str(error)
+        return await self.ask(target, Pieces())
+
+    @on
+    async def lookup(self, message: Lookup) -> str:
+        try:
+            return str(await self.ask(Ref(message.target), Price(item=message.item)))
+        except Failure as error:
+            return str(error)
+
+
+def open_shop(virtual, kind=Stock, process="both"):
+    virtual.add("shop", Shop, process="both")
+    virtual.add("stock", kind, process=process, **({"shards": 1} if kind is KeyedStock else {}))
+    return "stock:a" if kind is KeyedStock else "stock"
+
+
+@pytest.mark.parametrize("process", ["both", "apart"])
+@pytest.mark.parametrize("kind", [Stock, DurableStock, KeyedStock])
+class TestWhereverTheNodesRun:
+    @pytest.mark.parametrize("how", ["tell", "send"])
+    def test_a_wrong_field_reaches_no_handler(self, virtual, kind, process, how):
+        target = open_shop(virtual, kind, process)
+
+        assert virtual.ask("shop", Halve(pieces=4, how=how, target=target)) == "2"
+        assert virtual.ask("shop", Halve(pieces=5, how=how, target=target)) == "2"
+
+    def test_an_asker_hears_of_its_wrong_field(self, virtual, kind, process):
+        target = open_shop(virtual, kind, process)
+
+        assert "Expected `int`, got `float`" in virtual.ask("shop", Halve(pieces=5, how="ask", target=target))
+
+    def test_a_forgotten_return_fails_the_ask(self, virtual, kind, process):
+        target = open_shop(virtual, kind, process)
+
+        assert virtual.ask("shop", Lookup(item="tea", target=target)) == "250"
+        assert "Expected `int`, got `None`" in virtual.ask("shop", Lookup(item="milk", target=target))
+
+
+@pytest.mark.parametrize("process", ["both", "apart"])
+def test_a_wrong_field_reaches_no_subscriber(virtual, process):
+    open_shop(virtual, process=process)
+    virtual.subscribe("stock", "shop.puts")
+    virtual.run(0.1)
+
+    assert virtual.ask("shop", Halve(pieces=4, how="publish")) == "2"
+    assert virtual.ask("shop", Halve(pieces=5, how="publish")) == "2"
+    assert virtual.kernel(process).dead == {"undecodable": 1}
+
+
+def test_a_class_with_a_wrong_value_gets_one_warning_and_is_checked_for_good(virtual):
+    open_shop(virtual)
+    virtual.ask("shop", Halve(pieces=1))
+    for _ in range(CHECKED_COUNT):
+        virtual.ask("shop", Halve(pieces=0))
+
+    assert virtual.ask("shop", Halve(pieces=1)) == "0"
+    because = "Expected `int`, got `float` - at `$[0]`"
+    assert virtual.logged("wrong_type", "shop") == [{"message": "Put", "to": "stock", "because": because}]
+
+
+def test_a_class_whose_first_messages_were_right_takes_the_fast_path(virtual):
+    open_shop(virtual)
+    for _ in range(CHECKED_COUNT):
+        virtual.ask("shop", Halve(pieces=0))
+
+    assert virtual.ask("shop", Halve(pieces=1)) == "0.5"
+
+
+def test_a_message_to_a_child_is_not_checked(virtual):
+    open_shop(virtual)
+
+    assert virtual.ask("shop", Halve(pieces=1, target="own")) == "0.5"
+
+
+def test_a_function_is_delivered_within_a_process_with_one_warning(virtual):
+    open_shop(virtual)
+    virtual.ask("shop", Halve(pieces=0, how="call"))
+    virtual.ask("shop", Halve(pieces=0, how="call"))
+
+    assert not virtual.kernel("both").dead
+    assert [fields["message"] for fields in virtual.logged("value_cannot_travel")] == ["Call"]
