@@ -59,6 +59,9 @@ _loaded: dict[Path, ModuleType] = {}
 _bases: dict[Path, None] = {}
 """The folders of the topologies whose kinds were looked for here, the latest one last."""
 
+_added: set[str] = set()
+"""The folders of users' files that were added to `sys.path`."""
+
 _OWN_FOLDER = str(Path(__file__).parents[1]) + os.sep
 _MAY_IMPORT_RELATIVELY = re.compile(rb"from[\s\\]*\.")
 
@@ -417,13 +420,9 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
     file, colon, name = reference.rpartition(":")
     if not colon or not file.endswith(".py") or not name:
         raise UserError(f"{reference!r} names no class in a file; expected the form ./greeter.py:Greeter")
-    if os.path.isabs(file):
-        path, project = Path(os.path.abspath(file)), None
-    elif base is None:
+    if base is None and not os.path.isabs(file):
         raise UserError(f"{reference!r} is relative to a topology's folder, and here is none")
-    else:  # it belongs to one project with the topology
-        path = Path(os.path.abspath(base / file))
-        project = Path(os.path.commonpath([os.path.abspath(base), path.parent]))
+    path, project = file_and_project(file, base or Path())
     module = _load(path, project)
     found = getattr(module, name, None)
     if found is None:
@@ -431,6 +430,22 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
         listed = f" It has: {', '.join(sorted(here)) or f'no {what}'}."
         raise UserError(f"there is no {name!r} in {path}.{did_you_mean(name, here) or listed}")
     return found, path
+
+
+def file_and_project(file: str, base: Path) -> tuple[Path, Path | None]:
+    """Return the path of a file, and for a relative one the folder that holds both it and `base`."""
+    path = Path(os.path.abspath(base / file))
+    return path, None if os.path.isabs(file) else Path(os.path.commonpath([os.path.abspath(base), path.parent]))
+
+
+def folders_for(path: Path, root: Path, project: Path | None) -> tuple[Path, ...]:
+    """Return the folders in which the imports of a file are looked for, in their order."""
+    return tuple(dict.fromkeys((path.parent, root, project or root)))
+
+
+def added_folders() -> tuple[Path, ...]:
+    """Return the folders that `sys.path` has for the users' files that were imported so far, in their order."""
+    return tuple(Path(folder) for folder in sys.path if folder in _added)
 
 
 def _load(path: Path, project: Path | None) -> ModuleType:
@@ -452,10 +467,11 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
         if (known := _imported(name, path)) is not None:
             return known
     before_import()
-    for folder in map(str, (path.parent, root, project or root)):
+    for folder in map(str, folders_for(path, root, project)):
         if folder not in sys.path:
             # At the end: a neighbour of the file must not hide a module of Python.
             sys.path.append(folder)
+            _added.add(folder)
     holders = {name: _holder(name, path, root) for name in names}
     free = [name for name, holder in holders.items() if holder is None]
     what, top = f"{path.name} cannot be imported", names[0].partition(".")[0]

@@ -12,6 +12,7 @@ from zactor.plugins import registry
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process
 from zactor.topology.settings import typed_settings
+from zactor.topology.shared_modules import check_here
 
 DURABLE_NOW = "durable now"
 
@@ -38,6 +39,7 @@ def add_instance(
 
     `is_launched` says that a launcher keeps track of the actor's state, and so must know that the class is durable.
     """
+    check_here(instance)
     kind = kind or registry.find(instance.kind, Path(instance.folder))
     change = change_of(kind, instance)
     if change and (is_launched or change != DURABLE_NOW):  # clients would repeat asks, or address it wrongly

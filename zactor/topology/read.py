@@ -51,6 +51,7 @@ from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
 from zactor.topology.secrets import SecretReader
 from zactor.topology.sharding import SHARDING_KEYS, read_sharding, with_sharding
+from zactor.topology.shared_modules import check_imports
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
@@ -125,6 +126,8 @@ def read(
         processes = _inline(written, environments, folder)
     else:
         processes = _placed(written, kinds, homes, folder, tree, report)
+    check_imports(processes, node_tree, report)
+    report.raise_if_any()
     return Topology(
         name=written.name,
         file=str(path),

@@ -1,0 +1,178 @@
+"""Finds the imports of a user's file whose meaning depends on the other files of its process.
+
+The folder of each file is added to `sys.path`, and a process has only one module of a name. So if two folders have a
+`rates.py`, the second file gets that of the first, although it gets its own in a process of its own. Another name for
+the second module would change the names of its messages and of its stored classes. So such a placement is refused.
+
+The sources are read and not run, since an import within a handler counts, too.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib.machinery
+import importlib.util
+import os
+import sys
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.plugins import registry
+
+Folders = tuple[Path, ...]
+
+
+class UsersFile(NamedTuple):
+    """A file that a topology names, the name of its module, and the folders in which its imports are looked for."""
+
+    path: Path
+    module: str
+    folders: Folders
+
+
+class _Import(NamedTuple):
+    """An import in a source. `is_certain`: it runs whenever the file is imported."""
+
+    name: str
+    file: Path
+    line: int
+    is_certain: bool
+
+
+def files_of(names: Iterable[object], base: Path) -> list[UsersFile]:
+    """Return the files of those values that have the form `./file.py:Class`."""
+    found = []
+    for name in names:
+        file = name.rpartition(":")[0] if isinstance(name, str) and registry.names_class(name) else ""
+        path, project = registry.file_and_project(file, base)
+        if file.endswith(".py") and os.path.isfile(path):
+            modules, root = registry.module_names(path, project)
+            found.append(UsersFile(path, modules[0], registry.folders_for(path, root, project)))
+    return found
+
+
+def folders_of(files: Iterable[UsersFile], before: Iterable[Path] = ()) -> Folders:
+    """Return the folders in which a process looks for modules, once it has imported these files."""
+    return tuple(dict.fromkeys([*before, *(folder for file in files for folder in file.folders)]))
+
+
+def clash(file: UsersFile, folders: Folders) -> str:
+    """Describe an import of a file that gets another module from these folders than from its own; or return ""."""
+    if folders[: len(file.folders)] == file.folders:
+        return ""
+    counts = Counter(name for folder in folders for name in _names_in(folder))
+    if all(counts[name] < 2 for folder in file.folders for name in _names_in(folder)):
+        return ""
+    for each in _imports_from(file):
+        own, got = _files_for(each.name, file.folders), _files_for(each.name, folders)
+        for name, path in own.items():
+            if not _is_same(path, got.get(name)) and not _is_installed(name):
+                other = got.get(name) or next(iter(got.values()), "nothing")
+                return f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
+    return ""
+
+
+def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:
+    """Describe an import of a file that fails with these folders, and that only the `others` have; or return ""."""
+    own = {name for folder in folders for name in _names_in(folder)}
+    foreign = {name for folder in others for name in _names_in(folder)} - own
+    imports = list(_imports_from(file)) if foreign else []
+    for each in imports:
+        top = each.name.partition(".")[0]
+        if each.is_certain and top in foreign and not _is_installed(top) and (got := _files_for(each.name, others)):
+            if any(_may_change_the_path(source) for source in {one.file for one in imports}):
+                return ""
+            return f"{each.file}:{each.line} imports {top}, and its process does not find {next(iter(got.values()))}"
+    return ""
+
+
+def _imports_from(file: UsersFile) -> Iterator[_Import]:
+    """Yield the imports of a file, and those of the modules in its folders to which these lead."""
+    seen, waiting = {file.path}, [(file.module, file.path, True)]
+    while waiting:
+        module, path, is_certain = waiting.pop()
+        for each in _imports_in(module, path):
+            yield each._replace(is_certain=is_certain and each.is_certain)
+            for name, found in _files_for(each.name, file.folders).items():
+                if found not in seen and not _is_installed(name):
+                    seen.add(found)
+                    waiting.append((name, found, is_certain and each.is_certain))
+
+
+def _imports_in(module: str, path: Path) -> Iterator[_Import]:
+    try:
+        tree = ast.parse(path.read_bytes())
+    except (OSError, SyntaxError, ValueError, RecursionError):  # to import it says more
+        return
+    package = module if path.stem == "__init__" else module.rpartition(".")[0]
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom | ast.Call):
+            for name in _imported_by(node, package):
+                yield _Import(name, path, node.lineno, node in tree.body)
+
+
+def _imported_by(node: ast.Import | ast.ImportFrom | ast.Call, package: str) -> list[str]:
+    """Return the full names of the modules that a statement, or a call of `import_module`, may import."""
+    if isinstance(node, ast.Import):
+        return [each.name for each in node.names]
+    if isinstance(node, ast.ImportFrom):
+        try:
+            module = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+        except ImportError:  # it leads out of its package, which the import itself reports
+            return []
+        return [f"{module}.{each.name}" for each in node.names]
+    called = getattr(node.func, "attr", None) or getattr(node.func, "id", None)
+    names = [getattr(each, "value", None) for each in node.args[:1] if called in ("import_module", "__import__")]
+    return [name for name in names if isinstance(name, str) and not name.startswith(".")]
+
+
+def _files_for(name: str, folders: Sequence[Path]) -> dict[str, Path]:
+    """Return the files that Python runs for an import from these folders: of the packages, and of the module."""
+    found: dict[str, Path] = {}
+    parts = name.split(".")
+    for count, part in enumerate(parts, 1):
+        files = (file for folder in folders for file in (folder / part / "__init__.py", folder / f"{part}.py"))
+        file = next(filter(os.path.isfile, files), None)
+        if file is None:  # folders without `__init__.py` make one package together
+            folders = [folder / part for folder in folders]
+            continue
+        found[".".join(parts[:count])] = file
+        folders = [file.parent] if file.stem == "__init__" else []
+    return found
+
+
+def _names_in(folder: Path) -> set[str]:
+    """Return the names under which something in a folder might be imported."""
+    try:
+        names = {name.removesuffix(".py") for name in os.listdir(folder)}
+    except OSError:
+        return set()
+    return {name for name in names if name.isidentifier() and not name.startswith("__")}
+
+
+def _is_same(own: Path, other: Path | None) -> bool:
+    """Return whether it makes no difference which of two files is imported."""
+    if other is None or own == other:
+        return own == other
+    try:
+        source = own.read_bytes()
+        return own.samefile(other) or (source == other.read_bytes() and b"__file__" not in source)
+    except OSError:
+        return False
+
+
+def _is_installed(name: str) -> bool:
+    """Return whether Python finds a module without the folders of users' files, and so the same one everywhere."""
+    top, added = name.partition(".")[0], registry.added_folders()
+    if top in sys.stdlib_module_names or top == registry.SHIPPED:
+        return True
+    if importlib.machinery.PathFinder.find_spec(top, [each for each in sys.path if Path(each) not in added]):
+        return True
+    finders = [each for each in sys.meta_path if "editable" in repr(each).lower()]  # of `pip install -e`
+    return any(finder.find_spec(top, None) for finder in finders)
+
+
+def _may_change_the_path(source: Path) -> bool:
+    return any(word in source.read_bytes() for word in (b"sys.path", b"addsitedir", b"import path"))

@@ -1,0 +1,58 @@
+"""Refuses the placements in which an import of a user's file would get another module than in a process of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from zactor.errors import UserError
+from zactor.plugins import clashes, registry
+from zactor.plugins.clashes import UsersFile
+from zactor.topology.diagnostics import Diagnostics, join
+from zactor.topology.model import Instance, Process
+from zactor.topology.source import SourceTree
+
+_FIX = "rename one of the two, or import it by its folder, as in `from south import rates`"
+
+_checked: dict[tuple[tuple[str, ...], str], tuple[Path, ...]] = {}
+"""For the names of a node's files and their folder: the folders of this process when they were found right."""
+
+
+def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagnostics) -> None:
+    """Report each node whose imports depend on the other nodes of its process. `tree` is `nodes`."""
+    first = {each.node: each for process in processes for each in process.instances}
+    files = {node: _files_of(instance) for node, instance in first.items()}
+    everywhere = clashes.folders_of(file for own in files.values() for file in own)
+    groups = {tuple(dict.fromkeys(each.node for each in process.instances)): process for process in processes}
+    for nodes, process in groups.items():
+        folders = clashes.folders_of(file for node in nodes for file in files[node])
+        others = () if "PYTHONPATH" in process.environment else everywhere
+        for node, file in [(each, one) for each in nodes for one in files[each]]:
+            place = (tree.place(node, "kind"), join("nodes", node, "kind"))
+            if found := clashes.clash(file, folders):
+                report.add(*place, f"{found}, since process {process.name} has only one module of a name; {_FIX}")
+            elif found := clashes.borrowed(file, folders, others):
+                report.add(*place, f"{found}; import it by its folder, or move it beside the topology")
+
+
+def check_here(instance: Instance) -> None:
+    """Raise `UserError` if a node would get the modules of other files that this Python has imported.
+
+    A simulation runs all its processes in one Python, and the tests of a project share one, too.
+    """
+    key, added = (_names_of(instance), instance.folder), registry.added_folders()
+    if not key[0] or _checked.get(key) == added:
+        return
+    files = _files_of(instance)
+    for file in files:
+        if found := clashes.clash(file, clashes.folders_of(files, added)):
+            raise UserError(f"{instance.name}: {found}, since they run in one Python here; {_FIX}")
+    _checked[key] = added
+
+
+def _names_of(instance: Instance) -> tuple[str, ...]:
+    return tuple(name for name in (instance.kind, *instance.settings.values()) if registry.names_class(name))
+
+
+def _files_of(instance: Instance) -> list[UsersFile]:
+    return clashes.files_of(_names_of(instance), Path(instance.folder))
