@@ -1,6 +1,7 @@
 """A process of a run over all its incarnations, with its nodes, as the launcher sees them.
 
-A node is **wanted** unless somebody stopped it. A restarted process has only its wanted nodes.
+A node is **wanted** unless somebody stopped it, and **finished** once it has ended by itself. A restarted process has
+only its wanted nodes that are not finished.
 """
 
 from __future__ import annotations
@@ -78,6 +79,22 @@ class NodeState(msgspec.Struct):
     """Why it lacks its state, while it is ready."""
     cut_short: str = ""
     """How its last stop was cut short, if it was."""
+    is_finished: bool = False
+    is_returning: bool = False
+    """It has ended by itself, and waits for the restart that `when: always` gives it."""
+    restarts: Restarts = msgspec.field(default_factory=Restarts)
+    """Those restarts."""
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the next incarnation of its process runs it."""
+        return self.wanted and not self.is_finished
+
+    def want(self) -> None:
+        """Note that a command starts it."""
+        self.wanted = True
+        self.is_finished = self.is_returning = False
+        self.restarts = Restarts()
 
     @property
     def runs(self) -> bool:
@@ -116,9 +133,14 @@ class LaunchedProcess:
         restarts = [node.instance.restart for node in self.nodes.values() if node.instance.restart is not None]
         return restarts[0].supervision() if restarts else Supervision()
 
+    def policy_after_its_nodes(self) -> Supervision:
+        """The restart policy of a process that has ended without a failure: that of a node with `when: always`."""
+        restarts = [each.restart for each in self.wanted() if each.restart and each.restart.when == "always"]
+        return restarts[0].supervision() if restarts else Supervision()
+
     def wanted(self) -> tuple[Instance, ...]:
         """Return the nodes for its next incarnation."""
-        return tuple(node.instance for node in self.nodes.values() if node.wanted)
+        return tuple(node.instance for node in self.nodes.values() if node.is_due)
 
     def runs_only(self, names: Collection[str]) -> bool:
         """Return whether no other nodes than these run in it, so that it begins again when these do."""
@@ -154,6 +176,8 @@ class LaunchedProcess:
         node = self.nodes[name]
         if self.gone is not None:
             return self.gone
+        if node.is_finished and self.handle is None:  # its process comes back without it
+            return node.because
         return node.because if node.state == "stopped" and self.handle is not None and self.at_rest() else None
 
     def killed(self, name: str) -> str:
@@ -169,11 +193,14 @@ class LaunchedProcess:
 
     def stopped(self) -> dict[str, str]:
         """Return the nodes that were stopped, and those that ended for good while their process goes on."""
-        return {
-            name: node.because
-            for name, node in self.nodes.items()
-            if node.state == "stopped" and (not node.wanted or self.handle is not None)
-        }
+        return {name: node.because for name, node in self.nodes.items() if self._stays_stopped(node)}
+
+    def _stays_stopped(self, node: NodeState) -> bool:
+        if node.state != "stopped":
+            return False
+        if not node.wanted or (node.is_finished and self.gone is None):
+            return True
+        return self.handle is not None and not node.is_returning
 
     def install(self, process: Process) -> None:
         """Replace its nodes. Those that it already had keep their state."""
@@ -189,7 +216,8 @@ class LaunchedProcess:
         self.incarnation += 1
         self.gone = self.because = None
         for node in self.nodes.values():
-            if node.wanted:
+            node.is_returning = False
+            if node.is_due:
                 node.state, node.because = "created", ""
 
     def patience_s(self) -> float:
@@ -228,13 +256,13 @@ class LaunchedProcess:
             self.because = None
             # From the end, since nodes become ready in their order: the first that is not ends the search.
             others = reversed(self.nodes.values())
-            self.proven = self.proven or all(each.state == "ready" for each in others if each.wanted)
+            self.proven = self.proven or all(each.state == "ready" for each in others if each.is_due)
 
     def crash(self, because: str) -> None:
         """Note that the current incarnation has ended by a failure."""
         self._note_failure()
         for node in self.nodes.values():
-            if node.wanted and not node.is_own_error:
+            if node.is_due and not node.is_own_error:
                 node.error = because
 
     def _note_failure(self) -> None:

@@ -25,6 +25,7 @@ from zactor.errors import UserError, ZactorError
 from zactor.home.client_keys import Programs, kinds_of
 from zactor.home.folders import Home
 from zactor.home.runfiles import RunFiles
+from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.launchers.backup.coordinator import Images
 from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import RunFaults
@@ -36,9 +37,10 @@ from zactor.launchers.stops import Stops
 from zactor.live.book import Book, BookEntry
 from zactor.live.logs import Lines
 from zactor.live.process import Assignment, ProcessReport
+from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
 from zactor.topology.following import followed_links
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Instance, Process, Topology
 
 STARTUP_S = 30.0
 """Seconds for every node to be ready, by default."""
@@ -448,6 +450,8 @@ class Processes:
         member.life(report.node, report.state, report.because)
         if report.state == "stopped":
             member.progress_s = asyncio.get_running_loop().time()
+            if member.nodes[report.node].wanted and not self._stopping and report.because.startswith(OWN_ENDS):
+                self._on_own_end(member, member.nodes[report.node])
         if not self._version or self._stopping or member.ending is not None:
             return
         if (before, report.state) != ("created", "ready"):
@@ -457,6 +461,38 @@ class Processes:
             self._tell("node", report.node, "ready", "it is back")
         if report.state == "stopped" and member.at_rest():  # its process goes on without it
             self._publish_soon()
+
+    def _on_own_end(self, member: LaunchedProcess, node: NodeState) -> None:
+        """Decide about a node that has ended by itself, as the policy would about a process of its own."""
+        restart = node.instance.restart
+        if restart is None or restart.when != "always":
+            node.is_finished = True
+            return
+        if not (self._ready and member.proven and member.at_rest()):  # the end of its process decides
+            return
+        loop = asyncio.get_running_loop()
+        decision = node.restarts.decide(restart.supervision(), None, int(loop.time() * 1e9), self._rng)
+        if decision.directive == "restart":
+            node.is_returning = True
+            loop.call_later(decision.delay_ns / 1e9, self._start_again, member, node)
+        else:
+            node.is_finished = True
+            node.because = f"{node.because}; {decision.because}"
+            self.say("node", node.instance.name, "gone", node.because)
+
+    def _start_again(self, member: LaunchedProcess, node: NodeState) -> None:
+        """Start a node inside its process, unless a command or the end of the process came first."""
+        name = node.instance.name
+        is_waiting = node.is_returning and node.wanted and member.nodes.get(name) is node and not self._stopping
+        node.is_returning = False
+        if is_waiting and member.handle is not None and member.can_start(name):
+            node.state, node.because = "created", ""
+            member.handle.start_node(node.instance, self._expected(member, [node.instance]))
+            self._changed.set()
+
+    def _expected(self, member: LaunchedProcess, instances: Iterable[Instance]) -> dict[str, Expected]:  # noqa: ARG002
+        """Return the states that a process has to find before it starts these nodes. A `Run` knows them."""
+        return {}
 
     def _publish_soon(self) -> None:
         """Publish a book now, and one more for all the further changes of this pass of the loop."""
@@ -510,6 +546,8 @@ class Processes:
             self._decide(member, because, clean=clean)
             if not clean:
                 self._report_crash()
+        elif not member.returns and any(node.is_returning and node.wanted for node in member.nodes.values()):
+            self._launch(member)  # a command has stopped its other nodes while one waited for its restart
         else:
             member.gone = None if member.returns else ending
             self.say("process", name, "stopped", ending)
@@ -518,8 +556,10 @@ class Processes:
 
     def _decide(self, member: LaunchedProcess, because: str, *, clean: bool) -> None:
         loop, name = asyncio.get_running_loop(), member.process.name
-        error = None if clean else StartFailed(because)
-        decision = member.restarts.decide(member.policy(), error, int(loop.time() * 1e9), self._rng)
+        # A crash after the end of its last node leaves nothing to restart.
+        error = None if clean or not member.wanted() else StartFailed(because)
+        policy = member.policy_after_its_nodes() if error is None else member.policy()
+        decision = member.restarts.decide(policy, error, int(loop.time() * 1e9), self._rng)
         # A process that never became ready is not retried, so that the user sees its error at once.
         starting = not (self._ready and member.proven)
         if decision.directive == "restart" and not starting:

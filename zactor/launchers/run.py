@@ -385,7 +385,7 @@ class Run(Processes):
         """Start stopped nodes: with their process, or inside it."""
         inside = {name: member for name, member in homes.items() if member.handle is not None}
         for name, member in homes.items():
-            member.nodes[name].wanted = True
+            member.nodes[name].want()
         for member in dict.fromkeys(homes.values()):
             if member.handle is None:
                 self._forget_timer(member)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from zactor.errors import ZactorError
 from zactor.kernel.actors.following import FollowedLinks
+from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.heap import MILLISECOND_NS, IntegerRng
@@ -22,7 +23,7 @@ from zactor.supervision import Restarts, Supervision
 from zactor.topology.following import followed_links
 from zactor.topology.hosts import at_place
 from zactor.topology.instances import add_instance
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Instance, Process, Topology
 
 STOPPED = "it was stopped"
 
@@ -58,6 +59,8 @@ class SimulatedProcess:
         self.failure = ""  # why one of its nodes has failed last
         self.restarts = Restarts()
         self.ready: set[str] = set()  # its nodes that are ready, in this incarnation
+        self.finished: set[str] = set()  # its nodes that have ended by themselves, and that no incarnation starts
+        self.returns: dict[str, Restarts] = {}  # of its nodes with `when: always` that have ended by themselves
 
     def policy(self) -> Supervision:
         """Return the restart policy of the process: as in the real launcher, that of its first node that has one."""
@@ -131,6 +134,7 @@ class SimLauncher:
         member = self.members[process]
         self.hold(process)
         member.gone = STOPPED
+        member.finished.clear()  # `zactor start` starts these, too
         if member.world is None:
             self.publish()
         else:
@@ -146,7 +150,7 @@ class SimLauncher:
             f"{instance.name} ({member.gone})" if member.gone else instance.name
             for member in self.members.values()
             for instance in member.process.instances
-            if instance.name not in member.ready
+            if instance.name not in member.ready and instance.name not in member.finished
         ]
 
     def at_place(self, place: str) -> list[str]:
@@ -176,7 +180,8 @@ class SimLauncher:
         world.notes = {
             each.name: StateNote(PLAIN_FORMAT, each.name, each.kind, "sim") for each in member.process.instances
         }
-        self._fill(world.kernel, member.process)
+        due = tuple(each for each in member.process.instances if each.name not in member.finished)
+        self._fill(world.kernel, replace(member.process, instances=due))
         if all(each.bound or each.incarnation != 1 for each in self.members.values()):  # all that start together
             self.publish()
 
@@ -192,6 +197,8 @@ class SimLauncher:
         member = self.members.get(world.process)
         if member is None:
             return
+        if state == "stopped" and because.startswith(OWN_ENDS):
+            self._on_own_end(member, world, node)
         if state == "ready":
             member.ready.add(node)
         else:
@@ -199,6 +206,29 @@ class SimLauncher:
         if state == "failed":
             member.failure = because
             self._sim.push(self._sim.now_ns, self._fail, world, because)
+
+    def _on_own_end(self, member: SimulatedProcess, world: ProcessWorld, node: str) -> None:
+        """Restart a node with `when: always` that has ended by itself. Any other stays stopped, also after a crash."""
+        instance = next((each for each in member.process.instances if each.name == node), None)
+        if instance is None or (self.topology and member.incarnation == 1 and node not in member.ready):
+            return  # a node of a topology that never came up stays `missing`
+        policy = Supervision() if instance.restart is None else instance.restart.supervision()
+        decision = member.returns.setdefault(node, Restarts()).decide(
+            policy, None, self._sim.now_ns, self._policy_stream
+        )
+        if decision.directive == "restart":
+            self._sim.push(self._sim.now_ns + decision.delay_ns, self._start_again, world, instance)
+        else:
+            member.finished.add(node)
+
+    def _start_again(self, world: ProcessWorld, instance: Instance) -> None:
+        if not world.up:
+            return
+        if world.missed is not None:
+            world.missed.append((self._start_again, (world, instance)))
+            return
+        add_instance(world.kernel.life, instance)
+        world.kernel.life.start_node(world.kernel.cells[instance.name])
 
     def _fail(self, world: ProcessWorld, because: str) -> None:
         if world.up:

@@ -43,6 +43,10 @@ KILLED = "killed: "
 UNFINISHED = "unfinished: "
 """Begins the reason of a stop that has left work undone."""
 
+OWN_ENDS = ("stopped by itself", "failed: ", KILLED)
+"""Begin the reason of a node that nobody told to stop: it has called `stop`, its policy has stopped it after a failure,
+or its `on_stop` was then cut off."""
+
 
 class StoppingSteps(Protocol):
     """The steps of a durable node, which end before the node does: see `zactor.durability.draining`."""
