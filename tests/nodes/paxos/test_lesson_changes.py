@@ -57,7 +57,7 @@ def test_a_role_does_not_start_with_other_quorums(lesson: Simulated, kind: type,
     inherit(lesson, "changed", "learner" if kind is LessonLearner else "alice")
 
     lesson.start("changed")
-    lesson.run(0.5)
+    lesson.until(lambda: bool(lesson.logged("handler_failed")))
 
     assert "a second value could be chosen" in str(lesson.logged("handler_failed")[0])
 
