@@ -64,7 +64,8 @@ class KvWorkload(Workload):
     """One user of `groups` groups of keys. It rests up to `rest_ms` between two operations.
 
     `bound_ms`: how old its bounded reads may be. `fenced`: the resource behind the lock; without it the lock is not
-    used.
+    used. `has_rival`: while the user holds the lock, it asks for the lock again with the same lease, as a second task
+    would.
     """
 
     store: Refs[Submit | Query | OpenSession | Renew | EndSession | Watch]
@@ -72,6 +73,7 @@ class KvWorkload(Workload):
     groups: int = 3
     rest_ms: int = 60
     bound_ms: int = 300
+    has_rival: bool = False
 
     model = "kv.items"
     beside_group = ("guard",)
@@ -353,9 +355,26 @@ class KvWorkload(Workload):
             self.failed(operation, "others had it")
             return
         self.answered(operation, [lock.token, int(lock.lease.left_s * 1000)])
+        if self.has_rival:
+            await self._rival(Lock(LOCK, lock.lease))
         await self._write_under(lock)
         if self.rng.getrandbits(1):
             await self._let_go(lock.token, lock.release)
+
+    async def _rival(self, lock: Lock) -> None:
+        """Ask for a lock that this user holds, and release it as a careful task does. That must free nothing."""
+        operation = self.invoke("acquire", int(TTL_S * 1000), key=LOCK.decode())
+        try:
+            is_held = await lock.acquire(wait_s=PAUSE_S)
+        except Failure as error:
+            self.failed(operation, error)
+            raise
+        if is_held:
+            self.answered(operation, [lock.token, int(lock.lease.left_s * 1000)])
+        else:
+            self.failed(operation, "its own user had it")
+            self.log.info("rival_kept_out")
+        await lock.release()
 
     async def _let_go(self, token: int, release: Callable[[], Awaitable[None]]) -> None:
         """Release the lock. Others may have it as soon as this operation is recorded."""

@@ -24,11 +24,15 @@ class Depose(Message[None]):
 
 
 class PaxosOperator(Actor):
-    """An operator who changes the group of `peers` about every `pause`. `acceptors`: nodes that can be one."""
+    """An operator who changes the group of `peers` about every `pause`. `acceptors`: nodes that can be one.
+
+    `waits`: it makes the leader resign as `zactor paxos resign` does, which waits until another of `peers` leads.
+    """
 
     peers: Refs[TakeSnapshotNow | Reconfigure | Resign | Status]
     acceptors: Refs[Status]
     pause: Duration = 500_000_000
+    waits: bool = False
 
     def on_start(self) -> None:
         """Begin with the first change."""
@@ -53,8 +57,12 @@ class PaxosOperator(Actor):
     async def depose(self, message: Depose) -> None:  # noqa: ARG002
         """Make a new leader resign. The next leader must finish the open slots, and may not know all values."""
         await self.sleep(self.rng.getrandbits(8) / 4000)
+        operator = PaxosAdmin(self, self.peers)
         try:
-            await PaxosAdmin(self, self.peers).resign()
+            if self.waits:
+                self.log.info("handed_over", to=await operator.hand_over([peer.name for peer in self.peers]))
+            else:
+                await operator.resign()
         except Failure as error:
             self.log.info("change_refused", because=str(error))
 

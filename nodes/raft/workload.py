@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zactor.actor import Actor, on
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.message import Message, Ref, Refs
 from zactor.replication.identity import node_of
 from zactor.units import Duration
@@ -20,10 +20,14 @@ class Change(Message[None]):
 
 
 class RaftOperator(Actor):
-    """An operator who changes the group of `peers` about every `pause`."""
+    """An operator who changes the group of `peers` about every `pause`.
+
+    `waits`: it hands leadership over as `zactor raft transfer` does, which repeats its request until the peer leads.
+    """
 
     peers: Refs[Status | Transfer | AddPeer | RemovePeer | TakeSnapshotNow]
     pause: Duration = 500_000_000
+    waits: bool = False
 
     def on_start(self) -> None:
         """Begin with the first change."""
@@ -43,12 +47,21 @@ class RaftOperator(Actor):
     async def _change(self, operator: RaftAdmin) -> None:
         peer = self._any()
         dice = self.rng.getrandbits(3)
-        if dice < 2:
+        if dice < 2 and self.waits:
+            await self._hand_over(operator, peer.name)
+        elif dice < 2:
             await operator.transfer(peer.name)
         elif dice < 4:
             await operator.snapshot(peer)
         else:
             await self._change_members(operator, peer.name)
+
+    async def _hand_over(self, operator: RaftAdmin, name: str) -> None:
+        """Aim the command at any peer, also at one that is away."""
+        try:
+            self.log.info("handed_over", to=await operator.hand_over(name))
+        except Refused as error:
+            self.log.info("transfer_refused", because=str(error))
 
     async def _change_members(self, operator: RaftAdmin, name: str) -> None:
         """Add a node that is missing, or else remove one if enough remain."""
