@@ -10,9 +10,10 @@ from typing import Any
 
 from zactor.cli.common import clock_of, print_json, to_json, with_units
 from zactor.cli.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_colours
+from zactor.debug.blame import is_in_hook
 from zactor.debug.runlog import Event, time_ns
 from zactor.live.logs import PRINTED
-from zactor.values.event_names import BY_USER, STAMPS
+from zactor.values.event_names import BY_USER, STAMPS, own_name
 from zactor.values.text import harmless
 
 HIDDEN = STAMPS | {"process", "true_ns", BY_USER}
@@ -61,7 +62,8 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
         ]
         words = " ".join(pairs)
     if "message_id" in event and (has_id or _is_failure(event)):
-        pairs.append(f"message_id={event['message_id']}")
+        is_after = is_in_hook(event) and own_name(event) == "handler_failed"
+        pairs.append(f"{'last_message_id' if is_after else 'message_id'}={event['message_id']}")
         words = " ".join(pairs)
     second, ms = divmod(time_ns(event) // 10**6, 1000)
     clock, node, level = f"{_clock_of_second(second)}{ms:03d}", node_of(event), str(event.get("level", ""))

@@ -22,8 +22,10 @@ from typing import Any
 
 import msgspec
 
+from zactor.debug.blame import batch_size, is_in_hook
+from zactor.debug.dead_letters import UNCLEAN
 from zactor.debug.formatting import Contents
-from zactor.debug.runlog import Event, stamp_of, time_ns
+from zactor.debug.runlog import BOOKKEEPING, Event, stamp_of, time_ns
 from zactor.debug.trace import events_with, own_events
 from zactor.errors import UserError
 from zactor.message import encode, format_id, parse_id
@@ -49,7 +51,6 @@ NEIGHBOURS_MAX = 10
 AFTER_NS = 500_000_000
 """The time after a crash from which log lines are still shown: neighbours notice it later."""
 
-_ENDED = re.compile(r"killed by signal|exit [1-9]")
 _SAFE = re.compile(r"[^\w@.-]")
 
 
@@ -73,7 +74,7 @@ class Reports:
         for content in self._logs("*"):
             found += [each for each in own_events(content, "handler_failed") if "traceback" in each]
             ends = events_with(content, b'"process":"@launcher","event":"process_')
-            found += [each for each in ends if own_name(each) and _ENDED.search(str(each.get("because")))]
+            found += [each for each in ends if own_name(each) and UNCLEAN.search(str(each.get("because")))]
         return sorted((each for each in found if isinstance(each.get("node"), str)), key=stamp_of)
 
     def write_all(self, fetched_ns: int = 1 << 64) -> None:
@@ -109,11 +110,14 @@ class Reports:
         yield from _section("Error", str(crash.get("traceback") or crash.get("because")).splitlines())
         senders = set()
         if scan is None or not inputs:
-            yield from _section("Message", [f"{message}  {crash.get('message')}" if message else "none is known"])
+            is_known = message and not is_in_hook(crash)
+            yield from _section("Message", [f"{message}  {crash.get('message')}" if is_known else "none is known"])
         else:
             row = inputs[0]
             actor, senders = scan.names[row.target], {scan.names[each.sender] for each in inputs}
-            title = "Message" if format_id(row.id) == message else "Last message before it"
+            title = "Message" if format_id(row.id) == message and not is_in_hook(crash) else "Last message before it"
+            if batch_size(crash) > 1:
+                title = f"First of the {batch_size(crash)} messages in its batch"
             message = format_id(row.id)
             yield from _section(title, [self._line(scan, row)])
             yield from _section("Its causes, the nearest first", list(islice(self._causes(scan, row), CAUSES_MAX)))
@@ -228,6 +232,7 @@ class Reports:
                 lines = content.splitlines()
                 end = bisect.bisect(lines, stamp_of(crash), key=lambda line: stamp_of(_event(line)))
                 events += map(_event, lines[max(0, end - LINES_MAX) : end + LINES_MAX // 4])
+        events = [each for each in events if own_name(each) not in BOOKKEEPING]
         events = sorted((each for each in events if 0 < stamp_of(each) <= stamp_of(crash) + AFTER_NS), key=stamp_of)
         return [f"{(time_ns(each) - time_ns(crash)) / 1e6:12.3f} ms  {_logged(each)}" for each in events]
 

@@ -7,18 +7,23 @@ event has the number so far. For a process that was killed, the last number in i
 from __future__ import annotations
 
 import contextlib
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
 
+from zactor.debug.blame import is_in_hook
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.values.event_names import own_name
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
 """The events by which a launcher says that a process has ended."""
+
+UNCLEAN = re.compile(r"killed by signal|exit [1-9]")
+"""Finds in the reason for such an event that the process has crashed."""
 
 
 class DeadLetter(msgspec.Struct, frozen=True):
@@ -46,7 +51,12 @@ class Losses:
         """Messages that had left for a process which died: so many may not have arrived."""
         self.jobs: Counter[str] = Counter()
         """The most jobs that a process had accepted and not finished when it died."""
-        self._ended: set[str] = set()
+        self.failed: Counter[str] = Counter()
+        """The handlers that have raised, by their nodes. Their messages are no dead letters."""
+        self._died: set[str] = set()
+        self._closed: set[str] = set()  # processes that have logged an orderly end, of which the launcher has not yet
+        self._held: dict[tuple[str, int], int] = {}  # the most messages in a process, by its name and incarnation
+        self._lives: dict[str, int] = {}  # the last known incarnation of each process that runs
         self._jobs: dict[str, int] = {}  # the most that each process holds
         self._counts: dict[tuple[str, str], int] = {}
 
@@ -61,15 +71,32 @@ class Losses:
         """Note that the topology no longer runs. A launcher that was killed has logged no end of its processes."""
         for process in list(self._jobs):
             self._note_end(process)
+        self._lives.clear()
+
+    def held(self) -> Counter[str]:
+        """Return the most messages that were in the mailboxes and handlers of each process when it died."""
+        found: Counter[str] = Counter()
+        for (process, incarnation), count in self._held.items():
+            if count and self._lives.get(process) != incarnation:
+                found[process] += count
+        return found
 
     def dead_senders(self) -> list[str]:
         """Return the processes that have ended without a goodbye. Nobody has counted what they had not sent yet."""
-        return sorted(self._ended & self.with_process.keys())
+        return sorted(self._died | self.held().keys() | self.jobs.keys())
 
     def _note_end(self, process: str) -> None:
-        self._ended.add(process)
+        self._lives.pop(process, None)
         if held := self._jobs.pop(process, 0):
             self.jobs[process] += held
+
+    def _take_ending(self, name: str, process: str, because: str) -> None:
+        """Note the end of a process. The event of a stop by command does not say whether the process obeyed in time."""
+        is_orderly = process in self._closed or (name == "process_stopped" and process not in self.with_process)
+        if UNCLEAN.search(because) or not (is_orderly or because.startswith("exit 0")):
+            self._died.add(process)
+        self._closed.discard(process)
+        self._note_end(process)
 
     def _take(self, event: Event) -> DeadLetter | None:
         name, process = own_name(event), str(event.get("process", ""))
@@ -81,8 +108,16 @@ class Losses:
         if name == "jobs_held":
             self._jobs[process] = int(event["at_most"])
         elif name in ENDINGS and process == "@launcher":
-            self._note_end(str(event["node"]))
+            self._take_ending(name, str(event["node"]), str(event.get("because")))
+        elif name == "process_killed" and process == "@launcher":
+            self._died.add(str(event["node"]))
+        elif name == "messages_held":
+            self._held[process, event["incarnation"]] = int(event["at_most"])
+            self._lives[process] = event["incarnation"]
+        elif name == "handler_failed" and not is_in_hook(event):
+            self.failed[str(event["node"])] += 1
         elif name == "books":
+            self._closed.add(process)
             self._jobs.pop(process, None)  # it has ended in order, and its dead letters have them
             for reason, count in event["dead_letters"].items():
                 self._count(process, reason, count, is_new=0)

@@ -70,6 +70,10 @@ class Hop(msgspec.Struct):
     """For the attempt of a router: the address of the entity without its node."""
     attempts: int | None = None
     """For a message to an entity: the number of its router's attempts."""
+    refusal: str = ""
+    """The text of the `Refused` that its handler raised, if the message was told."""
+    remark: str = ""
+    """Why its end is not known, or a failure near it that it may not have caused."""
 
     def encoded_body(self) -> bytes:
         """Return the body as `zactor.debug.formatting` reads it."""

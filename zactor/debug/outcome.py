@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.debug.blame import batch_size, is_in_hook
 from zactor.kernel.cell import Mail
 from zactor.message import format_id
 
@@ -67,5 +68,9 @@ class Failures:
         self.count += 1
         self.has_new |= is_new
         if len(self.first) < FAILURES_SHOWN:
-            during = f"{type(mail.message).__name__} {format_id(mail.id)}" if mail.id else fields.get("where", event)
+            during = fields.get("where", event)
+            if mail.id and not is_in_hook(fields):
+                during = f"{type(mail.message).__name__} {format_id(mail.id)}"
+            if batch_size(fields) > 1:
+                during = f"the batch of {batch_size(fields)} that begins with {during}"
             self.first.append(f"{during}: {fields['error']}".partition("\n")[0])

@@ -12,7 +12,9 @@ import msgspec
 import numpy as np
 
 from zactor.debug import sim_info
+from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.clocks import RecordedClock
+from zactor.debug.coverage import log_starts
 from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.messages import Messages
 from zactor.debug.runlog import RunLog, stamp_of, time_ns
@@ -191,6 +193,8 @@ class RunFolder:
                 chosen = np.flatnonzero(stamps >= clock.stamps[0])
                 for index, at_ns in zip(chosen.tolist(), clock.of_stamps(stamps[chosen]).tolist(), strict=True):
                     pairs[index][1].at_ns = at_ns
+        for start in log_starts(self.folder):
+            self.gaps.append(f"the log of {start.name} has lost its oldest events, or may have")
         return sorted(lines, key=lambda line: line.at_ns)
 
     def _mark(self) -> None:
@@ -207,8 +211,9 @@ class RunFolder:
         if durable:  # an ask that did not reach such a node is repeated, or its asker gets an error
             messages.flags[np.isin(messages.target, durable) & (messages.flags & ASK != 0)] &= ~np.uint8(LOST)
         for line in self.lines:
-            if line.own_event == "handler_failed":
-                self._end(line, FAILED, f"FAILED: {line.fields.get('error')}")
+            if line.own_event == "handler_failed" and not is_in_hook(line.fields):
+                batch = f"its batch of {size}: " if (size := batch_size(line.fields)) > 1 else ""
+                self._end(line, FAILED, f"FAILED: {batch}{line.fields.get('error')}")
             elif line.own_event == "dead_letter":
                 line.message = str(line.fields.get("id"))
                 self._end(line, LOST, f"LOST: {line.fields.get('reason')}")

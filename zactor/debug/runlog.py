@@ -15,10 +15,17 @@ from typing import Any, BinaryIO, Self
 import msgspec
 
 from zactor.clocks.hlc import COUNTER_MASK
+from zactor.values.event_names import own_name
 
 Event = dict[str, Any]
 
 _decode = msgspec.json.Decoder(Event).decode
+
+
+BOOKKEEPING = ("log_rotated", "messages_held")
+"""Events that only tell commands what they can know. People are not shown these events."""
+
+_NOTED = (*BOOKKEEPING, "lines_lost")
 
 
 def stamp_of(event: Event) -> int:
@@ -35,8 +42,9 @@ def time_ns(event: Event) -> int:
 class RunLog:
     """All files of a run's folder, within a `with`. A file that is put aside for a new one is read to its end."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, has_bookkeeping: bool = False) -> None:
         self._folder = folder
+        self._left_out = () if has_bookkeeping else BOOKKEEPING
         self._tails: dict[int, _Tail] = {}  # by inode, since names change
 
     def __enter__(self) -> Self:
@@ -62,21 +70,28 @@ class RunLog:
             if number in self._tails:
                 file.close()
             else:
-                self._tails[number] = _Tail(path.name, file)
+                self._tails[number] = _Tail(path.name, file, self._left_out)
         return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
 
     def unfinished(self) -> list[str]:
         """The files that end within a line."""
         return [tail.name for tail in self._tails.values() if tail.rest]
 
+    def with_holes(self) -> list[str]:
+        """The logs in which lines that were read so far are damaged, or say that others were not written."""
+        names = {tail.name.removesuffix(".jsonl") for tail in self._tails.values() if tail.has_holes}
+        return sorted({name.removesuffix(".older") for name in names})
+
 
 class _Tail:
     """A file, read from where the last look ended."""
 
-    def __init__(self, name: str, file: BinaryIO) -> None:
+    def __init__(self, name: str, file: BinaryIO, left_out: tuple[str, ...]) -> None:
         self.name = name
         self.file = file
         self.rest = b""  # the beginning of a line
+        self.has_holes = False
+        self._left_out = left_out
         self._stamp = 0
 
     def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
@@ -88,21 +103,22 @@ class _Tail:
             self.rest = b""
             if may_fit is not None and not may_fit(whole):
                 continue
-            # A line that is no event has no time: it goes after the line before it.
-            event = _event(whole) or {
-                "level": "error",
-                "hlc": self._stamp,
-                "event": "unreadable_line",
-                "file": self.name,
-            }
+            event = event_in(whole)
+            if not event:  # it has no time, and goes after the line before it
+                event = {"level": "error", "hlc": self._stamp, "event": "unreadable_line", "file": self.name}
+                self.has_holes = True
             self._stamp = stamp_of(event) or self._stamp
+            if event.get("event") in _NOTED:
+                self.has_holes |= own_name(event) == "lines_lost"
+                if own_name(event) in self._left_out:
+                    continue
             yield event
-        if is_last and self.rest and (unfinished := _event(self.rest)) is not None:
+        if is_last and self.rest and (unfinished := event_in(self.rest)) is not None:
             self.rest = b""
             yield unfinished
 
 
-def _event(line: bytes) -> Event | None:
+def event_in(line: bytes) -> Event | None:
     """The event in a line, also in one that ends within what was printed; None if there is none."""
     try:
         return _decode(line)

@@ -18,6 +18,8 @@ import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.attempts import is_of_copies, join_attempts, place_stored, unwrap_hop
+from zactor.debug.blame import batch_size, is_in_hook
+from zactor.debug.coverage import HEAD_INCARNATION, RecordedTimes
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
@@ -67,15 +69,20 @@ RUN_BITS = 16
 
 
 class Traces:
-    """The recordings of a run, and what is wrong with those that cannot be read; the logs are beside them."""
+    """The recordings of a run, and what is wrong with those that cannot be read; the logs are beside them.
 
-    def __init__(self, recordings: list[Path]) -> None:
+    `is_running`: the run goes on, so a message that was not handled may still be.
+    """
+
+    def __init__(self, recordings: list[Path], *, is_running: bool = False) -> None:
+        self.times = RecordedTimes(recordings)
+        self._is_running = is_running
         self.problems: list[str] = []
         self.left_out = 0
         """Messages of the last tree that are not in it."""
         self.known_as: dict[int, int] = {}
         """For each attempt of a router in the last tree, the id of its message. Only that one is in the tree."""
-        self._folder = recordings[0].parent
+        self.folder = recordings[0].parent
         self._heads: list[tuple[Path, list[Any]]] = []
         for path in sorted(recordings):
             try:
@@ -94,6 +101,16 @@ class Traces:
         """The nodes that were recorded, as their processes were told of them."""
         for _, head in self._heads:
             yield from head[HEAD_ABOUT]["instances"]
+
+    def process_of(self, actor: str) -> str:
+        """The process of an actor or of its parent, or "" if that is not recorded."""
+        while actor and actor not in self._processes:
+            actor = actor.rpartition("/")[0]
+        return self._processes.get(actor, "")
+
+    @functools.cached_property
+    def _processes(self) -> dict[str, str]:
+        return {each["name"]: head[HEAD_PROCESS] for _, head in self._heads for each in head[HEAD_ABOUT]["instances"]}
 
     @functools.cached_property
     def contents(self) -> Contents:
@@ -117,7 +134,7 @@ class Traces:
                     for hop in hops.values():
                         if hop.wire and number in (hop.id, hop.cause, hop.root):
                             return hop.root
-        for path in sorted(self._folder.glob("*.jsonl")):  # a dead letter that has left no process
+        for path in sorted(self.folder.glob("*.jsonl")):  # a dead letter that has left no process
             for event in events_with(path.read_bytes(), f'"id":"{format_id(number)}"'.encode()):
                 if own_name(event) == "dead_letter" and "root" in event:
                     return parse_id(event["root"])
@@ -194,7 +211,15 @@ class Traces:
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
-            _follow(file, places, hops)
+            waiting, has_ended = _follow(file, places, hops)
+            is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(file.head[HEAD_PROCESS])
+            for hop in waiting:
+                if not has_ended:
+                    hop.remark = "it waited long in a mailbox, and was not followed further"
+                elif self._is_running and is_newest:
+                    hop.remark = "not handled so far: it has reached the mailbox"
+                else:
+                    hop.lost = hop.lost or "it was still waiting when the recording ended"
             self._settle(file, hops)
         return hops
 
@@ -228,7 +253,7 @@ class Traces:
 
     def _lost(self, hops: dict[int, Hop], root: int) -> None:
         """Mark messages that were lost or whose handlers failed, by the logs, or that left and did not arrive."""
-        for path in sorted(self._folder.glob("*.jsonl")):
+        for path in sorted(self.folder.glob("*.jsonl")):
             content = path.read_bytes()
             for event in events_with(content, f'"root":"{format_id(root)}"'.encode()):
                 if own_name(event) != "dead_letter" or "target" not in event:
@@ -238,18 +263,26 @@ class Traces:
                 hop.lost = event["reason"]
                 hop.sent_ns = hop.sent_ns or _time(event["hlc"])
             for event in own_events(content, "handler_failed"):
-                failed = hops.get(parse_id(event["message_id"])) if event.get("message_id") else None
-                if failed is not None:
-                    failed = failed.to(event.get("node", ""))
-                    failed.failure = failed.failure or str(event["error"])
-        recorded = {instance["name"] for instance in self.instances()}
+                _mark_failure(hops, event)
+            for event in own_events(content, "refused"):
+                for hop in _named_by(hops, event, [event.get("message_id")]):
+                    hop.refusal = "" if hop.is_ask and not hop.is_kept else str(event.get("error"))
         for hop in _with_copies(hops):
-            is_recorded = any(hop.target == name or hop.target.startswith(f"{name}/") for name in recorded)
-            if hop.wire and not hop.came and is_recorded and hop.attempts is None:
-                hop.lost = hop.lost or "it was not seen to arrive"
+            process = self.process_of(hop.target)
+            if hop.wire and not hop.came and process and hop.attempts is None and not hop.lost:
+                self._mark_missing(hop, process)
             if hop.is_kept and hop.attempts is None and (hop.lost or not hop.came):
                 hop.lost = hop.failure = ""
                 hop.came = False
+
+    def _mark_missing(self, hop: Hop, process: str) -> None:
+        """Mark a message that the recordings of its target do not have."""
+        if (hop.sent_ns or 0) < self.times.whole_since_ns(process):
+            hop.remark = f"not known: {process} has no recording of that time any more"
+        elif self._is_running and self.times.restarted_ns(process) <= (hop.sent_ns or 0):
+            hop.remark = "not seen to arrive so far"
+        else:
+            hop.lost = "it was not seen to arrive"
 
     def _last_hops(self, name: str, conditions: Sequence[WhereCondition], paths: set[str]) -> Iterator[Hop]:
         """The fitting messages of a type in the last record that has any, of each file.
@@ -327,12 +360,35 @@ def own_events(content: bytes, name: str) -> Iterator[dict[str, Any]]:
     return (event for event in events_with(content, f'"event":"{name}"'.encode()) if own_name(event) == name)
 
 
+def _named_by(hops: dict[int, Hop], event: dict[str, Any], ids: list[Any]) -> Iterator[Hop]:
+    """Yield the messages with these ids, as they came to the node of an event."""
+    for each in ids:
+        with contextlib.suppress(UserError, KeyError):  # it has no id, or is of another tree
+            yield hops[parse_id(str(each))].to(str(event.get("node")))
+
+
+def _mark_failure(hops: dict[int, Hop], event: dict[str, Any]) -> None:
+    """Mark the messages of a `handler_failed`. Only a message that its handler had alone is the sure cause."""
+    error = str(event.get("error", ""))
+    for hop in _named_by(hops, event, event.get("batch_ids") or [event.get("message_id")]):
+        if is_in_hook(event):
+            hop.remark = hop.remark or ("" if hop.failure else f"then {event['where']} failed: {error}")
+        elif batch_size(event) > 1:
+            hop.failure = f"its batch of {batch_size(event)}: {error}"
+        else:
+            hop.failure = hop.failure or error
+
+
 def _with_copies(hops: dict[int, Hop]) -> list[Hop]:
     return [each for hop in hops.values() for each in (hop, *hop.copies.values())]
 
 
-def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop]) -> None:
-    """Find out when the messages were fed that came in the frames at these places."""
+def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop]) -> tuple[list[Hop], bool]:
+    """Find out when the messages were fed that came in the frames at these places.
+
+    Return the messages that were not seen to be fed, and whether the recording was read to its end.
+    """
+    has_ended = False
     feeds: dict[str, _Feed] = {}
     reached: tuple[int, int] | None = None
     for number, start in enumerate(places):
@@ -356,9 +412,9 @@ def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Ho
             is_idle = not any(feed.waiting for feed in feeds.values())
             if (is_idle and (following is None or reached < following)) or count > AHEAD_MAX + len(hops):
                 break
-    for feed in feeds.values():
-        for _, hop in feed.waiting:
-            hop.lost = hop.lost or "it was still waiting when the recording ended"
+        else:
+            has_ended = True
+    return [hop for feed in feeds.values() for _, hop in feed.waiting], has_ended
 
 
 def _drop(hops: dict[int, Hop], feeds: dict[str, _Feed], first: int, target: str = "", count: int = 1) -> None:

@@ -18,11 +18,11 @@ from zactor.debug.shown import own_message
 from zactor.durability.journaled import JournaledActor
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
-from zactor.kernel.events import STAMPS
 from zactor.kernel.formats.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
 from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn
 from zactor.recording.values import FUNCTIONS, operation_digest
+from zactor.values.event_names import BY_USER, STAMPS
 from zactor.world import Operation
 
 
@@ -214,4 +214,4 @@ def log_text(event: str, fields: dict[str, Any]) -> str:
     return " ".join(["logs", event, *shown])
 
 
-_UNSHOWN = STAMPS | {"traceback"}
+_UNSHOWN = STAMPS | {"traceback", BY_USER}

@@ -46,6 +46,9 @@ LOOK_BYTES = 1 << 20
 OLDER = ".older.jsonl"
 """The end of the name of the older half."""
 
+ROTATED = "log_rotated"
+"""The first event of each file but the very first. In the older half it shows that earlier events are gone."""
+
 
 class Lines:
     """A file of events, one JSON object a line. Lost events are counted, and the count is logged when the disk has free
@@ -66,6 +69,8 @@ class Lines:
         self._speaker: tuple[str, str] | None = None  # the node and level whose line is not complete
         self._spoken = 0  # its characters so far
         self.lost = 0
+        self.standing: dict[str, dict[str, Any]] = {}
+        """The events that hold until the next one of their name. Each new file repeats them."""
         self._open()
         end = os.pread(self._handle, 1, self._size - 1) if self._size else b"\n"
         self._is_whole = end == b"\n"  # the file ends with a complete line
@@ -203,6 +208,13 @@ class Lines:
             os.close(full)
         except OSError:
             self._size = 0  # continue in the present file, and retry later
+            return
+        events = [{"level": "info", "event": ROTATED}, *self.standing.values()]
+        notice = b"".join(_encode(event | {"hlc": self._stamp}) + b"\n" for event in events)
+        done = self._write(notice)
+        self._size += done
+        if 0 < done < len(notice):
+            self._is_whole, self._is_torn = False, True
 
     def close(self) -> None:
         """Write the events that were kept, and close the file."""
@@ -212,6 +224,12 @@ class Lines:
             self.flush()
             os.close(self._handle)
             self._handle = -1  # a thread that still prints must not write to another file
+
+
+def as_logged(event: dict[str, Any]) -> dict[str, Any]:
+    """Return an event as a reader of the log would find it."""
+    found: dict[str, Any] = msgspec.json.decode(masked_line(_somehow(event)))
+    return found
 
 
 def _somehow(event: dict[str, Any]) -> bytes:

@@ -37,6 +37,9 @@ from zactor.world import CallCancelled as CallCancelled
 
 LEAVE_S = 0.5
 
+BOUNDS = ("messages_held", "jobs_held")
+"""The events that say how much would be lost if this process were killed."""
+
 LATE_NS = 1_000_000
 """A log event that comes this long after the start of its turn gets its own time. Logs show milliseconds."""
 
@@ -308,5 +311,8 @@ class LiveWorld:
         self._lines.add(head | fields)
         if event == "handler_failed" and BY_USER not in fields:
             self.has_crash = True
+        elif event in BOUNDS and BY_USER not in fields:
+            self._lines.standing[event] = head | fields
+            self._lines.flush()  # before the acknowledgements of this pass tell senders that their messages are here
         if not kernel.armed:
             self._lines.flush()

@@ -26,10 +26,12 @@ from zactor.cli.common import (
     is_like,
     say,
 )
+from zactor.cli.gaps import say_starts
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
 from zactor.cli.selection import RunTimes, TimeSpan, check_node
 from zactor.cli.terminal import has_colours
+from zactor.debug.coverage import log_starts
 from zactor.debug.runlog import Event, RunLog
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
@@ -95,9 +97,11 @@ def logs(
         _say_if_unknown(node, where)
     screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
     times = RunTimes(where)
-    tests = [each.holds for each in conditions] + _tests(node, level, times, (since, until), names or (), grep)
+    span = times.span(since, until)
+    tests = [each.holds for each in conditions] + _tests(node, level, times, span, names or (), grep)
     request = None if number is None else _OfRequest(where, number)
     may_fit = None if request else _sieve(conditions, names or (), grep)
+    say_starts(log_starts(where), span.first_ns)
     # The id of a message means nothing in another run.
     for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
         for test in tests if request is None else (request.has, *tests):
@@ -153,12 +157,11 @@ def _tests(
     node: str | None,
     level: str,
     times: RunTimes,
-    written: tuple[str | None, str | None],
+    span: TimeSpan,
     names: Sequence[str],
     grep: str | None,
 ) -> list[Callable[[Event], bool]]:
     """Return a test for each option that is given, the cheap ones first."""
-    span = times.span(*written)
     wanted, patterns = LEVELS[LEVELS.index(level) :], [name for name in names if "*" in name]
 
     def has_name(event: Event) -> bool:

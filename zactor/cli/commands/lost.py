@@ -34,6 +34,7 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.gaps import LogGaps
 from zactor.cli.parked import give_back, parker_of, retry_all
 from zactor.cli.selection import RunTimes, check_node
 from zactor.cli.shards import one_line
@@ -46,6 +47,7 @@ from zactor.durability.parked import ParkedMessage
 from zactor.errors import Failure
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.kernel.addresses import Sharding, slots_of
+from zactor.kernel.delivery.peers import PROGRAM
 from zactor.units import format_duration
 from zactor.values.event_names import own_name
 
@@ -56,6 +58,8 @@ SECOND_NS = 1_000_000_000
 SINGLE_MAX = 10
 """Most losses of one reason, message, sender and target that have a row each."""
 
+NODES_MAX = 5
+"""Most nodes that are named for their failed handlers."""
 
 SET_ASIDE = "set aside"
 
@@ -77,7 +81,8 @@ def lost(
 
     Many alike are one row, also those that waited in an outbox. Attempts that failed and were then repeated are listed,
     too. `lost` and `ps` count the same, since the topology's start. A process that is killed takes at most its last
-    second of counts with it, and other hosts can be a second behind.
+    second of counts with it, and other hosts can be a second behind. For its mailboxes and unfinished handlers, and for
+    messages on their way to it, you get upper bounds.
     """
     if context.invoked_subcommand is not None:
         return
@@ -88,11 +93,12 @@ def lost(
     if home is not None and is_running:
         asyncio.run(_look_at(home, kept))
     logged: dict[str, ParkedMessage] = {}
-    with RunLog(where) as log:
+    with RunLog(where, has_bookkeeping=True) as log:
         times = RunTimes(where)
         first_ns, last_ns = times.span(since, until)
         losses = Losses(_noting_aside(map(times.restamped, log.read()), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
+        gaps = LogGaps(where, log)
     if home is not None and not is_running:
         losses.end_all()
     # A node that runs knows best, also of earlier runs.
@@ -107,6 +113,7 @@ def lost(
         for loss in found:
             print_json(loss)
         sys.stderr.writelines([*_bounds_of(losses), *_uncounted(losses)])
+        gaps.say()
         return
     if found:
         now_ns = time.time_ns()
@@ -126,7 +133,7 @@ def lost(
     counts = ", ".join(f"{count} {reason}" for reason, count in sorted(losses.reasons.items()))
     listed = sum(each.count for each in found)
     shown = f"; {listed} are shown" if listed < losses.reasons.total() else ""
-    sys.stdout.write(f"dead letters: {counts or 'none'}{shown}\n")
+    sys.stdout.write(f"dead letters: {counts or gaps.none()}{shown}\n")
     sys.stdout.writelines(_bounds_of(losses))
     if aside:
         sys.stdout.write(f"{len(aside)} parked; give one back with: {command_name()} lost retry ID\n")
@@ -134,19 +141,34 @@ def lost(
         print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
     sys.stdout.flush()
     sys.stderr.writelines(_uncounted(losses))
+    gaps.say()
 
 
 def _bounds_of(losses: Losses) -> Iterator[str]:
     """Yield a line for each loss of which only an upper bound is known."""
+    dead = losses.dead_senders()
     for process, count in sorted(losses.with_process.items()):
-        if count:
+        if count and (process in dead or process == PROGRAM):
             yield lost_line(process, count) + "\n"
+        elif count:
+            yield f"up to {_messages_were(count)} lost when a connection to {process} ended\n"
+    for process, count in sorted(losses.held().items()):
+        yield f"up to {_messages_were(count)} in the mailboxes and handlers of {process} when it died\n"
     for process, count in sorted(losses.jobs.items()):
         yield f"up to {count} accepted jobs were lost when {process} died; they were only in its memory\n"
 
 
+def _messages_were(count: int) -> str:
+    return "1 message was" if count == 1 else f"{count} messages were"
+
+
 def _uncounted(losses: Losses) -> Iterator[str]:
-    """Yield a line for the losses of which not even a bound is known."""
+    """Yield a line for each sort of message that was not handled to its end, and is in no other count or bound."""
+    if count := losses.failed.total():
+        nodes = [node for node, _ in losses.failed.most_common()]
+        names = ", ".join(map(one_line, nodes[:NODES_MAX])) + (", ..." if nodes[NODES_MAX:] else "")
+        failed = "1 handler has failed" if count == 1 else f"{count} handlers have failed"
+        yield f"besides, {failed} ({names}); see: {command_name()} logs --event handler_failed\n"
     if processes := losses.dead_senders():
         yield f"not counted: messages that had not left a process when it died ({', '.join(processes)})\n"
 

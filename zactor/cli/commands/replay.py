@@ -27,9 +27,12 @@ from zactor.cli.common import (
     say,
     to_json,
 )
+from zactor.cli.gaps import moment
 from zactor.cli.loglines import show_event
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
+from zactor.debug.coverage import HEAD_INCARNATION, first_turn_ns
+from zactor.debug.log_fields import FieldReport, LogFieldComparison
 from zactor.debug.replay import OnLog, Replay, ReplayOutcome
 from zactor.debug.runlog import RunLog
 from zactor.debug.whatif import WhatIf, WhatIfEffect
@@ -55,6 +58,12 @@ app = typer.Typer()
 FED_SHOWN = 5
 """Messages that are named to whoever asked for one that there is not."""
 
+VALUE_LENGTH_MAX = 200
+"""Characters of a log field that differs; `--json` has all of it."""
+
+OF_ACTOR = "messages, answers, timers, calls, writes and log events"
+OF_ENTITY = "messages, answers, timers, steps, state and log events"
+
 
 @app.command()
 def replay(
@@ -79,7 +88,11 @@ def replay(
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> int:
-    """Run an actor again, alone, from its recording, and show the first output that differs, if any does."""
+    """Run an actor again, alone, from its recording, and show the first output that differs, if any does.
+
+    Of a log event, level and name are outputs. Its fields are compared where the run's log still has the event. Fields
+    that differ are shown, and do not change the exit code: they may hold the real time.
+    """
     if log is not None and log not in LEVELS:
         raise UserError(f"--log takes {', '.join(LEVELS)}, not {log!r}")
     if set_ and from_ is None:
@@ -101,7 +114,9 @@ def replay(
 
 def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...], as_json: bool) -> int:
     """Replay one recording of a node after the other, until one differs. Returns the exit code."""
-    _, stop, debugger, _ = options
+    on_log, stop, debugger, state = options
+    fields = LogFieldComparison(where, node, is_entity=False)
+    options = (_comparing(on_log, fields), stop, debugger, state)
     code: int | None = None
     stopped = False
     fed: list[str] = []
@@ -120,18 +135,22 @@ def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...
             say(str(problem))  # it stays for long, and must not hide the later ones
             continue
         fed, count = fed + trial.fed(FED_SHOWN), count + trial.fed_count()
-        outcome = _run(trial.run, as_json)
+        with fields.listening():
+            outcome = _run(trial.run, as_json)
         sys.settrace(None)
         mark_seen(where / recording.name)
         if not as_json:
             outcome = _with_logged_event(outcome, where)
         stopped = stopped or bool(outcome.stopped_at)
-        result = _show(recording, outcome, as_json)
+        result = _show(recording, outcome, as_json, fields.take_report())
+        _say_start(where, recording, is_oldest=code is None)
         code = max(code or OK, result)
         if stopped or (result and not is_first(Path(recording.name))):
             break
     if stop and not stopped and not debugger and not code:
         raise _not_fed(node, format_id(stop), fed, count)
+    if code == OK and not (stopped or as_json):
+        say(f"compared: {OF_ACTOR}; not compared: its attributes, and what it prints or logs through libraries")
     return FAILED if code is None else code
 
 
@@ -168,20 +187,42 @@ def _each_stay(project: Project, where: Path, address: str, options: tuple[Any, 
     """Replay an entity through the processes that have served it, until it differs. Returns the exit code."""
     on_log, stop, debugger, _ = options
     stays, code = _stays(where, address)
-    trial = EntityReplay(address, on_log, stop, debugger)
+    fields = LogFieldComparison(where, address, is_entity=True)
+    trial = EntityReplay(address, _comparing(on_log, fields), stop, debugger)
     trial.state_of = _state_of_run
     for name, group in itertools.groupby(stays, lambda stay: stay.recording):
         own, head = list(group), read(where / name, head_only=True)
         kind = project.kind_of(head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
-        outcome = _run(functools.partial(trial.run, kind, own), as_json)
+        with fields.listening():
+            outcome = _run(functools.partial(trial.run, kind, own), as_json)
         mark_seen(where / name)
-        code = max(code, _show(Recording(name, [], True), outcome, as_json))
+        code = max(code, _show(Recording(name, [], True), outcome, as_json, fields.take_report()))
+        _say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
         if outcome.stopped_at or (outcome.difference is not None and not outcome.unkept):
             return code
     if stop and not trial.has_stopped and not code:
         raise _not_in(stays, address, format_id(stop))
+    if code == OK and not as_json:
+        say(f"compared: {OF_ENTITY}; not compared: what it prints or logs through libraries")
     return code
+
+
+def _comparing(show: OnLog, fields: LogFieldComparison) -> OnLog:
+    """Return a function that shows a log event of the replay, and compares its fields."""
+
+    def on_log(level: str, node: str, event: str, values: dict[str, Any]) -> None:
+        show(level, node, event, values)
+        fields.hear(level, event, values)
+
+    return on_log
+
+
+def _say_start(where: Path, recording: Recording, *, is_oldest: bool) -> None:
+    """Say when a recording begins, if the time before it was not replayed. `is_oldest`: no other came before it."""
+    lacks_older = not recording.from_start or (is_oldest and recording.head[HEAD_INCARNATION] > 1)
+    if lacks_older and (first_ns := first_turn_ns(where / recording.name)):
+        say(f"{recording.name} begins at {moment(first_ns)}: older inputs are not in it, and were not compared")
 
 
 def _stays(where: Path, address: str) -> tuple[list[EntityStay], int]:
@@ -356,13 +397,27 @@ def _damage(recording: Recording) -> list[str]:
     return [f"{recording.name}: {damage}" for damage in recording.damage]
 
 
-def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool) -> int:
+def _show_fields(report: FieldReport) -> None:
+    """Show the fields of log events that differ from the run's log, and say how many events that log lacks."""
+    if report.differing:
+        sys.stdout.write(f"a field differs from the run's log in {report.differing} of {report.compared} log events\n")
+    for each in report.differences:
+        old, new = (text[:VALUE_LENGTH_MAX] or "nothing" for text in (each.logged, each.replayed))
+        place = f"{each.event} at {each.message_id}" if each.message_id else each.event
+        sys.stdout.write(harmless(f"  {place}: {each.field} was {old}, and is {new} in the replay") + "\n")
+    if report.not_in_log:
+        total = report.not_in_log + report.compared
+        say(f"not compared: the fields of {report.not_in_log} of {total} log events, which the run's log does not have")
+
+
+def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool, fields: FieldReport | None = None) -> int:
     """Say what came of it. Returns the exit code."""
     sure = outcome.difference is not None and not outcome.unkept
     has_failed = outcome.difference is not None or recording.damage or outcome.has_new_failure
     code = DIFFERS if sure else FAILED if has_failed else OK
     if as_json:
-        print_json(msgspec.to_builtins(outcome) | {"recording": recording.name, "damage": recording.damage})
+        more = {"recording": recording.name, "damage": recording.damage, "log_fields": fields}
+        print_json(msgspec.to_builtins(outcome) | more)
         return code
     for damage in _damage(recording):
         say(damage)
@@ -372,6 +427,8 @@ def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool) -> int:
     sys.stdout.writelines(f"  failed at {harmless(each)}\n" for each in outcome.failures)
     if (more := outcome.failure_count - len(outcome.failures)) > 0:
         sys.stdout.write(f"  and {more} more times; see them with: --log error\n")
+    if fields is not None:
+        _show_fields(fields)
     if outcome.stopped_at:
         sys.stdout.write(f"{outcome.stopped_at}\n")
     difference = outcome.difference

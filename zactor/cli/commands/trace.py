@@ -10,7 +10,7 @@ import typer
 
 from zactor.cli import terminal
 from zactor.cli.commands.logs import WhereOption
-from zactor.cli.commands.runs import nodes_of, recordings_of, run_folder
+from zactor.cli.commands.runs import home_and_run, nodes_of, recordings_of
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -22,6 +22,8 @@ from zactor.cli.common import (
     say,
     table,
 )
+from zactor.cli.gaps import RAW_OUTPUT, moment, say_starts
+from zactor.debug.coverage import log_starts
 from zactor.debug.folding import rows_of
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
@@ -70,8 +72,10 @@ def trace(
         raise UserError(f"--where selects among the messages of a type, and {word(message)} is an entity")
     if conditions and message[:1].isdigit():
         raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
-    where = run_folder(topology, folder, run)
-    traces = Traces(recordings_of(where))
+    home, where = home_and_run(topology, folder, run)
+    lock = None if home is None else home.running()
+    is_running = home is not None and lock is not None and where == home.run_folder(lock.run)
+    traces = Traces(recordings_of(where), is_running=is_running)
     for problem in traces.problems:
         say(problem)
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
@@ -112,11 +116,24 @@ def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:
             f"those are shown that led to {format_id(number)} last, or came of it"
         )
     line = _line_to(hops, number)
+    _say_gaps(traces, [hop for _, hop in _walk(line)])
     if as_json:
         for depth, hop in _walk(line):
             print_json(_row(hop, depth, traces.contents))
         return
     _show(line, number, traces.contents)
+
+
+def _say_gaps(traces: Traces, hops: list[Hop]) -> None:
+    """Name the recordings and logs that begin after the first of these messages."""
+    began_ns = min(filter(None, (hop.sent_ns or hop.handled_ns for hop in hops)), default=0)
+    processes = {hop.process or traces.process_of(hop.target) for hop in hops}
+    if not hops[0].wire:  # the first cause is in no recording, and may have been anywhere
+        began_ns, processes = 0, {traces.process_of(each["name"]) for each in traces.instances()}
+    for process in sorted(processes):
+        if began_ns < (since_ns := traces.times.whole_since_ns(process)):
+            say(f"{process} is recorded since {moment(since_ns)}: older messages, and their effects, may be missing")
+    say_starts((each for each in log_starts(traces.folder) if not each.name.endswith(RAW_OUTPUT)), began_ns)
 
 
 def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> int:
@@ -172,6 +189,8 @@ def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
         "answered_ns": hop.answered_ns,
         "failure": hop.failure,
         "lost": hop.lost,
+        "refusal": hop.refusal,
+        "remark": hop.remark,
         "fields": {} if hop.body is None else contents.values(hop.wire + hop.mark, hop.encoded_body()),
     }
 
@@ -229,9 +248,11 @@ def _ending(hop: Hop) -> str:
         return f"LOST: {hop.lost}"
     if hop.failure:
         return f"FAILED: {hop.failure}".partition("\n")[0]
-    if hop.is_kept and not hop.came:
+    if hop.refusal:
+        return f"REFUSED: {hop.refusal}".partition("\n")[0]
+    if hop.is_kept and not hop.came and not hop.remark.startswith("not known"):
         return "not delivered yet: its sender keeps it"
-    return "not delivered: its shard had no leader" if hop.attempts == 0 else ""
+    return "not delivered: its shard had no leader" if hop.attempts == 0 else hop.remark.partition("\n")[0]
 
 
 def _span(start_ns: int | None, end_ns: int | None, sign: str = "") -> str:

@@ -17,6 +17,7 @@ from zactor.cli.client import TopologyClient
 from zactor.cli.commands.ps import show_troubles
 from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
+from zactor.cli.gaps import LogGaps
 from zactor.cli.loglines import show_event
 from zactor.cli.shards import copies_text, one_line, shard_at
 from zactor.clients.entities import is_routed, node_of
@@ -30,6 +31,7 @@ from zactor.kernel.addresses import instances_of, parse_address
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.units import format_duration
+from zactor.values.event_names import FAILURE_EVENTS, own_name
 from zactor.values.text import harmless
 
 app = typer.Typer()
@@ -85,13 +87,14 @@ def why(
     now = asyncio.run(_now(home, node)) if home is not None and is_live else {}
     with RunLog(where) as log:
         history = history_of(log.read(is_last=True), node, process)
+        gaps = LogGaps(where, log, [process])
     report = _report(home, where, node, process)
     if as_json:
-        print_json(
-            {"node": node, "process": process, "now": now} | msgspec.structs.asdict(history) | {"report": report}
-        )
-        return
-    _show(node, process, now, history, report)
+        more = {"report": report, "known_since_ns": gaps.since_ns or None}
+        print_json({"node": node, "process": process, "now": now} | msgspec.structs.asdict(history) | more)
+    else:
+        _show(node, process, now, history, report, gaps)
+    gaps.say()
 
 
 async def _shard_of(home: Home, address: str) -> tuple[ShardStatus | None, list[dict[str, Any]]]:
@@ -121,11 +124,13 @@ def _show_entity(
     """Show the shard and the last failure of an entity, or of a node with copies."""
     key = parse_address(address)[1]
     with RunLog(where) as log:
-        failures = (each for each in log.read(is_last=True) if each.get("event") == "handler_failed")
+        failures = (each for each in log.read(is_last=True) if own_name(each) in FAILURE_EVENTS)
         own = deque((each for each in failures if each.get("node") in instances and each.get("key", "") == key), 1)
+        gaps = LogGaps(where, log, [process for name, process in nodes_of(where).items() if name in instances])
+    gaps.say()
     failure = own[0] if own else None
     if as_json:
-        print_json({"node": address, "shard": shard, "failure": failure})
+        print_json({"node": address, "shard": shard, "failure": failure, "known_since_ns": gaps.since_ns or None})
         return
     if shard is None:
         sys.stdout.write(f"{one_line(address)}  no process of {node_of(address)} answers now\n")
@@ -135,7 +140,7 @@ def _show_entity(
         lines = {"copies": copies_text(shard.copies), "trouble": shard.trouble, "move": shard.move}
         sys.stdout.writelines(f"{name:10} {harmless(text)}\n" for name, text in lines.items() if text)
     show_troubles(rows)
-    _show_failure(failure)
+    _show_failure(failure, gaps)
 
 
 def _report(home: Home | None, where: Path, node: str, process: str) -> Path | None:
@@ -159,17 +164,22 @@ def _report(home: Home | None, where: Path, node: str, process: str) -> Path | N
 
 
 def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
-    """The last failure of a node, the last decisions about it and its process, and what these printed last."""
+    """The last failure of a node or its children, the last decisions about them and the process, and printed lines."""
     failure: Event | None = None
     decisions: deque[Event] = deque(maxlen=DECISIONS_KEPT)
     printed: list[Event] = []
     for event in events:
+        name = own_name(event)
+        if not name:
+            continue
         about = event.get("node")
-        if event.get("event") == "handler_failed" and about == node:
+        is_of_node = f"{about}/".startswith(f"{node}/")
+        if name in FAILURE_EVENTS and is_of_node:
             failure = event
-        elif event.get("event") == PRINTED and event.get("process") == process and about in (node, ""):
-            printed = _with_printed(printed, event)
-        elif event.get("event") in DECISIVE and about in (node, process, ""):
+        elif name == PRINTED and event.get("process") == process and (is_of_node or about == ""):
+            if isinstance(event.get("text"), str):  # an older version did not mark a user's event of this name
+                printed = _with_printed(printed, event)
+        elif name in DECISIVE and (is_of_node or about in (process, "")):
             if about == "" and event.get("process") != process:
                 continue
             decisions.append(event)
@@ -200,7 +210,9 @@ async def _now(home: Home, node: str) -> dict[str, Any]:
     return row | {"waits_through": chain, "ends_at": rows[chain[-1]]["state"] if chain else None}
 
 
-def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, report: Path | None) -> None:
+def _show(
+    node: str, process: str, now: dict[str, Any], history: NodeHistory, report: Path | None, gaps: LogGaps
+) -> None:
     if now:
         shared = "" if process == node else f", in process {process}"
         sys.stdout.write(f"{node}  {now['state']}, pid {now['pid']}{shared}\n")
@@ -210,7 +222,10 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, re
         show_troubles([now])
     else:
         sys.stdout.write(f"{node}  does not run now\n")
-    _show_failure(history.failure)
+    if history.failure is None and gaps.since_ns and now.get("last_error"):  # the log no longer has it
+        sys.stdout.write(f"last failure: {harmless(now['last_error'])}\n")
+    else:
+        _show_failure(history.failure, gaps)
     if report is not None:
         sys.stdout.write(f"report     {harmless(shown(report))}\n")
     if history.decisions:
@@ -218,17 +233,19 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, re
     for event in history.decisions:
         what = event.get("directive") or str(event["event"]).removeprefix("process_")
         delay_ns = event.get("delay_ns")
-        after = f" in {format_duration(delay_ns)}" if delay_ns else ""
-        sys.stdout.write(f"  {clock_of(time_ns(event))}  {what}{after}: {harmless(str(event.get('because')))}\n")
+        after = f" in {format_duration(delay_ns)}" if isinstance(delay_ns, int) and delay_ns else ""
+        if str(event.get("node")).startswith(f"{node}/"):
+            what = f"{event['node']}: {what}"
+        sys.stdout.write(harmless(f"  {clock_of(time_ns(event))}  {what}{after}: {event.get('because')}") + "\n")
     if history.printed:
         sys.stdout.write("printed last:\n")
     for event in history.printed:
         sys.stdout.write(f"  {clock_of(time_ns(event))}  {harmless(event['text'][:PRINTED_LENGTH_MAX])}\n")
 
 
-def _show_failure(failure: Event | None) -> None:
+def _show_failure(failure: Event | None, gaps: LogGaps) -> None:
     if failure is None:
-        sys.stdout.write("last failure: none\n")
+        sys.stdout.write(f"last failure: {gaps.none()}\n")
     else:
         sys.stdout.write("last failure:\n")
         show_event(failure, as_json=False)

@@ -1,0 +1,158 @@
+"""`lost`, `why` and `logs` say no more than the logs of a run let them know."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cli.transcript import Place
+from zactor.cli.common import clock_of
+from zactor.live.logs import OLDER, Lines
+from zactor.values.event_names import BY_USER, OWN_EVENTS
+
+WALL_NS = 1_700_000_000 * 10**9 & ~0xFFFF
+STEP_NS = 1 << 30
+
+FAILURE = {"event": "handler_failed", "level": "error", "where": "handler", "error": "back: ValueError: no"}
+LETTER = {"event": "dead_letter", "reason": "full", "message": "Put", "id": "1.1.1", "count": 1}
+LETTER |= {"sender": "front", "target": "back"}
+PAGES = [{"event": "page", "body": "x" * 1000}] * 3
+"""Events that fill half of a log."""
+
+
+@pytest.fixture
+def place(alone: Place, monkeypatch: pytest.MonkeyPatch) -> Place:
+    monkeypatch.setattr("zactor.cli.commands.why.nodes_of", lambda _: {"back": "back", "front": "front"})
+    (alone.folder / "run").mkdir()
+    return alone
+
+
+def write(place: Place, *events: dict[str, Any], process: str = "back", budget_bytes: int = 1 << 20) -> Path:
+    lines = Lines(place.folder / f"run/{process}.jsonl", budget_bytes)
+    for index, event in enumerate(events):
+        lines.add({"level": "info", "hlc": WALL_NS + index * STEP_NS, "node": "back", "process": process} | event)
+        lines.flush()
+    lines.close()
+    return place.folder / f"run/{process}.jsonl"
+
+
+def launcher(event: str, because: str) -> dict[str, Any]:
+    return {"process": "@launcher", "event": event, "because": because}
+
+
+def held(count: int, incarnation: int = 1) -> dict[str, Any]:
+    return {"event": "messages_held", "at_most": count, "incarnation": incarnation}
+
+
+@pytest.mark.parametrize("command", ["lost", "why back", "logs --level error", "lost --json", "why back --json"])
+def test_a_log_that_has_dropped_events_says_when_it_begins(place: Place, command: str) -> None:
+    write(place, FAILURE, LETTER, *PAGES, *PAGES, budget_bytes=6000)
+
+    done = place.command(f"zactor {command} -r ./run")
+
+    assert "the log of back begins at 2023-11-" in done.err
+    assert f"{clock_of(WALL_NS + 4 * STEP_NS)}: older events were removed" in done.err
+    assert done.out.count(": none") == done.out.count(": none since ")
+
+
+def test_a_log_that_was_rotated_once_lacks_nothing(place: Place) -> None:
+    path = write(place, *PAGES, budget_bytes=6000)
+
+    done = place.command("zactor lost -r ./run")
+
+    assert path.with_name(f"back{OLDER}").exists()
+    assert (done.out, done.err) == ("dead letters: none\n", "")
+
+
+def test_the_rotated_log_of_an_older_version_may_lack_events(place: Place) -> None:
+    path = write(place, *PAGES)
+    path.rename(path.with_name(f"back{OLDER}"))
+    write(place, *PAGES)
+
+    assert "older events may have been removed" in place.command("zactor lost -r ./run").err
+
+
+def test_the_rotation_of_another_process_does_not_limit_why(place: Place) -> None:
+    write(place, *PAGES, *PAGES, process="front", budget_bytes=6000)
+
+    assert "last failure: none\n" in place.command("zactor why back -r ./run").out
+
+
+def test_after_lines_that_were_not_written_none_is_not_known(place: Place) -> None:
+    write(place, {"event": "lines_lost", "count": 3})
+
+    done = place.command("zactor lost -r ./run")
+
+    assert done.out == "dead letters: none in what is left of the log\n"
+    assert "the log of back is incomplete" in done.err
+
+
+def test_a_bound_outlives_the_rotation_of_its_log(tmp_path: Path) -> None:
+    lines = Lines(tmp_path / "back.jsonl", 6000)
+    lines.standing["messages_held"] = held(20)
+    for page in PAGES:
+        lines.add(page | {"hlc": 7})
+    lines.close()
+
+    assert json.loads((tmp_path / "back.jsonl").read_text().splitlines()[1]) == held(20) | {"hlc": 7}
+
+
+def test_the_bounds_of_all_dead_incarnations_are_summed(place: Place) -> None:
+    killed = launcher("process_restarting", "killed by signal 9")
+    write(place, held(40), held(20), killed, held(8, 2), killed, held(100, 3))
+
+    done = place.command("zactor lost -r ./run")
+
+    assert done.out.splitlines()[1:] == ["up to 28 messages were in the mailboxes and handlers of back when it died"]
+    assert "messages_held" not in place.command("zactor logs -r ./run").out
+
+
+def test_a_process_that_was_stopped_in_order_has_not_died(place: Place) -> None:
+    broken = {"event": "peer_lost", "process": "front", "peer": "back", "lost_at_most": 2}
+    write(place, {"event": "books", "dead_letters": {}}, broken, launcher("process_stopped", "stopped by a command"))
+
+    done = place.command("zactor lost -r ./run")
+
+    assert done.out.splitlines()[1:] == ["up to 2 messages were lost when a connection to back ended"]
+    assert done.err == ""
+
+
+def test_lost_says_that_handlers_have_failed(place: Place) -> None:
+    write(place, FAILURE, FAILURE, FAILURE | {"where": "on_turn_end"})
+
+    assert "besides, 2 handlers have failed (back)" in place.command("zactor lost -r ./run").err
+
+
+@pytest.mark.parametrize(
+    "failure", [FAILURE | {"node": "back/child"}, FAILURE | {"event": "on_stop_failed"}], ids=["child", "on_stop"]
+)
+def test_why_shows_the_failure_of_a_child_and_of_a_hook(place: Place, failure: dict[str, Any]) -> None:
+    write(place, failure, FAILURE | {"node": "backup", "error": "of another node"})
+
+    assert "ValueError: no" in place.command("zactor why back -r ./run").out
+
+
+def test_the_failure_of_a_hook_is_not_that_of_the_last_message(place: Place) -> None:
+    write(place, FAILURE | {"where": "on_turn_end", "message_id": "1.1.5"})
+
+    assert " last_message_id=1.1.5\n" in place.command("zactor why back -r ./run").out
+
+
+def test_events_of_users_fool_no_command(place: Place) -> None:
+    fields = LETTER | FAILURE | held(5) | {"traceback": "T", "text": "T", "peer": "back", "lost_at_most": 1}
+    write(place, *(fields | {"event": name, BY_USER: True} for name in (*sorted(OWN_EVENTS), ["a", "list"])))
+
+    lost, why, logs = (place.command(f"zactor {each} -r ./run") for each in ("lost", "why back", "logs"))
+
+    assert (lost.out, lost.err) == ("dead letters: none\n", "")
+    assert (why.out, why.err) == ("back  does not run now\nlast failure: none\n", "")
+    assert all(f"] {name} " in logs.out for name in OWN_EVENTS)
+
+
+def test_unmarked_events_of_users_in_an_older_log_break_no_command(place: Place) -> None:
+    write(place, *({"event": name, "pages": 3} for name in sorted(OWN_EVENTS)))
+
+    assert [place.command(f"zactor {each} -r ./run").code for each in ("lost", "why back", "logs")] == [0, 0, 0]

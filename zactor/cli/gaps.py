@@ -1,0 +1,57 @@
+"""Words for the parts of a run that its logs and recordings no longer have."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+from zactor.cli.common import clock_of, say
+from zactor.debug.coverage import LogStart, log_starts
+from zactor.debug.runlog import RunLog
+
+RAW_OUTPUT = ".out"
+"""The end of the name of a log that has only what a process wrote past Python."""
+
+
+def moment(at_ns: int) -> str:
+    """Return a local time as `--since` takes it, with the date unless that is today."""
+    day = time.strftime("%Y-%m-%d", time.localtime(at_ns // 10**9))
+    return clock_of(at_ns) if day == time.strftime("%Y-%m-%d") else f"{day}T{clock_of(at_ns)}"
+
+
+def say_starts(starts: Iterable[LogStart], first_ns: int = 0) -> None:
+    """Name each log that lacks events from `first_ns` on."""
+    for start in starts:
+        if start.at_ns >= first_ns:
+            were = "were" if start.is_sure else "may have been"
+            say(f"the log of {start.name} begins at {moment(start.at_ns)}: older events {were} removed to save space")
+
+
+class LogGaps:
+    """The events that are missing in a log that was read to its end. `processes` selects files; None takes all."""
+
+    def __init__(self, where: Path, log: RunLog, processes: Collection[str] | None = None) -> None:
+        stems = None if processes is None else {process.replace("/", ".") for process in processes}
+
+        def matters(name: str) -> bool:
+            if stems is None:
+                return not name.endswith(RAW_OUTPUT)
+            return name in stems or name.startswith("@launcher")
+
+        self._starts = [start for start in log_starts(where) if matters(start.name)]
+        self._torn = [name for name in log.with_holes() if matters(name)]
+        self.since_ns = max((start.at_ns for start in self._starts), default=0)
+        """The time before which events may be missing, or 0."""
+
+    def none(self) -> str:
+        """Return "none", as far as that is known."""
+        if self._torn:
+            return "none in what is left of the log"
+        return f"none since {moment(self.since_ns)}" if self._starts else "none"
+
+    def say(self) -> None:
+        """Say what is missing."""
+        say_starts(self._starts)
+        for name in self._torn:
+            say(f"the log of {name} is incomplete: lines were not written, or cannot be read; see: logs --level error")

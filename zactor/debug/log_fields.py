@@ -1,0 +1,134 @@
+"""Compares the fields of the events that a replay logs with those in the log of the run.
+
+A recording has only level and name of an event. Fields are no outputs, since they may hold the real time or an address
+in memory. So a difference is shown, and does not end the replay.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import deque
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from zactor.debug.coverage import log_starts
+from zactor.debug.runlog import Event, RunLog, stamp_of
+from zactor.kernel import events
+from zactor.live.logs import as_logged
+from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS
+from zactor.values.secret import BLANK
+from zactor.values.words import to_json
+
+DIFFERENCES_KEPT = 5
+
+_NOT_COMPARED = STAMPS | {"level", "node", "process", "event", "true_ns", "traceback", BY_USER}
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+
+
+class FieldDifference(msgspec.Struct, frozen=True):
+    """A field of a log event with its two values as JSON; "" stands for a field that is not there."""
+
+    event: str
+    message_id: str
+    field: str
+    logged: str
+    replayed: str
+
+
+class FieldReport(msgspec.Struct):
+    """The numbers of events whose fields were `compared`, were `differing` among these, or were `not_in_log`."""
+
+    compared: int = 0
+    differing: int = 0
+    not_in_log: int = 0
+    differences: list[FieldDifference] = []
+    """The first `DIFFERENCES_KEPT` fields that differ."""
+
+
+class LogFieldComparison:
+    """The logged events of one actor or entity. Give `hear` each event of its replay, within `listening`."""
+
+    def __init__(self, folder: Path, address: str, *, is_entity: bool) -> None:
+        self._report = FieldReport()
+        self._added: set[str] = set()  # fields that users' processors have added, such as a time
+        self._logged: dict[tuple[str, str, str], deque[Event]] = {}
+        self._since_ns = max((start.at_ns for start in log_starts(folder)), default=0)
+        node, _, key = address.partition(":") if is_entity else (address, "", "")
+        needle = b'"node":' + msgspec.json.encode(node)[:-1]
+        with contextlib.suppress(OSError), RunLog(folder) as log:
+            for event in log.read(is_last=True, may_fit=lambda line: needle in line):
+                name = str(event.get("node"))
+                is_of_node = name == node or (is_entity and name.startswith(f"{node}/"))
+                if is_of_node and (not key or event.get("key") == key):
+                    self._logged.setdefault(_identity(event), deque()).append(event)
+
+    @contextlib.contextmanager
+    def listening(self) -> Iterator[None]:
+        """Note which fields the processors of structlog add to the events of `self.log`, within a `with`."""
+        outlet: Any = events.outlet
+        if outlet is None:
+            yield
+            return
+        original = outlet.processed
+
+        def processed(level: str, node: str, event: str, fields: dict[str, object]) -> Any:
+            result = original(level, node, event, fields)
+            if result is not None:
+                self._added |= result[1].keys() - fields.keys()
+            return result
+
+        outlet.processed = processed
+        try:
+            yield
+        finally:
+            outlet.processed = original
+
+    def hear(self, level: str, event: str, fields: dict[str, Any]) -> None:
+        """Compare an event of the replay. Debug events, those of libraries and zactor's own reports are left out."""
+        is_of_zactor = BY_USER not in fields and event in OWN_EVENTS
+        if level == "debug" or is_of_zactor or ("logger" in fields and "logger" not in self._added):
+            return
+        replayed = as_logged(fields | {"level": level, "event": event})
+        waiting = self._logged.get(_identity(replayed))
+        while waiting and stamp_of(waiting[0]) < stamp_of(replayed):  # of a turn that is not replayed
+            waiting.popleft()
+        # Without a message, only the time tells an event from a later one of the same name.
+        if not waiting or not ("message_id" in replayed or stamp_of(replayed) >= self._since_ns):
+            self._report.not_in_log += 1
+            return
+        differences = list(self._differences(waiting.popleft(), replayed, fields))
+        self._report.compared += 1
+        self._report.differing += bool(differences)
+        self._report.differences = [*self._report.differences, *differences][:DIFFERENCES_KEPT]
+
+    def take_report(self) -> FieldReport:
+        """Return the results since the last call."""
+        report, self._report = self._report, FieldReport()
+        return report
+
+    def _differences(self, logged: Event, replayed: Event, given: dict[str, Any]) -> Iterator[FieldDifference]:
+        for field in logged | replayed:
+            if field in _NOT_COMPARED or field in self._added:
+                continue
+            is_set = isinstance(given.get(field), set | frozenset)
+            old, new = _text(logged, field, is_set=is_set), _text(replayed, field, is_set=is_set)
+            if old != new and BLANK not in old and BLANK not in new:  # neither log nor recording has a secret
+                yield FieldDifference(str(logged["event"]), str(logged.get("message_id", "")), field, old, new)
+
+
+def _identity(event: Event) -> tuple[str, str, str]:
+    return str(event.get("message_id")), str(event.get("level")), str(event.get("event"))
+
+
+def _text(event: Event, field: str, *, is_set: bool) -> str:
+    """Return a field as JSON, without what differs between any two processes: addresses, and the order of a set."""
+    if field not in event:
+        return ""
+    value = event[field]
+    if is_set and isinstance(value, list):
+        value = sorted(value, key=to_json)
+    return _ADDRESS.sub("", to_json(value))
