@@ -70,7 +70,7 @@ def submitted(folder: Path, *words: str, worker: type[Actor] = Worker, is_asked:
     run = Recorded(folder, "desk", "worker")
     run.add("worker", worker)
     run.add("desk", Desk, worker=["worker"])
-    run.begin().ask(Ref("desk"), Submit(words=list(words), is_asked=is_asked))
+    run.begin().say("desk", Submit(words=list(words), is_asked=is_asked))
     run.virtual.run(seconds=1)
     return run
 
@@ -117,10 +117,10 @@ def test_a_message_that_a_ring_has_overwritten_is_not_called_lost(tmp_path: Path
     run.add("worker", Worker)
     run.add("desk", Desk, worker=["worker"])
     outside = run.begin()
-    outside.ask(Ref("desk"), Submit(words=["fine"]))
+    outside.say("desk", Submit(words=["fine"]))
     run.virtual.run(seconds=1)
     for _ in range(60):
-        outside.ask(Ref("worker"), Job(word="x" * 4000))
+        outside.say("worker", Job(word="x" * 4000))
         run.virtual.run(seconds=0.1)
     ring.close()
 
