@@ -69,7 +69,7 @@ class Batcher(Actor):
 def submitted(folder: Path, *words: str, worker: type[Actor] = Worker, is_asked: bool = False) -> Recorded:
     run = Recorded(folder, "desk", "worker")
     run.add("worker", worker)
-    run.add("desk", Desk, worker=["worker"])
+    run.add("desk", Desk, worker="worker")
     run.begin().say("desk", Submit(words=list(words), is_asked=is_asked))
     run.virtual.run(seconds=1)
     return run
@@ -115,7 +115,7 @@ def test_a_message_that_a_ring_has_overwritten_is_not_called_lost(tmp_path: Path
         run.virtual.add("worker"), Mapped(tmp_path / "worker.1.rec", 1 << 17, 1 << 16), partial(dict, about)
     )
     run.add("worker", Worker)
-    run.add("desk", Desk, worker=["worker"])
+    run.add("desk", Desk, worker="worker")
     outside = run.begin()
     outside.say("desk", Submit(words=["fine"]))
     run.virtual.run(seconds=1)
@@ -153,3 +153,29 @@ def test_a_replay_compares_log_fields_where_the_log_has_them(tmp_path: Path, mon
 
     difference = FieldDifference("done", msgspec.json.decode(last)["message_id"], "total", "5", "-5")
     assert replayed_fields(tmp_path) == FieldReport(compared=1, differing=1, not_in_log=1, differences=[difference])
+
+
+def test_the_refusal_of_an_ask_that_nobody_awaits_is_logged(tmp_path: Path) -> None:
+    run = submitted(tmp_path, "fine", "refuse", is_asked=True)
+
+    refusals = [
+        (node, fields["by"], fields["error"]) for _, node, name, fields in run.virtual.logs if name == "refused"
+    ]
+
+    assert refusals == [("desk", "worker", "not today")]
+
+
+@pytest.mark.parametrize("process", ["desk", "worker"])
+def test_a_message_is_handled_in_the_turn_that_takes_it_and_not_at_its_first_offer(
+    tmp_path: Path, process: str
+) -> None:
+    run = Recorded(tmp_path, "desk", "worker")
+    run.virtual.processes[process].kernel.life.add("worker", Worker)
+    run.add("desk", Desk, worker="worker")
+    run.begin().say("desk", Submit(words=["fine", "wait", "fine", "wait", "fine"]))
+    run.virtual.run(seconds=400)
+
+    *handled, last = jobs_in(run.end())
+
+    assert [round(((job.handled_ns or 0) - (handled[0].handled_ns or 0)) / 1e9) for job in handled] == [0, 0, 300, 300]
+    assert (last.handled_ns, last.lost) == (None, "it was still waiting when the recording ended")

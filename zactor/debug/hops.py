@@ -34,6 +34,9 @@ from zactor.values.codec import encoded, exactly
 DUE = f"{BUILT_IN}Due"
 """The timer of a durable actor as older recordings have it: with the name of its message, and without its fields."""
 
+MAIL_COUNT = 3
+"""The index in a `MAIL` of the number of messages that its turn was offered."""
+
 
 class Hop(msgspec.Struct):
     """A message from an actor to another. Times are nanoseconds since 1970, None for what is not known.
@@ -89,7 +92,7 @@ class Hop(msgspec.Struct):
 def gather(
     hops: dict[int, Hop], entry: list[Any], root: int | None, process: str, wanted: Container[int] | None = None
 ) -> list[int]:
-    """Take from an entry what belongs to a root and is wanted, or all. Returns the ids of what came in a frame."""
+    """Take from an entry what belongs to a root and is wanted, or all. Returns the ids that may wait in a mailbox."""
 
     def belongs(number: int, of: int) -> bool:
         return (root is None or root in (of, number)) and (wanted is None or number in wanted)
@@ -120,6 +123,8 @@ def gather(
                 hop.came, hop.process = True, process
                 if entry[KIND] == MAIL:
                     hop.handled_ns = turn_time(entry)
+                    if entry[MAIL_COUNT] > 1:
+                        came.append(hop.id)
     return came
 
 

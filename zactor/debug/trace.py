@@ -22,16 +22,16 @@ from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.coverage import HEAD_INCARNATION, RecordedTimes
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
-from zactor.debug.hops import gather, hop_of, letters_of, turn_time
+from zactor.debug.hops import gather, hop_of, turn_time
+from zactor.debug.mailboxes import AHEAD_MAX as AHEAD_MAX
+from zactor.debug.mailboxes import follow
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.kernel.formats.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 from zactor.recording.entities import HANDLED
 from zactor.recording.extract import TIMER_FIELDS
 from zactor.recording.file import (
     ACTOR,
-    DROPPED,
     HEAD,
     HEAD_ABOUT,
     HEAD_PROCESS,
@@ -39,9 +39,6 @@ from zactor.recording.file import (
     INPUT_TAG,
     INPUT_VALUES,
     KIND,
-    MAIL,
-    MAIL_ROWS,
-    RECEIVED,
     SETTLED,
     SETTLED_ROWS,
     STAMP,
@@ -59,9 +56,6 @@ MESSAGES_MAX = 10_000
 CAUSES_MAX = 20
 """Causes that are shown of a message in a tree that is too large: the last that led to it. A timer that is set again
 each time makes such a tree, since all that it begins has one root."""
-
-AHEAD_MAX = 10_000
-"""Entries that are read to find out when a message was fed; it waits longer only in a mailbox that is full."""
 
 
 RUN_BITS = 16
@@ -211,7 +205,7 @@ class Traces:
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
-            waiting, has_ended = _follow(file, places, hops)
+            waiting, has_ended = follow(file, places, hops)
             is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(file.head[HEAD_PROCESS])
             for hop in waiting:
                 if not has_ended:
@@ -381,95 +375,6 @@ def _mark_failure(hops: dict[int, Hop], event: dict[str, Any]) -> None:
 
 def _with_copies(hops: dict[int, Hop]) -> list[Hop]:
     return [each for hop in hops.values() for each in (hop, *hop.copies.values())]
-
-
-def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop]) -> tuple[list[Hop], bool]:
-    """Find out when the messages were fed that came in the frames at these places.
-
-    Return the messages that were not seen to be fed, and whether the recording was read to its end.
-    """
-    has_ended = False
-    feeds: dict[str, _Feed] = {}
-    reached: tuple[int, int] | None = None
-    for number, start in enumerate(places):
-        if reached is not None and start <= reached:
-            continue
-        feeds = {}
-        for count, (reached, entry) in enumerate(file.after(start)):
-            kind = entry[KIND]
-            if kind == RECEIVED:
-                for frame, letter in letters_of(entry):
-                    for target in targets_of(frame.names[letter.target]) if frame.names[letter.kind][:1] != "$" else ():
-                        feed = feeds.get(target)
-                        if feed is None:
-                            feed = feeds[target] = _Feed()
-                        feed.came(letter.id, hops[letter.id].to(target) if letter.id in hops else None)
-            elif kind == DROPPED:
-                _drop(hops, feeds, *entry[1:])
-            elif kind in (MAIL, SETTLED, INPUT) and entry[ACTOR] in feeds:
-                feeds[entry[ACTOR]].turn(entry)
-            following = places[number + 1] if number + 1 < len(places) else None
-            is_idle = not any(feed.waiting for feed in feeds.values())
-            if (is_idle and (following is None or reached < following)) or count > AHEAD_MAX + len(hops):
-                break
-        else:
-            has_ended = True
-    return [hop for feed in feeds.values() for _, hop in feed.waiting], has_ended
-
-
-def _drop(hops: dict[int, Hop], feeds: dict[str, _Feed], first: int, target: str = "", count: int = 1) -> None:
-    """Note messages that came and were fed to nobody."""
-    for number in range(first, first + count):
-        if number in hops:
-            hops[number].to(target).lost = "it came, and was dropped"
-    if target in feeds:
-        feeds[target].dropped(first, count)
-
-
-class _Feed:
-    """The messages that come for one actor, and those of them that wait to be fed.
-
-    A batch is written as its first id and a number, so the order in which messages came says which are in it.
-    """
-
-    def __init__(self) -> None:
-        self.waiting: deque[tuple[int, Hop]] = deque()
-        self._order: dict[int, int] = {}
-        self._latest: int | None = None  # the stamp of the actor's turn
-
-    def came(self, number: int, hop: Hop | None) -> None:
-        """A message came in a frame; `hop` when it is one of those that are followed."""
-        if number not in self._order:
-            self._order[number] = len(self._order)
-            if hop is not None and hop.handled_ns is None and not hop.lost:
-                self.waiting.append((self._order[number], hop))
-
-    def dropped(self, first: int, count: int) -> None:
-        """Take back the last messages that came, if they are these."""
-        for number in reversed(range(first, first + count)):
-            if self._order.get(number) == len(self._order) - 1:
-                del self._order[number]
-        while self.waiting and self.waiting[-1][1].lost:
-            self.waiting.pop()
-
-    def turn(self, entry: list[Any]) -> None:
-        """The actor was fed."""
-        before = self._latest
-        if entry[TURN] is not None:
-            self._latest = entry[TURN][STAMP]
-        if entry[KIND] != MAIL or not entry[MAIL_ROWS]:
-            return
-        rows = entry[MAIL_ROWS]
-        if rows.__class__ is not dict:
-            rows = {row: 1 for row in rows if row.__class__ is int}
-        for first, count in rows.items():
-            place = self._order.get(first)
-            if place is None:
-                continue  # it began before the first frame that was looked at
-            while self.waiting and self.waiting[0][0] < place + count:
-                at, hop = self.waiting.popleft()
-                stamp = before if at < place else self._latest
-                hop.handled_ns = None if stamp is None else _time(stamp)
 
 
 def _settled_row(entry: list[Any], number: int) -> Any:

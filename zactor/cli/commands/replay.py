@@ -416,8 +416,8 @@ def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool, fields: F
     has_failed = outcome.difference is not None or recording.damage or outcome.has_new_failure
     code = DIFFERS if sure else FAILED if has_failed else OK
     if as_json:
-        more = {"recording": recording.name, "damage": recording.damage, "log_fields": fields}
-        print_json(msgspec.to_builtins(outcome) | more)
+        about = {"recording": recording.name, "damage": recording.damage, "log_fields": fields}
+        print_json(msgspec.to_builtins(outcome) | about)
         return code
     for damage in _damage(recording):
         say(damage)
