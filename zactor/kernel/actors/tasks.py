@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE, Handler
 from zactor.classes.callables import RETURNED, UNRUN, unrun_error
 from zactor.context import Later
-from zactor.errors import Cancelled
+from zactor.errors import Cancelled, Refused
 from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
-from zactor.message import Envelope, Ref
+from zactor.message import Envelope, Ref, format_id
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -80,7 +80,8 @@ def call_hook(cell: Cell, name: str, *values: object) -> Any:
 def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
     """Give a result to all handlers that wait, or else to the callback of `then`.
 
-    An operation that fails while nobody waits must not go unnoticed, so the error goes to `on_disk_failed`.
+    An operation that fails while nobody waits must not go unnoticed, so the error goes to `on_disk_failed`. The
+    refusal of an ask is logged then. Other errors of asks are in the log already, as failures or dead letters.
     """
     if wait.is_awaited:
         while task := wait.task or (wait.others and wait.others[0]):  # one handler's failure may end the others
@@ -90,6 +91,9 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
         _notify(kernel, cell, wait, wait.notify)
     elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
         _disk_failed(kernel, cell, wait.error)
+    elif wait.target is not None and not wait.awaited and isinstance(wait.error, Refused):
+        fields = {"error": str(wait.error), "by": wait.target.name, "message_id": format_id(wait.id)}
+        kernel.world.log("info", cell.name, "refused", fields)  # not through the tap: older recordings lack it
 
 
 def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], None]) -> None:
