@@ -29,6 +29,12 @@ class OwnerHooks:
     on_local_mail: Callable[[int, object], None] | None = None
     """A message with this id goes to an actor of the same process, and so is in no frame."""
 
+    # --- the log
+    can_be_killed: bool = False
+    """Whether the log needs a bound of the unfinished messages: see `delivery/held.py`."""
+    logged_hlc: int = 0
+    """The stamp that the owner has given a log event of this pass, if that is later than the stamp of its turn."""
+
     # --- for reports
     loaded_code: Callable[[], Mapping[str, object]] = dict
     """Describes the users' code, for `ps`."""

@@ -60,6 +60,7 @@ from zactor.kernel.cell import (
 from zactor.kernel.connections.link import LocalIdentity
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.backlogs import Backlogs
+from zactor.kernel.delivery.held import HeldMessages
 from zactor.kernel.delivery.incoming import IncomingMail
 from zactor.kernel.delivery.ledger import DeadLetterCounts
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom, show_local_mail
@@ -125,6 +126,7 @@ class Kernel:
         "fills",
         "following",
         "handled",
+        "held",
         "held_bytes",
         "hlc",
         "hooks",
@@ -234,6 +236,7 @@ class Kernel:
         self.cycles = Cycles(self)
         self.backlogs = Backlogs(self)
         self.jobs = JobCounts(self)
+        self.held = HeldMessages(self)
         self.left_threads = LeftThreads(self)
         self.streams = Streams(self)
         self.watching = Watching(self)
@@ -421,6 +424,8 @@ class Kernel:
         routes = self.routing.due
         if routes:
             self.routing.flush()
+        if (queue or self.held.touched) and self.hooks.can_be_killed:
+            self.held.look()
         peers = self.peers
         if peers.due:
             peers.flush()
@@ -479,6 +484,8 @@ class Kernel:
             self.mailroom.resume(cell)
         has_mail = cell.mailbox if dispatcher is None else dispatcher.has_work()
         has_deferred = cell.deferred is not None and cell.deferred.has_work()
+        if (has_mail or cell.tasks or dispatcher is not None or cell.deferred is not None) and self.hooks.can_be_killed:
+            self.held.touched[cell] = None
         if has_deferred or cell.commands or cell.inputs or ((has_mail or cell.due) and not cell.held):
             self.queue.append(cell)
         else:
@@ -685,11 +692,16 @@ class Kernel:
         assert self.tap is not None
         self.tap.output(cell, kind, digest_of(values))
 
+    @property
+    def sent(self) -> int:
+        """The number of messages that the actors of this process have sent."""
+        return self.sequence - self._first_sequence - self.unsent
+
     def books(self) -> dict[str, int]:
         """Return where all messages are: sent + received = handled + dead + queued + outbox + shipped."""
         queued = sum(cell.waiting_count() + len(cell.waiters or ()) for cell in self.cells.values())
         return {
-            "sent": self.sequence - self._first_sequence - self.unsent,
+            "sent": self.sent,
             "received": self.received,
             "handled": self.handled,
             "dead": sum(self.dead.values()),

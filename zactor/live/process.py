@@ -215,6 +215,7 @@ class NodeProcess:
         self._losses = ProcessReport("losses")
         self.world.kernel.log_debug = os.environ.get(LOG_LEVEL) == "debug"
         self.world.hooks.on_losses = self._report_losses
+        self.world.hooks.can_be_killed = True
         self._looking = self._loop.call_later(LOOK_S, self._look)
 
     def _look(self) -> None:

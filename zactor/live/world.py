@@ -306,7 +306,7 @@ class LiveWorld:
         if kernel.turning is None:  # the stamp is that of the last pass, which may be long ago
             kernel.hlc = max(kernel.hlc, hlc.from_wall(self.wall_ns()))
         elif (wall_ns := self.wall_ns()) > kernel.hlc + LATE_NS:  # a handler has worked since the turn was stamped
-            kernel.peers.heartbeats.logged_hlc = self._lines.read_at = wall_ns & hlc.WALL_MASK
+            self.hooks.logged_hlc = self._lines.read_at = wall_ns & hlc.WALL_MASK
         head = {"level": level, "hlc": kernel.hlc, "node": node, "process": kernel.process, "event": event}
         self._lines.add(head | fields)
         if event == "handler_failed" and BY_USER not in fields:

@@ -48,8 +48,6 @@ class FailureDetector:
         self._beat_ns = 0  # the time of the next heartbeat
         self._late_ns = 0  # how late the last heartbeat was
         self._busy_ns = 0  # `Kernel.busy_ns` at the last heartbeat
-        self.logged_hlc = 0
-        """The stamp of a log event of this pass that is later than the stamp of its turn, or 0."""
 
     def begin(self) -> None:
         """Start the heartbeats once, unless the timeout is 0."""
@@ -100,14 +98,14 @@ class FailureDetector:
                 return
 
     def share_logged_stamp(self) -> None:
-        """Add a heartbeat with `logged_hlc` to each frame that is about to leave.
+        """Add a heartbeat with `OwnerHooks.logged_hlc` to each frame that is about to leave.
 
         The letters have the stamps of their turns. A receiver whose clock is behind would else log an effect before
         the event that led to it.
         """
         kernel = self._kernel
-        kernel.hlc = max(kernel.hlc, self.logged_hlc)
-        self.logged_hlc = 0
+        kernel.hlc = max(kernel.hlc, kernel.hooks.logged_hlc)
+        kernel.hooks.logged_hlc = 0
         for link in self._peers.due:
             if link.is_open and not (link.is_client or link.is_leaving or self._peers.leaving):
                 for lane in link.lanes:

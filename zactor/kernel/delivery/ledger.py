@@ -229,6 +229,8 @@ class DeadLetterCounts:
         """Log the last sums, and where all messages of this process have gone."""
         kernel = self._kernel
         self.flush()
+        if kernel.hooks.can_be_killed:
+            kernel.held.settle(is_last=True)
         kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
 
     def _tell_owner(self) -> None:

@@ -279,7 +279,7 @@ class Peers:
         """Send all letters that were posted in this pass."""
         kernel = self._kernel
         send = kernel.world.send if kernel.tap is None else self.ship
-        if self.heartbeats.logged_hlc:
+        if kernel.hooks.logged_hlc:
             self.heartbeats.share_logged_stamp()
         due = self.due
         self.due = {}
