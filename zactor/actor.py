@@ -16,6 +16,9 @@ import typing
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
+from zactor.classes.callables import check_hooks
+from zactor.classes.constructors import InitCall, slots_of
+from zactor.classes.methods import classes_of, members_of
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
 from zactor.declarations import ASYNC as ASYNC
@@ -29,10 +32,17 @@ from zactor.declarations import Description as Description
 from zactor.declarations import Handler as Handler
 from zactor.declarations import Need as Need
 from zactor.declarations import NodeConfig as NodeConfig
+from zactor.declarations import (
+    OwnHandlers,
+    check_durable_handlers,
+    has_following_link,
+    join_hook_names,
+    read_handlers,
+    read_own_handlers,
+)
 from zactor.declarations import Setting as Setting
 from zactor.declarations import Zone as Zone
 from zactor.declarations import assemble as assemble
-from zactor.declarations import check_durable_handlers, has_following_link, join_hook_names, read_own_handlers
 from zactor.declarations import describe as describe
 from zactor.declarations import link as link
 from zactor.declarations import on as on
@@ -139,11 +149,7 @@ def _keep_names_of_mixins(kind: type[Actor]) -> None:
 
 def _collect_handlers(kind: type[Actor]) -> None:
     """Give a new class the tables in which the kernel finds handlers. The class's own handlers override inherited."""
-    handlers: dict[type, Handler] = {}
-    for base in reversed(kind.__mro__[1:]):
-        handlers |= vars(base).get("_own_handlers", {})
-    kind._own_handlers = read_own_handlers(kind)
-    handlers |= kind._own_handlers
+    handlers, kind.__zactor_handler_names__ = read_handlers(kind)
     if LinkChanged not in handlers and has_following_link(kind):
         handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
     kind._handlers = handlers
@@ -151,6 +157,44 @@ def _collect_handlers(kind: type[Actor]) -> None:
     if len(kind._wires) < len(handlers):
         raise TypeError(f"{kind.__name__} handles two messages of one wire name: {sorted(kind._wires)}")
     kind._is_pooled = any(handler.is_pooled for handler in handlers.values())
+
+
+def _methods_of(kind: type[Actor]) -> dict[str, Any]:
+    return {name: member for owner in classes_of(kind) for name, member in members_of(owner)}
+
+
+def _read_class(kind: type[Actor], durable_options: dict[str, Any] | None) -> None:
+    """Check the methods of a class, and make the kernel's tables of them. Without options the class is not durable."""
+    kind.__zactor_methods__ = None  # if the class is refused, each use of it is refused again
+    _keep_names_of_mixins(kind)
+    join_hook_names(kind)
+    _collect_handlers(kind)
+    kind._has_turn_end = kind.on_turn_end is not Actor.on_turn_end
+    kind._description = None  # two caches of `declarations.py`, which a subclass must not inherit
+    kind._blank = None
+    if durable_options is not None:
+        check_durable_handlers(kind)
+        # Imported here: durability imports this module, and a process without durable actors never loads it.
+        from zactor.durability.kinds import make_durable
+
+        make_durable(kind, durable_options)
+    methods = _methods_of(kind)
+    check_hooks(kind, {name: each for name, each in methods.items() if name not in kind.__zactor_handler_names__})
+    kind.__zactor_methods__ = methods
+    kind.__zactor_used__ = None
+
+
+def _read_again_if_changed(kind: type[Actor]) -> None:
+    """Read a class whose methods were replaced after its definition, by a decorator of the class or by a mock."""
+    before = vars(kind).get("__zactor_methods__")  # None also if a base's `__init_subclass__` has not called ours
+    now = _methods_of(kind)
+    if before is not None and before.keys() == now.keys() and all(before[name] is now[name] for name in now):
+        return
+    wires = kind._wires
+    _read_class(kind, None if kind._durability is None else {})
+    for wire, handler in wires.items():  # a message of a plain file has a second name
+        if handler.message in kind._handlers:
+            kind._wires.setdefault(wire, kind._handlers[handler.message])
 
 
 class Actor:
@@ -180,7 +224,11 @@ class Actor:
     inherits: ClassVar[bool] = False
     """Whether the first replica takes over the state of a node that had no replicas. Write `inherits_state = True`."""
 
-    _own_handlers: ClassVar[dict[type, Handler]] = {}
+    __zactor_methods__: ClassVar[dict[str, Any] | None] = {}  # the methods when the class was last read
+    __zactor_used__: ClassVar[list[Any] | None] = None  # its handlers and `on_turn_end` when it was last used
+    __zactor_handler_names__: ClassVar[frozenset[str]] = frozenset()
+    __zactor_init__: ClassVar[InitCall | None] = None
+    _own_handlers: ClassVar[OwnHandlers] = {}
     _handlers: ClassVar[dict[type, Handler]] = {}
     _wires: ClassVar[dict[str, Handler]] = {}
     _description: ClassVar[Description | None] = None
@@ -205,18 +253,16 @@ class Actor:
         if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
             raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
         super().__init_subclass__(**options)
-        _keep_names_of_mixins(cls)
-        join_hook_names(cls)
-        _collect_handlers(cls)
-        cls._has_turn_end = cls.on_turn_end is not Actor.on_turn_end
-        cls._description = None  # two caches of `declarations.py`, which a subclass must not inherit
-        cls._blank = None
-        if durable:
-            check_durable_handlers(cls)
-            # Imported here: durability imports this module, and a process without durable actors never loads it.
-            from zactor.durability.kinds import make_durable
+        cls._own_handlers = read_own_handlers(cls, {})
+        _read_class(cls, chosen if durable else None)
 
-            make_durable(cls, chosen)
+    @classmethod
+    def __zactor_refresh__(cls) -> None:
+        """Bring the tables of the class up to date, before it is described or gets an object."""
+        used = [getattr(cls, name, None) for name in ("on_turn_end", *cls.__zactor_handler_names__)]
+        if used != vars(cls).get("__zactor_used__"):
+            _read_again_if_changed(cls)
+            cls.__zactor_used__ = used
 
     # --- what a kind may define
     if typing.TYPE_CHECKING:
@@ -310,11 +356,14 @@ class Actor:
 
         A replay begins with a checkpoint when the start of the actor was overwritten in its recording.
         """
-        return {name: value for name, value in vars(self).items() if name != "_cell"}
+        slots = {name: getattr(self, name) for name in slots_of(type(self)) if hasattr(self, name)}
+        return {name: value for name, value in (vars(self) | slots).items() if name != "_cell"}
 
     def from_checkpoint(self, state: Any) -> None:
         """Take over what `checkpoint` returned, in a new object with settings and links. `on_start` is not called."""
         vars(self).update(state)
+        for name in vars(self).keys() & slots_of(type(self)):
+            object.__setattr__(self, name, vars(self).pop(name))
 
     # --- the context: all that an actor gets from the world
     @property

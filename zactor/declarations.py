@@ -5,8 +5,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import functools
 import inspect
+import itertools
 import sys
 import types
 import typing
@@ -15,6 +18,10 @@ from typing import Annotated, Any, ClassVar, Literal, TypeAlias, TypeVar, overlo
 
 import msgspec
 
+from zactor.classes import constructors
+from zactor.classes.callables import is_async, never_runs
+from zactor.classes.callables import place_of as place_of
+from zactor.classes.methods import ClassMethod, classes_of, members_of
 from zactor.context import Later
 from zactor.errors import Failure
 from zactor.jobs.limit import Limit
@@ -52,12 +59,17 @@ COMMON_NAMES = (
 )
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
+_NO_SETTINGS = (ClassVar, Table, dataclasses.KW_ONLY)
+
 _BASES = ("zactor.actor", "zactor.workflows.workflow")
 
 COUNT_MAX = 100_000
 """The highest `concurrency` and `batch`. It is ten times the default size of a mailbox."""
 
 WAIT_NS_MAX = 86_400_000_000_000
+
+_STREAM_FORM = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
+_NO_PROPERTY = "a handler is called with a message, so it cannot be a property; remove one of the two decorators"
 
 
 class Handler(msgspec.Struct):
@@ -83,6 +95,10 @@ class Handler(msgspec.Struct):
     def is_pooled(self) -> bool:
         """Whether it has `concurrency` or `batch`."""
         return bool(self.concurrency or self.batch)
+
+
+OwnHandlers: TypeAlias = dict[str, tuple[Any, list[Handler]]]
+"""The handlers in the body of one class, by name: the attribute that was read, and an entry for each message."""
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -223,6 +239,8 @@ def on(
     """
 
     def mark(handler: Any) -> Any:
+        if isinstance(handler, property):
+            raise TypeError(f"{place_of(handler.fget)}: {_NO_PROPERTY}")
         handler.__zactor_interleave__ = interleave
         handler.__zactor_options__ = _HandlerOptions(concurrency, batch, wait_s)
         return handler
@@ -235,30 +253,73 @@ def describe(kind: type[Actor]) -> Description:
     found = vars(kind).get("_description")
     if isinstance(found, Description):
         return found
+    kind.__zactor_refresh__()
+    constructors.check_not_frozen(kind)
+    about = read_description(kind)
+    tables = [] if kind._durability is None else _tables_of(kind)
+    kind.__zactor_init__ = constructors.read_init(kind, {*about.settings, *about.links, *about.topics, *tables})
+    kind._description = about
+    return about
+
+
+def _tables_of(kind: type) -> list[str]:
+    return [name for name, hint in typing.get_type_hints(kind).items() if (typing.get_origin(hint) or hint) is Table]
+
+
+def read_description(kind: type[Actor]) -> Description:
+    """Do `describe` for a class that is being defined: its decorators have not run yet, so nothing is kept."""
     settings: dict[str, Setting] = {}
     links: dict[str, ActorLink] = {}
     topics: dict[str, tuple[type[Message[Any]], ...]] = {}
-    for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
-        if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
-            continue
-        if (typing.get_origin(annotation) or annotation) is Table:
+    for name, hint in constructors.with_type_arguments(kind, typing.get_type_hints(kind, include_extras=True)).items():
+        annotation = hint.type if isinstance(hint, dataclasses.InitVar) else hint
+        if name.startswith("_") or (typing.get_origin(annotation) or annotation) in _NO_SETTINGS:
             continue
         if (typing.get_origin(annotation) or annotation) is Topic:
             topics[name] = read_topic(f"{kind.__name__}.{name}", annotation)
             continue
-        default = getattr(kind, name, msgspec.UNSET)
-        if name in COMMON_NAMES and (inspect.ismethod(default) or getattr(default, "__module__", "") in _BASES):
+        declared = constructors.declaration_of(kind, name)
+        is_read_only = isinstance(declared.default, property) and declared.default.fset is None
+        if is_read_only or not (declared.parameter or declared.default is not msgspec.UNSET):
+            continue  # the object computes it: a property, or `field(init=False)`
+        default = declared.value()
+        if name in COMMON_NAMES and _is_method_of_actor(default):
             default = msgspec.UNSET
         found_link = read_link(name, annotation, default)
         if found_link is not None:
             links[name] = found_link
         else:
-            settings[name] = Setting(name, annotation, default)
+            settings[name] = Setting(name, annotation, _default_with_init(kind, name, default))
     handled = [handler.message for handler in kind._handlers.values()]
     messages = by_names([each for each in handled if not each.wire.startswith((BUILT_IN, "zactor.LinkChanged"))])
     durations = frozenset(name for name, setting in settings.items() if has_durations(setting.type))
-    kind._description = about = Description(settings, links, messages, topics, durations)
-    return about
+    return Description(settings, links, messages, topics, durations)
+
+
+def _is_method_of_actor(default: object) -> bool:
+    is_hook = inspect.ismethod(default) or isinstance(default, classmethod)
+    return is_hook or getattr(default, "__module__", "") in _BASES
+
+
+def _default_with_init(kind: type, name: str, default: object) -> object:
+    """Return the default of a setting. That of a parameter of `__init__` wins, unless it only means "not given"."""
+    written = constructors.written_default(kind, name)
+    is_placeholder = written is None or type(written) is object
+    return default if written is msgspec.UNSET or (is_placeholder and default is not msgspec.UNSET) else written
+
+
+def _needs_own_default(kind: type[Actor], setting: Setting) -> bool:
+    """Return whether an object must get the default of a setting as an attribute of its own."""
+    default = setting.default
+    if constructors.is_computed(default):
+        return False
+    if kind.__zactor_init__ is None or setting.name not in kind.__zactor_init__.passed.values():
+        is_in_class = inspect.getattr_static(kind, setting.name, msgspec.UNSET) is default
+        return default is msgspec.UNSET or not is_in_class or copied(default, shares_handles=True) is not default
+    # A factory runs for each object, within `__init__`. A durable actor would store such a value as state, and then
+    # ignore its topology. So an empty tuple and the like count as plain defaults.
+    factory = constructors.declaration_of(kind, setting.name).factory
+    return factory is None or factory in (tuple, frozenset, str, bytes, int, float, bool)
 
 
 def by_names(messages: list[type[Message[Any]]]) -> dict[str, type[Message[Any]]]:
@@ -281,9 +342,7 @@ def _blank(kind: type[Actor]) -> dict[str, Any]:
     blank: dict[str, Any] = {
         name: with_durations(setting.default, setting.type) if name in about.durations else setting.default
         for name, setting in about.settings.items()
-        if setting.default is msgspec.UNSET
-        or name in about.durations
-        or copied(setting.default, shares_handles=True) is not setting.default
+        if name in about.durations or _needs_own_default(kind, setting)
     }
     for name, role in about.links.items():
         blank[name] = () if role.many else None if role.optional else msgspec.UNSET
@@ -302,17 +361,19 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
             raise TypeError(f"{kind.__name__} has no setting or link {sorted(unknown)}; it has {known}")
     actor = kind.__new__(kind)
     actor._cell = cell
+    # An `__init__` assigns what it takes once more, and then the converters and validators of its class apply.
+    passed = () if kind.__zactor_init__ is None else kind.__zactor_init__.passed.values()
     for name, value in kind._blank.items():
         if name not in given:
             if value is msgspec.UNSET:
                 raise TypeError(f"{kind.__name__} needs {name!r}")
-            setattr(actor, name, copied(value, shares_handles=True))
+            (object.__setattr__ if name in passed else setattr)(actor, name, copied(value, shares_handles=True))
     for name, value in given.items():
         if name in about.durations:
             value = with_durations(value, about.settings[name].type)
-        setattr(actor, name, value)
+        (object.__setattr__ if name in passed else setattr)(actor, name, value)
     if kind._durability is None:
-        actor.__init__()  # type: ignore[misc]
+        constructors.initialize(actor, given)
     else:
         cell.durable = kind._durability.runtime(cell, actor)  # it calls `__init__` when the state is there
     return actor
@@ -335,27 +396,105 @@ def _is_hook(value: Any) -> bool:
     return isinstance(value, classmethod) and len(inspect.signature(value.__func__).parameters) == 2
 
 
-def place_of(function: Any) -> str:
-    """Return the file and the line of a function."""
-    code = inspect.unwrap(function).__code__
-    return f"{code.co_filename}:{code.co_firstlineno}"
-
-
-def read_own_handlers(cls: type) -> dict[type, Handler]:
-    """Return the handlers in the body of a class, by the class of their message. Raises TypeError."""
-    own: dict[type, Handler] = {}
-    for function in vars(cls).values():
-        if not hasattr(function, "__zactor_interleave__"):
-            continue
-        for handler in read_handler(cls, function):
-            if handler.message in own:
-                other = own[handler.message].function.__name__
+def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
+    """Return the handlers that the body of a class marks with `on`. Those in `known` are not read again."""
+    own: OwnHandlers = {}
+    names: dict[type, str] = {}
+    for name, member in members_of(owner):
+        if name in known and known[name][0] is member:
+            own[name] = known[name]
+        elif member is not None and (method := ClassMethod(owner, name, member)).marked is not None:
+            if getattr(method.written, "__name__", name) != name and _is_alias(method):
+                continue
+            own[name] = member, read_handler(method)
+        for handler in own[name][1] if name in own else ():
+            if (other := names.setdefault(handler.message, name)) != name:
+                place = place_of(handler.function)
                 raise TypeError(
-                    f"{place_of(function)}: {cls.__name__} handles {handler.message.__name__} twice: "
-                    f"in {other} and in {function.__name__}"
+                    f"{place}: {owner.__name__} handles {handler.message.__name__} twice: in {other} and in {name}"
                 )
-            own[handler.message] = handler
     return own
+
+
+def _is_alias(method: ClassMethod) -> bool:
+    """Return whether a method is a second name for a handler that its class has under the first name, too."""
+    first = method.written.__name__
+    members = [vars(each)[first] for each in method.owner.__mro__ if first in vars(each)]
+    if not members or members[0] is None:
+        return False
+    if first in vars(method.owner):  # the class may keep the method of its base for its own override to call
+        return any(each is method.member for each in members)
+    return members[0] is method.member
+
+
+def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
+    """Return the handlers of a class and its bases by the class of their message, and their names. Raises TypeError.
+
+    A handler replaces an inherited one of the same message. A method without `on` takes over the messages of the
+    handler with its name, and None removes that handler. Only the method that counts in the end has to fit.
+    """
+    handlers: dict[type, Handler] = {}
+    names: dict[type, str] = {}  # of the methods that can be overridden
+    overrides: dict[type, ClassMethod | None] = {}
+    for owner in classes_of(kind):
+        defined: OwnHandlers = vars(owner).get("_own_handlers", {})
+        marked = read_own_handlers(owner, defined)  # a decorator of the class, or a mock, may have replaced some
+        for name, (_, declared) in (defined | marked).items():
+            names = {message: each for message, each in names.items() if each != name}
+            for handler in declared:
+                handlers[handler.message] = handler
+                names[handler.message] = name
+                overrides.pop(handler.message, None)
+        for name, member in members_of(owner):
+            messages = [message for message, each in names.items() if each == name and name not in marked]
+            if not messages or constructors.is_computed(member):
+                continue
+            if member is not None:
+                overrides |= dict.fromkeys(messages, ClassMethod(owner, name, member))
+            elif name not in inspect.get_annotations(owner):  # else it is the default of a setting or a link
+                overrides |= dict.fromkeys(messages)
+    read: dict[ClassMethod, Callable[..., Any]] = {}  # the messages of a union share one function
+    for message, method in overrides.items():
+        if method is None:
+            del handlers[message]
+        else:
+            handlers[message] = _read_override(method, handlers[message])
+            handlers[message].function = read.setdefault(method, handlers[message].function)
+    return handlers, frozenset(name for message, name in names.items() if message in handlers)
+
+
+def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
+    """Return the entry for a method without `on`, which has the message and the options of the handler it overrides."""
+    kind = inherited.message
+    where = f"{method.where} overrides the handler of {kind.__name__}, and"
+    fix = "give it the parameters of that handler, or another name"
+    signature = method.signature(method.written)
+    parameters = list(signature.parameters.values())
+    is_variadic = any(each.kind is each.VAR_POSITIONAL for each in parameters)
+    has_envelope = [each.name for each in parameters[1:2]] == ["envelope"]
+    has_envelope = has_envelope or (is_variadic and bool(inherited.mode & WITH_ENVELOPE))
+    try:
+        signature.bind(*[None] * (2 if has_envelope or inherited.takes_laters else 1))
+    except TypeError:
+        raise TypeError(f"{where} takes {list(signature.parameters)}; {fix}") from None
+    try:
+        hints, returned = _hints_of(method, method.written)
+    except (NameError, TypeError):  # names of `TYPE_CHECKING`, or a mock: zactor needs no annotation of an override
+        hints, returned = {}, []
+    taken = hints.get(parameters[0].name, Any)
+    arms = arms_of(_element(taken) or taken)
+    if all(isinstance(each, type) and each is not Any for each in arms) and not any(
+        each in kind.__mro__ for each in arms
+    ):
+        raise TypeError(f"{where} takes {_name(taken)}; write @on above it to handle that, or choose another name")
+    _check_form(where, method, kind)
+    if hints.get("return", Any) is not Any and not is_stream(kind) and not inherited.takes_laters:
+        (_check_answers if inherited.batch else _check_answer)(where, kind, *returned)
+    if inherited.takes_laters and method.is_async:
+        raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
+    mode = INTERLEAVED if inherited.mode & INTERLEAVED else ASYNC if method.is_async else SYNC
+    function = _function_of(method, kind, mode)
+    return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
 
 
 def check_durable_handlers(cls: type[Actor]) -> None:
@@ -370,34 +509,75 @@ def check_durable_handlers(cls: type[Actor]) -> None:
         raise TypeError(f"{place_of(handler.function)}: {cls.__name__}.{handler.function.__name__} {problem}")
 
 
-def read_handler(cls: type, function: Any) -> list[Handler]:
-    """Return an entry for each message that a function handles. Raises TypeError."""
-    where = f"{place_of(function)}: {cls.__name__}.{function.__name__}"
-    concurrency, batch, wait_ns = _limits(where, getattr(function, "__zactor_options__", _HandlerOptions()))
-    parameters = list(inspect.signature(function).parameters)[1:]
+def read_handler(method: ClassMethod) -> list[Handler]:
+    """Return an entry for each message that a method with `on` handles. Raises TypeError."""
+    if constructors.is_computed(method.member):
+        raise TypeError(f"{method.where}: {_NO_PROPERTY}")
+    if method.front is not method.written:
+        with contextlib.suppress(TypeError, ValueError):  # a decorator that does not tell the signature
+            return _read_as(method, method.front)
+    return _read_as(method, method.written)
+
+
+def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
+    """Do `read_handler` by the signature of `function`, which is the method itself or one of its decorators."""
+    where = method.where
+    concurrency, batch, wait_ns = _limits(where, getattr(method.marked, "__zactor_options__", _HandlerOptions()))
+    parameters = list(method.signature(function).parameters)
     if batch and not (parameters and parameters[1:] in ([], ["laters"])):
         raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
     if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
         raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
-    names = vars(sys.modules[cls.__module__]) | {cls.__name__: cls}
-    hints = typing.get_type_hints(function, names)
-    exact = typing.get_type_hints(function, names, include_extras=True)  # with the unit of a quantity
-    returned = [each.get("return", inspect.Signature.empty) for each in (hints, exact)]
-    mode, takes_laters = _mode(where, function, concurrency), parameters[1:] == ["laters"]
+    hints, returned = _hints_of(method, function)
+    mode, takes_laters = _mode(where, method, concurrency), parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned[0] is not type(None)):
         raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
-    mode |= WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
+    envelope = WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
+    called = None  # the messages of a union share one function
     for kind in _message_classes(where, parameters[0], hints.get(parameters[0]), batch):
-        if is_stream(kind) or inspect.isasyncgenfunction(function):
-            _check_stream(where, function, kind, batch, returned)
-        elif not takes_laters:
+        if is_stream(kind):
+            _check_stream(where, method, kind, batch, mode, returned)
+        _check_form(where, method, kind)
+        if not is_stream(kind) and not takes_laters:
             (_check_answers if batch else _check_answer)(where, kind, *returned)
         check_sendable(kind)
         limits = (concurrency, batch, wait_ns, takes_laters)
-        called = _writing(function) if is_stream(kind) else function
-        handlers.append(Handler(called, mode, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
+        called = called or _function_of(method, kind, mode)
+        handlers.append(Handler(called, mode | envelope, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
     return handlers
+
+
+def _hints_of(method: ClassMethod, function: Any) -> tuple[dict[str, Any], list[Any]]:
+    """Return the annotations of a function, and that of its result: without and with the unit of a quantity."""
+    owner = method.owner
+    names = getattr(method.written, "__globals__", {}) | getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    names[owner.__name__] = owner
+    hints = typing.get_type_hints(function, names)
+    exact = typing.get_type_hints(function, names, include_extras=True)
+    return hints, [each.get("return", inspect.Signature.empty) for each in (hints, exact)]
+
+
+def _function_of(method: ClassMethod, kind: type[Message[Any]], mode: int) -> Callable[..., Any]:
+    """Return the function that the kernel calls for a message."""
+    if is_stream(kind):
+        return _writing(method.function(is_awaited=False))
+    return method.function(is_awaited=mode != SYNC)
+
+
+def _check_form(where: str, method: ClassMethod, kind: type[Message[Any]]) -> None:
+    """Raise TypeError for a handler whose body would not run, or not each time."""
+    name = kind.__name__
+    if is_stream(kind):
+        if not method.yields and (method.is_async or never_runs(method.layers)):
+            raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+    elif method.yields or never_runs(method.layers):
+        stream = f"write class {name}(Stream[{_name(kind.answer)}]) and `async def`"
+        raise TypeError(f"{where} yields, but {name} has one answer; {stream}, or use `return` in place of `yield`")
+    for outer, inner in itertools.pairwise(method.layers):
+        if isinstance(outer, functools._lru_cache_wrapper) and is_async(inner):
+            fix = "remove the cache, and keep the answers in an attribute"
+            raise TypeError(f"{where} is async, so its cache would keep a coroutine, which runs only once; {fix}")
 
 
 def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
@@ -418,13 +598,13 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
     return options.concurrency or 0, options.batch, wait_ns
 
 
-def _mode(where: str, function: Any, concurrency: int) -> int:
-    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        return INTERLEAVED if function.__zactor_interleave__ or concurrency else ASYNC
+def _mode(where: str, method: ClassMethod, concurrency: int) -> int:
+    if method.is_async:
+        return INTERLEAVED if method.marked.__zactor_interleave__ or concurrency else ASYNC
     if concurrency:
         fix = "write `async def`, and run code that blocks with `await self.in_thread(...)`"
         raise TypeError(f"{where} has concurrency={concurrency}, but a plain def handles one message at a time; {fix}")
-    if function.__zactor_interleave__:
+    if method.marked.__zactor_interleave__:
         raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
     return SYNC
 
@@ -437,21 +617,22 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
     for kind in kinds:
         if not (isinstance(kind, type) and issubclass(kind, Message)):
             fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
+            if isinstance(kind, TypeVar):
+                fix = "; write @on in the subclass that knows the class of the message"
             raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
     return kinds
 
 
-def _check_stream(where: str, function: Any, kind: type[Message[Any]], batch: int, returned: list[Any]) -> None:
-    """Check a handler that yields, or whose message is a `Stream`."""
+def _check_stream(
+    where: str, method: ClassMethod, kind: type[Message[Any]], batch: int, mode: int, returned: list[Any]
+) -> None:
+    """Check a handler whose message is a `Stream`."""
     name = kind.__name__
-    if not is_stream(kind):
-        raise TypeError(f"{where} yields, but {name} has one answer; write class {name}(Stream[{_name(kind.answer)}])")
     if batch:
         raise TypeError(f"{where} has batch={batch}, but a batch handler cannot stream; write @on(concurrency=8)")
-    if not inspect.isasyncgenfunction(function):
-        fix = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
-        raise TypeError(f"{where} handles the Stream {name}; {fix}")
-    if _mode(where, function, function.__zactor_options__.concurrency) != INTERLEAVED:
+    if not method.yields:
+        raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+    if mode != INTERLEAVED:
         fix = "write @on(interleave=True) or @on(concurrency=8)"
         raise TypeError(f"{where} yields, so one slow reader would hold up all messages of its actor; {fix}")
     expected = type(None) if item_type(kind) is None else item_type(kind)
@@ -531,7 +712,9 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
 
 def has_following_link(kind: type) -> bool:
     """Return whether a class has a link with `follow=True`."""
-    values = (value for base in kind.__mro__ for value in vars(base).values())
+    values = [value for base in kind.__mro__ for value in vars(base).values()]
+    values += [value.default for value in values if isinstance(value, dataclasses.Field)]
+    values += [field.default for base in kind.__mro__ for field in constructors.own_fields(base).values()]
     return any(value.__class__ is _LinkOptions and value.follow for value in values)
 
 

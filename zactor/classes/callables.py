@@ -52,6 +52,7 @@ _HOOK_VALUES = {
     "early_warnings": 1,
     "checkpoint": 0,
     "from_checkpoint": 1,
+    "upgrade": 1,
 }
 """The methods that zactor calls on an actor, with the number of their arguments."""
 
@@ -186,7 +187,7 @@ def check_hooks(kind: type, members: dict[str, Any]) -> None:
     for name in members.keys() & {*_HOOK_VALUES, *_CLASS_HOOKS}:
         layers = layers_of(members[name], name)
         outer = next(filter(inspect.isfunction, layers), None)
-        if outer is None or not _is_called_as_hook(name, members[name], layers[-1]):
+        if outer is None or not _is_called_as_hook(kind, name, members[name], layers[-1]):
             continue
         where = f"{place_of(layers[-1])}: {kind.__name__}.{name}"
         if is_async(outer) and name not in ("on_start", "on_stop"):
@@ -197,10 +198,12 @@ def check_hooks(kind: type, members: dict[str, Any]) -> None:
             raise TypeError(f"{where} has `yield`, so its body would never run; remove `yield`; {fix}")
 
 
-def _is_called_as_hook(name: str, member: Any, written: Any) -> bool:
+def _is_called_as_hook(kind: type, name: str, member: Any, written: Any) -> bool:
     """Return False for a method that only has the name of a hook: zactor's call of it fails by its arguments."""
     if name in _CLASS_HOOKS:
         return isinstance(member, classmethod | staticmethod)
+    if name == "upgrade" and getattr(kind, "_durability", None) is None:
+        return False
     if name.startswith("__"):
         return True
     count = _HOOK_VALUES[name] if isinstance(member, staticmethod) else _HOOK_VALUES[name] + 1

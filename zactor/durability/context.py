@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias
 
 from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.classes.callables import UNRUN, check_result, unrun_error
+from zactor.classes.constructors import initialize
 from zactor.durability.attributes import Attributes
 from zactor.durability.durable_asks import DurableAsk, serve_ask
 from zactor.durability.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
@@ -155,7 +156,7 @@ class DurableContext:
         attributes.reset(self._about.defaults)
         self.timers.begin_declaring(source)
         self.variables = self.cell.variables.copy()
-        self.variables.run(self._actor.__init__)
+        self.variables.run(initialize, self._actor, self.cell.given)
         check_result(self.variables.run(self._actor.on_start), "the on_start of a durable actor")
         attributes.note_defaults()
         self.must_write |= self.timers.declare(source)

@@ -19,7 +19,9 @@ from typing import Any
 
 import msgspec
 
-from zactor.actor import SYNC, Actor, Handler, describe
+from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler, describe
+from zactor.classes.callables import place_of, place_of_class
+from zactor.declarations import read_description
 from zactor.durability.durable_asks import AskProbe, DurableAsk
 from zactor.durability.feeds.feed import ITEMS, ITEMS_MAX
 from zactor.durability.feeds.messages import ReadFeed
@@ -292,11 +294,14 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
 def _check(kind: type[Actor], version: int) -> None:
     members = dict(_members(kind))
     for name, value in members.items():
-        if name in _OWN and not hasattr(value, "__zactor_interleave__"):
-            raise TypeError(f"{kind.__name__} has {name}, but a durable actor {_OWN[name]}")
+        if name in _OWN and name not in kind.__zactor_handler_names__:
+            place = place_of(value) if inspect.isfunction(value) else place_of_class(kind)
+            raise TypeError(f"{place}: {kind.__name__} has {name}, but a durable actor {_OWN[name]}")
     if any(vars(base).get("__slots__") for base in kind.__mro__):
-        raise TypeError(f"{kind.__name__} has __slots__, which a durable actor would not keep; remove them")
-    if hasattr(members.get("upgrade"), "__zactor_interleave__"):
+        where = f"{place_of_class(kind)}: {kind.__name__}"
+        fix = "remove them, or write slots=False at @dataclass or @define"
+        raise TypeError(f"{where} has __slots__, which a durable actor would not keep; {fix}")
+    if "upgrade" in kind.__zactor_handler_names__:
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:
         hint = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
@@ -314,6 +319,10 @@ def _check(kind: type[Actor], version: int) -> None:
         if code.co_flags & inspect.CO_COROUTINE:
             where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
             raise TypeError(f"{where} is async, but a durable actor cannot wait; write a Workflow, or {BESIDE}")
+    for handler in kind._handlers.values():
+        if handler.mode & ~WITH_ENVELOPE != SYNC:
+            where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
+            raise TypeError(f"{where} has an async decorator, but a durable actor cannot wait; remove the decorator")
     _check_messages(kind)
 
 
@@ -321,7 +330,7 @@ def _check_messages(kind: type[Actor]) -> None:
     for handler in kind._handlers.values():
         _check_message(kind, handler.message)
     try:
-        about = describe(kind)
+        about = read_description(kind)
     except NameError:
         return  # its links name classes that come later in the file: `tell` refuses those
     for message in itertools.chain(*about.topics.values(), *(link.messages for link in about.links.values())):

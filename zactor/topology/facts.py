@@ -78,7 +78,7 @@ def _idle_hooks(kind: type[Actor]) -> tuple[str, ...]:
     return tuple(
         name
         for name, hook in own.items()
-        if hook is not getattr(Actor, name) and callable(hook) and not hasattr(hook, "__zactor_interleave__")
+        if hook is not getattr(Actor, name) and callable(hook) and name not in kind.__zactor_handler_names__
     )
 
 

@@ -22,7 +22,7 @@ def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
         yield f"its {_POOL} has no effect, since the file of {kind.__name__} has no {calls}"
     for name in HOOK_NAMES:
         hook = getattr(kind, name, None)
-        if not callable(hook) or hasattr(hook, "__zactor_interleave__"):  # a setting or a handler
+        if not callable(hook) or name in kind.__zactor_handler_names__:  # a setting or a handler
             continue
         if fix := hook_objection(kind, name) if is_durable else "only durable actors and workflows have steps":
             yield f"zactor does not call its {name} around steps; {fix}"

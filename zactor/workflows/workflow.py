@@ -15,6 +15,8 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeVar, overload
 
 from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
+from zactor.classes.callables import layers_of, place_of_class
+from zactor.classes.constructors import has_generated_init, own_fields, slots_of
 from zactor.context import BoundLog
 from zactor.declarations import place_of
 from zactor.durability.outcomes import stored_value
@@ -58,7 +60,8 @@ _REFUSED = {
 }
 
 _OWN_NAMES = {"ask", "continue_as_new", "first", "gather", "key", "patched", "receive", "sleep", "step", "tell"}
-_HOOKS = ("__init__", "on_start", "on_stop", "on_turn_end", "upgrade", "checkpoint", "from_checkpoint", "supervision")
+_HOOKS = {"__init__", "on_start", "on_stop", "on_turn_end", "upgrade", "checkpoint", "from_checkpoint", "supervision"}
+_HOOKS |= {"__post_init__", "__attrs_post_init__"}
 
 
 class _RunLog(BoundLog):
@@ -172,7 +175,7 @@ class Workflow(Actor):
             check_sendable(kind)
         declared_handlers = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in functions.items()}
         for kind, handler in cls._handlers.items():
-            if hasattr(handler.function, "__zactor_interleave__"):
+            if handler.function.__module__ != Actor.__module__:  # else it only ignores `LinkChanged`
                 _check_query(cls, handler, is_taken=kind in functions)
                 declared_handlers[kind] = query_handler(handler)
         return declared_handlers
@@ -462,8 +465,20 @@ def _check_members(kind: type, own: list[type]) -> None:
                 f"{kind.__name__} has {name}, but a workflow needs this name for itself; choose another one"
             )
         for name, value in vars(base).items():
-            if name in _HOOKS and getattr(value, "__module__", "") != "zactor.durability.kinds":
-                raise TypeError(f"{kind.__name__} has {name}, but a workflow does all its work in `run`; remove it")
+            is_generated = name == "__init__" and has_generated_init(base)  # it only assigns settings and links
+            if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":
+                where = f"{place_of(value) if inspect.isfunction(value) else place_of_class(base)}: {kind.__name__}"
+                raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove it")
+            if isinstance(value, property) and value.fset and any(name in inspect.get_annotations(b) for b in own):
+                where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
+                raise TypeError(f"{where} has a setter, but a run gets its settings without it; compute that in `run`")
+        for name, field in own_fields(base).items():
+            if field.factory is not None and (name[0] == "_" or not field.parameter):
+                where = f"{place_of_class(base)}: {kind.__name__}.{name}"
+                raise TypeError(f"{where} has a factory, but no `__init__` is called for a run; set it in `run`")
+    if set(slots_of(kind)) & {name for base in own for name in inspect.get_annotations(base) if name[0] != "_"}:
+        fix = "remove them, or write slots=False at @dataclass or @define"
+        raise TypeError(f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a run lacks; {fix}")
 
 
 def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
@@ -484,7 +499,7 @@ def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
 
 def _first_messages(kind: Any) -> tuple[Any, ...]:
     """Return the classes of the first message. Raises TypeError."""
-    function = inspect.unwrap(kind.run)
+    function = layers_of(kind.run, "run")[-1]
     expected = "async def run(self, message: YourMessage)"
     if not inspect.iscoroutinefunction(function) or len(inspect.signature(function).parameters) != 2:
         where = f"{place_of(function)}: " if inspect.isfunction(function) else ""

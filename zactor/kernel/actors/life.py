@@ -196,6 +196,7 @@ class Lifecycle:
             raise ValueError(f"there is an actor {name} already")
         if len(name) > NAME_LENGTH_MAX:
             raise ValueError(f"the name {name[:40]}... has {len(name)} characters; at most {NAME_LENGTH_MAX} travel")
+        kind.__zactor_refresh__()
         cell = Cell(self._kernel, name, kind, given)
         if kind._is_pooled:
             cell.dispatcher = Dispatcher(self._kernel, cell)

@@ -156,7 +156,7 @@ def status(cell: Cell) -> str:
 def _own_status(cell: Cell, actor: Actor | None) -> str:
     if actor is None or cell.kind.status is Actor.status:
         return ""
-    if hasattr(cell.kind.status, "__zactor_interleave__"):  # the class has a handler with the name `status`
+    if "status" in cell.kind.__zactor_handler_names__:
         return ""
     actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
     try:

@@ -1,0 +1,221 @@
+"""Lets an `__init__` work with the settings and links of a topology: a written one, or that of dataclasses or attrs.
+
+An object has its settings before `__init__` is called, so that `__init__` can read them. But a usual `__init__` assigns
+its parameters, and called without arguments it would replace each setting by a default. So it gets each setting and
+link for which it has a parameter. To assign the settings again afterwards would be simpler, but would undo the work of
+converters and of `__post_init__`.
+
+zactor does not import attrs: it reads the attributes that the library documents.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import dis
+import functools
+import inspect
+import itertools
+import sys
+import typing
+from collections.abc import Callable, Collection, Iterator
+from types import MemberDescriptorType
+from typing import Any, NamedTuple
+
+from msgspec import UNSET
+
+from zactor.classes.callables import place_of, place_of_class
+from zactor.values.comparing import same
+
+_NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+_VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+
+
+class ClassField(NamedTuple):
+    """A field of dataclasses or attrs. `parameter` is its name in `__init__`, or "" if that does not take it."""
+
+    parameter: str
+    default: Any = UNSET
+    factory: Callable[[], Any] | None = None
+
+    def value(self) -> Any:
+        """Return the default, or one that the factory makes."""
+        return self.default if self.factory is None else self.factory()
+
+
+class InitCall(NamedTuple):
+    """How to call the `__init__` of a class.
+
+    `passed` has the attribute for each parameter. `assigned` has the place of each `__init__` that assigns a setting or
+    a link which it has neither got nor read.
+    """
+
+    passed: dict[str, str]
+    assigned: dict[str, str]
+
+
+# --- fields and defaults
+def own_fields(owner: type) -> dict[str, ClassField]:
+    """Return the fields of a class that has `@dataclass` or a decorator of attrs itself."""
+    fields = {name: _of_dataclass(name, each) for name, each in vars(owner).get("__dataclass_fields__", {}).items()}
+    return fields | {each.name: _of_attrs(each) for each in vars(owner).get("__attrs_attrs__", ())}
+
+
+def _of_dataclass(name: str, field: dataclasses.Field[Any]) -> ClassField:
+    default = UNSET if field.default is dataclasses.MISSING else field.default
+    factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
+    return ClassField(name if field.init else "", default, factory)
+
+
+def _of_attrs(field: Any) -> ClassField:
+    attrs = sys.modules["attr"]
+    parameter = (getattr(field, "alias", None) or field.name.lstrip("_")) if field.init else ""
+    if not isinstance(field.default, attrs.Factory):
+        return ClassField(parameter, UNSET if field.default is attrs.NOTHING else field.default)
+    return ClassField(parameter, UNSET, type(None) if field.default.takes_self else field.default.factory)
+
+
+def declaration_of(kind: type, name: str) -> ClassField:
+    """Return what the nearest class among `kind` and its bases says about the default of an attribute."""
+    for owner in kind.__mro__:
+        value = vars(owner).get(name, UNSET)
+        field = own_fields(owner).get(name)
+        if isinstance(value, dataclasses.Field):  # the class has no `@dataclass`, or not yet
+            return _of_dataclass(name, value)
+        if value is not UNSET and not isinstance(value, MemberDescriptorType):
+            return ClassField(name, value)
+        if field is not None:
+            return field
+    return ClassField(name)
+
+
+def written_default(kind: type, name: str) -> Any:
+    """Return the default of a parameter of a written `__init__`, unless a subclass has set another one; else UNSET."""
+    for owner in kind.__mro__:
+        if "__init__" in vars(owner) and not has_generated_init(owner):
+            parameter = _parameters_of(owner).get(name)
+            if parameter is not None and parameter.default is not parameter.empty:
+                return parameter.default
+        if name in vars(owner) and not isinstance(vars(owner)[name], MemberDescriptorType):
+            break
+    return UNSET
+
+
+def has_generated_init(owner: type) -> bool:
+    """Return whether dataclasses or attrs have written the `__init__` in the body of a class."""
+    code = getattr(vars(owner).get("__init__"), "__code__", None)
+    return code is not None and (code.co_qualname.startswith("__create_fn__") or code.co_filename.startswith("<attrs"))
+
+
+def is_computed(default: object) -> bool:
+    """Return whether an attribute of a class computes its value for each object."""
+    return isinstance(default, property | functools.cached_property)
+
+
+def check_not_frozen(kind: type) -> None:
+    """Raise TypeError for a class whose objects take no assignment."""
+    is_frozen = getattr(vars(kind).get("__dataclass_params__"), "frozen", False)
+    if is_frozen or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs":
+        fix = "write @dataclass or @define without frozen=True"
+        raise TypeError(
+            f"{place_of_class(kind)}: {kind.__name__} is frozen, but an actor changes its attributes; {fix}"
+        )
+
+
+def slots_of(kind: type) -> list[str]:
+    """Return the attributes that the objects of a class keep outside of their `__dict__`."""
+    members = (each for owner in kind.__mro__ if "__slots__" in vars(owner) for each in vars(owner).items())
+    return [name for name, member in members if isinstance(member, MemberDescriptorType)]
+
+
+# --- generic bases
+def with_type_arguments(kind: type, hints: dict[str, Any]) -> dict[str, Any]:
+    """Return the annotations of a class with the arguments of its generic bases: `int` for the `T` of `Box[int]`."""
+    arguments: dict[type, dict[Any, Any]] = {}
+    for owner in kind.__mro__:
+        for base in vars(owner).get("__orig_bases__", ()):
+            origin = typing.get_origin(base)
+            given = [_substituted(each, arguments.get(owner, {})) for each in typing.get_args(base)]
+            if origin is not None and len(given) == len(getattr(origin, "__parameters__", ())):
+                arguments.setdefault(origin, dict(zip(getattr(origin, "__parameters__", ()), given, strict=True)))
+    if not arguments:
+        return hints
+    owners = {name: owner for owner in reversed(kind.__mro__) for name in inspect.get_annotations(owner)}
+    return {name: _substituted(hint, arguments.get(owners[name], {})) for name, hint in hints.items()}
+
+
+def _substituted(annotation: Any, arguments: dict[Any, Any]) -> Any:
+    if isinstance(annotation, typing.TypeVar):
+        return arguments.get(annotation, annotation)
+    variables = () if typing.get_origin(annotation) is None else getattr(annotation, "__parameters__", ())
+    if not any(each in arguments for each in variables):
+        return annotation
+    return annotation[tuple(arguments.get(each, each) for each in variables)]
+
+
+# --- the call
+def read_init(kind: type, names: Collection[str]) -> InitCall | None:
+    """Return how to call `__init__`, or None without one. zactor fills the attributes `names`. Raises TypeError."""
+    owners = [each for each in kind.__mro__ if "__init__" in vars(each) and each is not object]
+    if not owners:
+        return None
+    aliases = {field.parameter: name for owner in kind.__mro__ for name, field in own_fields(owner).items()}
+    passed: dict[str, str] = {}
+    for owner in owners:  # an `__init__` with `**keywords` passes them on to the next one
+        parameters = _parameters_of(owner).values()
+        for each in parameters:
+            name = aliases.get(each.name, each.name)
+            if each.kind in _NAMED and name in names:
+                passed[each.name] = name
+            elif each.default is each.empty and each.kind not in _VARIADIC and owner is owners[0]:
+                fix = f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and take it by name"
+                raise TypeError(f"{_place_of_init(owner)} needs `{each.name}`, which no topology can give; {fix}")
+        if all(each.kind is not each.VAR_KEYWORD for each in parameters):
+            break
+    first_uses: dict[str, type | None] = dict.fromkeys(passed.values())
+    for owner in owners:
+        for name, is_assigned in _uses_of_self(inspect.unwrap(vars(owner)["__init__"])):
+            first_uses.setdefault(name, owner if is_assigned else None)
+    assigned = {name: _place_of_init(owner) for name, owner in first_uses.items() if owner and name in names}
+    return InitCall(passed, assigned)
+
+
+def _parameters_of(owner: type) -> dict[str, inspect.Parameter]:
+    """Return the parameters of the `__init__` in the body of a class, without `self`."""
+    try:
+        parameters = list(inspect.signature(vars(owner)["__init__"]).parameters.values())
+    except (TypeError, ValueError):  # it is written in C
+        return {}
+    return {each.name: each for place, each in enumerate(parameters) if place or each.kind in _VARIADIC}
+
+
+def _place_of_init(owner: type) -> str:
+    place = place_of_class(owner) if has_generated_init(owner) else place_of(vars(owner)["__init__"])
+    return f"{place}: {owner.__name__}.__init__"
+
+
+def _uses_of_self(function: Any) -> Iterator[tuple[str, bool]]:
+    """Yield each attribute of `self` that a method names, and whether it assigns the attribute there."""
+    code = getattr(function, "__code__", None)
+    if code is None or not code.co_argcount:
+        return
+    for load, use in itertools.pairwise(dis.get_instructions(code)):
+        if ("LOAD_FAST" in load.opname or load.opname == "LOAD_DEREF") and use.opname in ("LOAD_ATTR", "STORE_ATTR"):
+            variable = load.argval if isinstance(load.argval, str) else load.argval[-1]
+            if variable == code.co_varnames[0]:
+                yield use.argval, use.opname == "STORE_ATTR"
+
+
+def initialize(actor: Any, given: Collection[str]) -> None:
+    """Call `__init__` on an object that has its settings and links. Raises TypeError if it drops one of `given`."""
+    call: InitCall | None = actor.__zactor_init__
+    if call is None:
+        return
+    own = vars(actor).keys() | {name for name in slots_of(type(actor)) if hasattr(actor, name)}
+    own.update(given)  # the setter of a property may keep its value under another name
+    before = {name: getattr(actor, name) for name in call.assigned if name in given}
+    actor.__init__(**{parameter: getattr(actor, name) for parameter, name in call.passed.items() if name in own})
+    for name, value in before.items():
+        now = getattr(actor, name)
+        if now is not value and not same(now, value):
+            fix = f"give {type(actor).__name__}.__init__ a parameter `{name}`, or write the default in the class"
+            raise TypeError(f"{call.assigned[name]} overwrites `{name}`, which the topology has set; {fix}")

@@ -1,0 +1,126 @@
+"""Finds the methods of an actor's class, and makes a plain function of each that is a handler.
+
+The kernel calls a handler as `function(actor, message)`, and does not look it up by name: that would cost each message.
+So this file does once what Python does at each call. It follows the order of the bases, and applies descriptors such as
+`staticmethod`. A plain `def` or `async def` is called as it is, and only other forms get a function around them.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Iterator
+from types import FunctionType
+from typing import Any
+
+from zactor.classes.callables import MARK, is_async, is_method, layers_of, place_of, place_of_class
+
+_OWN_MODULES = ("zactor.actor", "zactor.durability.kinds", "zactor.workflows.workflow")
+"""The classes and methods of these modules are not the user's: they declare and override no handler."""
+
+_CACHES = ("_description", "_blank", "__zactor_init__", "__zactor_methods__", "__zactor_used__")
+"""Attributes in which zactor keeps what it has read of a class."""
+
+_DESCRIPTORS = (staticmethod, classmethod, functools.partialmethod, functools.singledispatchmethod, functools.partial)
+
+
+class ClassMethod:
+    """The attribute `name` in the body of the class `owner`. `written` is the function below its decorators."""
+
+    def __init__(self, owner: type, name: str, member: Any) -> None:
+        self.owner = owner
+        self.name = name
+        self.member = member
+        self.layers = layers_of(member, name)
+        self.written = self.layers[-1]
+
+    @property
+    def where(self) -> str:
+        """File, line and name, for an error."""
+        place = place_of(self.written) if inspect.isfunction(self.written) else place_of_class(self.owner)
+        name = self.written.__name__ if self.member is self.written and inspect.isfunction(self.member) else self.name
+        return f"{place}: {self.owner.__name__}.{name}"
+
+    @property
+    def marked(self) -> Any:
+        """The layer that `on` has marked, or None. A method that merely wraps another handler is no handler itself."""
+        is_own = getattr(self.written, "__name__", None) == self.name
+        return next((each for each in (self.layers if is_own else self.layers[:1]) if hasattr(each, MARK)), None)
+
+    @property
+    def is_async(self) -> bool:
+        """Whether the method or one of its decorators is an `async def`."""
+        return any(is_async(each) or is_async(type(each).__call__) for each in self.layers)
+
+    @property
+    def yields(self) -> bool:
+        """Whether a call is meant to return an async generator. The outermost `async def` decides."""
+        return inspect.isasyncgenfunction(next(filter(is_async, self.layers), None))
+
+    @property
+    def front(self) -> Any:
+        """The outermost function. Its signature and annotations count, if it has those of a handler."""
+        return next((each for each in self.layers if not isinstance(each, _DESCRIPTORS)), self.written)
+
+    def signature(self, function: Any) -> inspect.Signature:
+        """Return the parameters of one of the layers that a caller has to fill: without `self` and bound values."""
+        signature = inspect.signature(function)
+        is_static = any(isinstance(each, staticmethod) for each in self.layers)
+        count = 0 if is_static or not inspect.isfunction(self.written) else 1
+        bound: set[str] = set()
+        for each in self.layers:
+            if isinstance(each, functools.partialmethod | functools.partial):
+                count += len(each.args)
+                bound.update(each.keywords)
+        parameters = list(signature.parameters.values())
+        if parameters and parameters[0].kind is inspect.Parameter.VAR_POSITIONAL:
+            count = 0
+        return signature.replace(parameters=[each for each in parameters[count:] if each.name not in bound])
+
+    def function(self, *, is_awaited: bool) -> Callable[..., Any]:
+        """Return a function of an actor and the values for the method. With `is_awaited` it returns a coroutine."""
+        member: Callable[..., Any] = self.member
+        is_plain = type(self.member) is FunctionType and inspect.unwrap(member) is self.written
+        if is_plain and (inspect.iscoroutinefunction(member) or not is_awaited):
+            return member
+        call = _caller_of(member, takes_self=inspect.isfunction(self.written))
+        function: Any = _awaiting(call) if is_awaited else call
+        if inspect.isfunction(self.written):
+            functools.update_wrapper(function, self.written, updated=())
+        function.__name__ = self.name
+        function.__qualname__ = f"{self.owner.__qualname__}.{self.name}"  # the places of `concurrency` go by this name
+        return function  # type: ignore[no-any-return]
+
+
+def _caller_of(member: Any, *, takes_self: bool) -> Callable[..., Any]:
+    def call_bound(actor: Any, *values: Any) -> Any:
+        return member.__get__(actor, type(actor))(*values)
+
+    def call_object(actor: Any, *values: Any) -> Any:
+        return member(actor, *values) if takes_self else member(*values)
+
+    return call_bound if hasattr(type(member), "__get__") else call_object
+
+
+def _awaiting(call: Callable[..., Any]) -> Callable[..., Any]:
+    """Return an async function. A plain decorator may return the coroutine that it wraps, or an answer of its own."""
+
+    async def call_and_await(actor: Any, *values: Any) -> Any:
+        result = call(actor, *values)
+        return await result if inspect.isawaitable(result) else result
+
+    return call_and_await
+
+
+def classes_of(kind: type) -> list[type]:
+    """Return the classes that users have written among `kind` and its bases, from the last base to `kind`."""
+    return [each for each in reversed(kind.__mro__) if each is not object and each.__module__ not in _OWN_MODULES]
+
+
+def members_of(owner: type) -> Iterator[tuple[str, Any]]:
+    """Yield the attributes in the body of a class that may be handlers or hooks, or may remove one by being None."""
+    for name, member in vars(owner).items():
+        if name in _CACHES or (inspect.isfunction(member) and member.__module__ in _OWN_MODULES):
+            continue
+        if member is None or is_method(member) or isinstance(member, property | functools.cached_property):
+            yield name, member
