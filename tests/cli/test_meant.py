@@ -205,6 +205,7 @@ def test_a_flag_before_a_subcommand_counts(place: Place) -> None:
         ("logs -n a --node b", "-n takes one value, so only the last of its 2 counts"),
         ("logs -n a -na --event a --event b", ""),
         ("stop a b", ""),
+        ("up --set a.b=1 --set a.c=1 --set a.b=2", "--set a.b has several values, so only the last counts"),
         ("logs -t a -r some/folder", "-t has no effect beside -r some/folder"),
         ("logs -t a -r 2024", ""),
         ("up --yes", "--yes has no effect without --take"),

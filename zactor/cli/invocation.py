@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 import fnmatch
+from collections import Counter
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
@@ -71,7 +72,13 @@ class Invocation(NamedTuple):
                 if self.is_destructive and name in TARGETS:
                     raise UserError(f"{name} takes one value, found {' and '.join(each.values)}; nothing was done")
                 lines.append(f"{name} takes one value, so only the last of its {len(each.values)} counts")
-        return lines
+        # A value may be a secret, so only its name is shown.
+        names = (
+            Counter(each.partition("=")[0] for each in {*self.given["--set"].values}) if "--set" in self.given else {}
+        )
+        return lines + [
+            f"--set {name} has several values, so only the last counts" for name in sorted(names) if names[name] > 1
+        ]
 
     def _idle(self, rule: effects.IdleFlags) -> list[str]:
         idle = " and ".join(self._present(rule.flags))

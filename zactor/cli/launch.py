@@ -65,14 +65,14 @@ class Apart:
         os.set_inheritable(waiting, False)
         self._waiting = waiting
 
-    def ready(self, log: Path) -> None:
-        """Let the command end. From here on nobody reads: the terminal has its prompt back."""
+    def ready(self, log: Path, code: int = OK) -> None:
+        """Let the command end with an exit code. From here on nobody reads: the terminal has its prompt back."""
         with open(log, "ab", opener=partial(os.open, mode=0o600)) as file:
             for stream in (1, 2):
                 os.dup2(file.fileno(), stream)
         _give_up_input()
         stdout.nobody_reads()
-        os.write(self._waiting, b"!")
+        os.write(self._waiting, bytes([code]))
         os.close(self._waiting)
 
 
@@ -113,8 +113,8 @@ def _start_launcher() -> Apart | int:
     os.close(writing)
     while True:
         try:
-            if os.read(reading, 1):
-                return OK
+            if code := os.read(reading, 1):
+                return code[0]
             return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         except KeyboardInterrupt:  # it has no terminal that would tell it
             os.kill(child, signal.SIGINT)
@@ -204,20 +204,21 @@ def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
 
 async def _apply(
     launcher: Launcher, changes: list[NodeChange], wanted: Topology | None, timeout_s: float, consent: Consent
-) -> None:
-    """Change what runs to what the file says, if that is wanted, or else show what it says."""
+) -> int:
+    """Change what runs to what the file says, if that is wanted, or else show what it says. Return an exit code."""
     for change in changes:
         announce(str(change))
     if wanted is None:
         announce(f"the file says otherwise, and nothing of that was done: {command_name()} up applies it")
-        return
+        return OK
     try:
         outcome = await launcher.run.change(wanted, lambda _changes: None, timeout_s, consent)
     except UserError as problem:  # no reason to end what was taken over
         announce(str(problem))
-        return
+        return FAILED
     for node, because in outcome.failed.items():
         announce(f"{node}: {because}")
+    return FAILED if outcome.failed else OK
 
 
 async def _serve(
@@ -262,17 +263,21 @@ async def _serve(
     try:
         if await launcher.start(startup_s):
             _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s)
+            applied = OK
             if left is not None and left.changes:
-                await _apply(launcher, left.changes, wanted, startup_s, consent)
+                applied = await _apply(launcher, left.changes, wanted, startup_s, consent)
             notify("READY=1")
             if apart is not None:
-                apart.ready(home.folder / "up.out")
+                apart.ready(home.folder / "up.out", applied)
             if watcher is not None:
                 watcher.start()
                 await asked.wait()  # also when no node is left: the next save may fix them
             elif await launcher.ended():
                 announce(f"{topology.name}: nothing is left running")
                 code = FAILED
+        elif apart is not None:  # the command that waits has not got what it asked for
+            sys.stderr.write(f"zactor: {topology.name} was stopped before it was ready\n")
+            code = FAILED
     except StartFailed as problem:
         sys.stderr.write(f"zactor: {harmless(problem.explained(topology.name, shown(home.run_folder(run))))}\n")
         code = FAILED

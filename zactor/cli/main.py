@@ -163,6 +163,7 @@ def show_all(stream: object) -> None:
 def main() -> None:
     """Run the command line. Ends the process with one of the exit codes of `zactor.cli.common`."""
     code = 1
+    _open_closed_streams()
     show_all(sys.stdout)
     show_all(sys.stderr)
     try:
@@ -179,6 +180,15 @@ def main() -> None:
         # Output that is still buffered would complain at the exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     sys.exit(code)
+
+
+def _open_closed_streams() -> None:
+    """End if standard output is closed, as by `>&-`. Let the other two streams be empty if they are."""
+    for name, mode in (("stdin", "r"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - for the life of the process
+    if sys.stdout is None:
+        sys.exit(_say("nothing was done: standard output is closed; to discard it, write > /dev/null", 1))
 
 
 def complete(words: list[str]) -> int:

@@ -19,7 +19,7 @@ from zactor.actor import Actor, Down, Up, on
 from zactor.clients.awaitables import with_task_hint
 from zactor.clients.entities import node_of
 from zactor.durability.session import NumberedAsk, NumberedAsks
-from zactor.errors import ConnectionLost, Forbidden
+from zactor.errors import AskTimeout, ConnectionLost, Forbidden, OutcomeUnknown
 from zactor.kernel.addresses import instances_of
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.caller import Caller
@@ -90,6 +90,8 @@ class AskFuture(asyncio.Future[Any]):
 
     def fail(self, error: BaseException) -> None:
         """End with a failure; asyncio would print one that nobody awaits."""
+        if isinstance(error, AskTimeout | OutcomeUnknown) and hasattr(self, "_joined"):
+            self._joined.has_timed_out = True
         self.set_exception(error)
         self.exception()
 
@@ -279,6 +281,8 @@ class RunConnection:
         name = (GATEWAY if is_gateway else name_prefix) + secrets.token_hex(6)
         self.book, self.durable = book, frozenset(book.durable)
         self.is_over = False
+        self.has_timed_out = False  # whether an ask got no answer in time
+        self.close_s = CLOSE_S
         # The stage of a test has other clocks and dice.
         self.now_ns: Callable[[], int] = time.monotonic_ns
         self.wall_ns: Callable[[], int] = time.time_ns
@@ -378,6 +382,6 @@ class RunConnection:
 
     async def close(self) -> None:
         """Let what was sent arrive, say goodbye, and free everything."""
-        await self._world.leave(CLOSE_S)
+        await self._world.leave(self.close_s)
         self._report_losses()
         await self._world.close()

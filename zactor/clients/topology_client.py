@@ -14,6 +14,9 @@ from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, only_shipped
 from zactor.topology.model import Instance, Topology
 
+LATE_CLOSE_S = 0.2
+"""Seconds for the goodbye after an ask has timed out. A command must not wait for a silent process twice."""
+
 
 class TopologyClient(AsyncClient):
     """A client that knows the topology it talks to."""
@@ -21,6 +24,11 @@ class TopologyClient(AsyncClient):
     def __init__(self, home: Home) -> None:
         super().__init__(home)
         self._of = home
+
+    async def _close(self) -> None:
+        if self._joined is not None and self._joined.has_timed_out:
+            self._joined.close_s = LATE_CLOSE_S
+        await super()._close()
 
     @property
     def topology(self) -> Topology:

@@ -27,7 +27,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.topology.model import Process, Topology
-from zactor.upgrades.new_code import survey_code
+from zactor.upgrades.new_code import PATIENCE_S, survey_code
 
 app = Commands()
 
@@ -102,7 +102,7 @@ def _operate(
     home, lock = find_running(topology, folder)
     is_changed = not nodes
     if verb == "restart":
-        survey = survey_code(home, timeout_s) if is_changed else survey_code(home)
+        survey = survey_code(home, timeout_s) if is_changed else survey_code(home, min(timeout_s, PATIENCE_S))
     if is_changed:
         nodes = changed_nodes(home.read_run(lock.run), survey)
         if not nodes:

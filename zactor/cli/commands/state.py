@@ -14,7 +14,7 @@ import typer
 
 from zactor.cli import workflow_runs
 from zactor.cli.client import TopologyClient, run
-from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
+from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, say, seconds, to_json
 from zactor.cli.drain import drain
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.follow import follow
@@ -32,6 +32,7 @@ from zactor.durability.messages import AdoptState
 from zactor.durability.timers import BY_PERMIT_NS, CANCELLED, ONCE, Timer
 from zactor.entities.copies import RecoverShards
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
+from zactor.home.folders import command_name
 from zactor.jobs.cron import local_time
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_duration, format_size
@@ -129,6 +130,8 @@ def get(
         entries = read_copy(await copy_of(client, node, timeout_s))
         found = exact_attributes_of(entries) if is_exact else plain(attributes_of(entries))
         if workflow_runs.is_workflow(client, node_of(node)) and (stored := run_of(node, entries)):
+            if is_exact:
+                say(f"--exact has no effect on the history of a run; see: {command_name()} workflow result --exact")
             found = plain(run_report(stored, is_whole=is_whole or as_json))
         elif timers := _timers_of(entries):
             found |= {"$timers": timers}
