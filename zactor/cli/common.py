@@ -107,14 +107,15 @@ def what_to_do(problem: AlreadyRunning) -> str:
     return f"{problem}; see it with: {command} ps -t {problem.name}, or stop it with: {command} down -t {problem.name}"
 
 
-def find_running(topology: str | None, folder: Path | None) -> tuple[Home, LockFile]:
+def find_running(topology: str | None, folder: Path | None, *, needs_files: bool = True) -> tuple[Home, LockFile]:
     """Return the running topology for `-t` and `--dir`. Raises `NotRunning`.
 
     Raises `UserError` when there are several, and when a command that destroys may mean the topology of this folder.
     """
     if topology == str(STANDARD):
         topology = given_file(STANDARD).named().name
-    home, lock = discovery.find_running(topology, folder, "-t NAME or -t FILE")
+    home, lock = discovery.find_running(topology, folder, "-t NAME or -t FILE", needs_files=needs_files)
+    home.patience_s = seconds(CURRENT.get().value("--timeout") or DEFAULT_TIMEOUT)
     if topology in (None, home.name):
         _check_meant(home, lock, topology, folder)
     return home, lock

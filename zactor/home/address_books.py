@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -57,6 +58,8 @@ class BookFile:
         self._has_run = False  # whether the run of `path` was seen to hold the lock
         self._seen: tuple[Path, int, int] | None = None  # path, time of change, inode
         self._is_stopped = False
+        self._is_impatient = home is not None and home.patience_s is not None  # until the first book
+        self._began_s = time.monotonic()
         self._receiver: BookSignalReceiver | None = None
 
     def look(self) -> tuple[str, Book | None]:
@@ -80,8 +83,10 @@ class BookFile:
                 return str(path), None
             book = _read(path)
         except FileNotFoundError:  # the processes have not started yet, or the folder of an old run was removed
+            if self._home is not None and self._is_impatient:
+                self._home.check_patience(time.monotonic() - self._began_s)
             return str(path), None
-        self._seen = seen
+        self._seen, self._is_impatient = seen, False
         return str(path), book
 
     def _present_path(self) -> Path | None:
@@ -103,7 +108,7 @@ class BookFile:
             self._receiver = None
             return
         await asyncio.sleep(STOPPED_LOOK_S if self._is_stopped else LOOK_S)
-        if self._home is not None and not self._is_stopped:
+        if self._home is not None and not self._is_stopped and not self._is_impatient:
             with contextlib.suppress(OSError, UserError):  # the launcher starts or ends, or is of an older version
                 self._receiver = BookSignalReceiver(self._home.sockets)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 from zactor.system.sockets import reachable
@@ -24,10 +25,14 @@ ACCEPTED_MAX = 64
 
 
 class BookSignal:
-    """The launcher's end, in the folder `sockets`. After an error of the system it closes, and the clients poll."""
+    """The launcher's end, in the folder `sockets`. After an error of the system it closes, and the clients poll.
 
-    def __init__(self, sockets: Path) -> None:
+    `on_client` is called when a client has connected.
+    """
+
+    def __init__(self, sockets: Path, on_client: Callable[[], None] = lambda: None) -> None:
         self._loop = asyncio.get_running_loop()
+        self._on_client = on_client
         self._path = sockets / SOCKET
         self._clients: set[socket.socket] = set()
         self._listener: socket.socket | None = None
@@ -78,6 +83,7 @@ class BookSignal:
             self._loop.add_reader(client, self._release, client)  # a client sends nothing, so it has left
         if self._listener is not None and len(self._clients) >= ACCEPTED_MAX:
             self._loop.remove_reader(self._listener)
+        self._on_client()
 
     def _release(self, client: socket.socket) -> None:
         if self._listener is not None and len(self._clients) == ACCEPTED_MAX:
@@ -109,3 +115,17 @@ class BookSignalReceiver:
             self.received.set()
             self._loop.remove_reader(self._socket)
             self._socket.close()
+
+
+def knock(sockets: Path, is_done: Callable[[], bool], timeout_s: float) -> bool:
+    """Connect as a client does, and wait for a signal unless `is_done`. Return whether a launcher listens."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(timeout_s)
+        try:
+            connection.connect(reachable(sockets / SOCKET))
+        except OSError:
+            return False
+        with contextlib.suppress(OSError):
+            if not is_done():
+                connection.recv(1)
+    return True

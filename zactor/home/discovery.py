@@ -14,21 +14,31 @@ from zactor.home.folders import (
     KEY_SUFFIX,
     LOCK,
     NOTE,
+    FolderRemoved,
     Home,
     LockFile,
     NotRunning,
+    RemovedHome,
+    Unreachable,
     chosen_folder,
     command_name,
+    is_held,
     is_private,
     runtime_folder,
 )
 
+REWRITE_S = 2.0
+"""Seconds for a launcher to write the files of its run again."""
 
-def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[Home, LockFile]:
+
+def find_running(
+    topology: str | None, folder: Path | None, hint: str, *, needs_files: bool = True
+) -> tuple[Home, LockFile]:
     """Find the running topology of that name or file, or the only one.
 
     `folder` is where its home must be, if that matters. Raises `NotRunning`, or UserError when there are several;
-    `hint` says in that error how to choose one. `topology` may also be the key file of a client.
+    `hint` says in that error how to choose one. `topology` may also be the key file of a client. Raises
+    `Unreachable` if a user has removed files that the caller needs.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
         from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
@@ -54,7 +64,30 @@ def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[
     if len(found) > 1:
         names = "".join(f"\n  {home.name}  {lock.file}" for home, lock in found)
         raise UserError(f"several topologies are running; say which with {hint}:{names}")
+    if needs_files:
+        require_files(*found[0])
     return found[0]
+
+
+def require_files(home: Home, lock: LockFile) -> None:
+    """Have the launcher write the book and the topology of its run again if they were removed. Raises `Unreachable`."""
+    if isinstance(home, RemovedHome):
+        raise FolderRemoved(home.folder, lock)
+    run = home.run_folder(lock.run)
+
+    def are_there() -> bool:
+        return all((run / name).exists() for name in ("book.json", "run.json"))
+
+    if are_there():
+        return
+    from zactor.home.book_signal import knock  # with asyncio, which is slow to import
+
+    # Nobody listens before the first book is written, so the topology is being started then.
+    if knock(home.sockets, are_there, REWRITE_S) and not are_there():
+        raise Unreachable(
+            f"{run} was removed while {home.name} runs, and its launcher (pid {lock.pid}) does not write it again: it "
+            f"is stopped or of an older zactor, or the disk is full; end it by: {command_name()} down -t {home.name}"
+        )
 
 
 def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
@@ -72,6 +105,8 @@ def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
         lock = home.running()
         if lock is not None and (not lock.is_hand or (home.name, lock.run) not in found):
             found[home.name, lock.run] = (home, lock)
+        elif lock is None and (lock := home.orphan()) is not None:
+            found.setdefault((home.name, lock.run), (RemovedHome(folder, folder.name), lock))
     return sorted(found.values(), key=lambda each: (each[0].name, each[1].file))
 
 
@@ -83,7 +118,7 @@ def _noted() -> Iterator[Path]:
                 folder = Path(note.read_text())
             except FileNotFoundError:  # it was just stopped
                 continue
-            if folder.exists():
+            if folder.exists() or is_held(note.with_name(LOCK)):
                 yield folder
             else:
                 shutil.rmtree(note.parent, ignore_errors=True)

@@ -6,6 +6,9 @@ environment. For other commands, a note in the user's runtime folder leads to it
 
 A topology with hosts has such a folder on each of them. There its agent has a lock of its own, `hand.lock`, which holds
 when the launcher is on another host, or has died.
+
+A user may remove the folder while the topology runs. So the launcher has a second lock and a second socket beside its
+note: by them `down` still ends it, and `up` does not start it twice.
 """
 
 from __future__ import annotations
@@ -51,6 +54,9 @@ CLUSTER, UNFINISHED = "@cluster", "@unfinished"
 """Names of marker files. `@cluster` is in a topology's folder, in its own runtime folder, and in its state.
 `@unfinished` is in the state while that is being replaced."""
 
+REMOVED = "@removed"
+"""The name of a marker file in the folder of a run that was removed while it ran, and was made again."""
+
 KEY_SUFFIX = ".key"
 """The suffix of a client's key file, which can replace a topology's file in commands."""
 
@@ -82,6 +88,8 @@ class LockFile(msgspec.Struct, frozen=True):
     is_hand: bool = False
     launcher: str = ""
     doing: str = ""
+    inode: int = 0
+    """Only in the second lock, beside the note: the inode of the first one."""
 
 
 class AlreadyRunning(UserError):
@@ -99,6 +107,16 @@ class AlreadyRunning(UserError):
 
 class Unreachable(ZactorError):
     """The launcher of a running topology does not answer."""
+
+
+class FolderRemoved(Unreachable):
+    """The folder of a topology was removed while it runs."""
+
+    def __init__(self, folder: Path, lock: LockFile) -> None:
+        super().__init__(
+            f"{folder} was removed or moved while {lock.name} runs (pid {lock.pid}), so what its nodes store is lost; "
+            f"stop it with: {command_name()} down -t {lock.name}"
+        )
 
 
 class Late(ZactorError):
@@ -122,7 +140,10 @@ class Home:
     def __init__(self, folder: Path, name: str) -> None:
         self.folder = folder.resolve()
         self.name = name
+        self.patience_s: float | None = None
+        """Seconds for which a client waits for the processes of a topology that is being started; None: no limit."""
         self._handle: int | None = None
+        self._second_handle: int | None = None  # of the lock beside the note
         self._is_program = False
         self._sockets = ""
         self._notes: set[Path] = set()
@@ -144,12 +165,18 @@ class Home:
         said = self._sockets or (self._sockets_name if lock is None else lock.sockets)
         return self.folder / (said or self._note())  # an older launcher does not name it
 
+    @property
+    def note_folder(self) -> Path:
+        """The folder of this topology in the user's runtime folder."""
+        return self._note()
+
     def run_folder(self, run: str) -> Path:
         """Return the folder of a run, with its logs and its book."""
         return self.folder / "runs" / run
 
     def make(self) -> None:
         """Create the folder, private to the user. Raises `UserError` when that is not possible."""
+        self.check_not_removed()
         make_folder(self.folder)
         make_folder(self.state)
         if self.folder.parent.name != ".zactor":  # a folder that the user has named may hold other things
@@ -174,6 +201,30 @@ class Home:
         hand = _holder(self.folder / HAND_LOCK)
         return hand if hand is not None and hand.run else None  # else the agent is idle
 
+    def orphan(self) -> LockFile | None:
+        """Return the lock of a launcher that runs this topology although its folder was removed, or None."""
+        try:
+            lock = _holder(self._note() / LOCK)
+        except (UserError, OSError):  # there is no runtime folder
+            return None
+        if lock is None:
+            return None
+        try:
+            return None if (self.folder / LOCK).stat().st_ino == lock.inode else lock
+        except (FileNotFoundError, NotADirectoryError):
+            return lock
+
+    def check_not_removed(self) -> None:
+        """Raise `FolderRemoved` if a launcher runs this topology without its folder."""
+        if (lock := self.orphan()) is not None:
+            raise FolderRemoved(self.folder, lock)
+
+    def check_patience(self, waited_s: float) -> None:
+        """Raise `Late` if a client has waited for the first book for longer than `patience_s`."""
+        if self.patience_s is not None and waited_s > self.patience_s:
+            late = f"{self.name} is still being started after {self.patience_s:g} s, or its launcher is stopped"
+            raise Late(f"{late}; nothing was sent")
+
     def books(self) -> Books:
         """Return the books of the current runs, for a client."""
         from zactor.home.address_books import BookFile  # slow to import
@@ -183,10 +234,15 @@ class Home:
     def acquire(self, run: str, file: str, *, is_program: bool = False) -> None:
         """Take the lock, to run the topology. Raises `AlreadyRunning`."""
         self._handle = self._locked(self._lock_name)
+        self._release_second()
         self._is_program = is_program
         self._sockets = self._make_sockets()
         self.note(run, file)
         self.announce()
+        if self._lock_name == LOCK:
+            self._second_handle = os.open(self._note() / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            _lock(self._second_handle)
+            self.note(run, file)
 
     def _locked(self, name: str) -> int:
         """Take a lock file, and leave it empty. Raises `AlreadyRunning`."""
@@ -214,6 +270,7 @@ class Home:
     @contextlib.contextmanager
     def at_rest(self, doing: str) -> Iterator[None]:
         """Prevent others from running the topology meanwhile, with `doing` as the reason. Raises `AlreadyRunning`."""
+        self.check_not_removed()
         handles: list[int] = []
         try:
             for name in (LOCK, HAND_LOCK):
@@ -252,12 +309,17 @@ class Home:
         assert self._handle is not None, "only who has acquired it says so"
         is_hand = self._lock_name == HAND_LOCK
         about = (self._is_program, self._sockets, is_hand, launcher)
-        line = msgspec.json.encode(LockFile(os.getpid(), run, self.name, file, *about))
+        lock = LockFile(os.getpid(), run, self.name, file, *about)
+        line = msgspec.json.encode(lock)
         # A single write, padded with blanks to the old length: a reader finds the old text or the new one.
         os.pwrite(self._handle, line.ljust(os.fstat(self._handle).st_size), 0)
+        if self._second_handle is not None:
+            line = msgspec.json.encode(msgspec.structs.replace(lock, inode=os.fstat(self._handle).st_ino))
+            os.pwrite(self._second_handle, line.ljust(os.fstat(self._second_handle).st_size), 0)
 
     def release(self) -> None:
         """Release the lock."""
+        self._release_second()
         if self._handle is not None:
             for left in (self.sockets, *self._notes):
                 shutil.rmtree(left, ignore_errors=True)
@@ -267,6 +329,12 @@ class Home:
             fcntl.flock(self._handle, fcntl.LOCK_UN)
             os.close(self._handle)
             self._handle = None
+
+    def _release_second(self) -> None:
+        if self._second_handle is not None:
+            fcntl.flock(self._second_handle, fcntl.LOCK_UN)
+            os.close(self._second_handle)
+            self._second_handle = None
 
     def new_run(self) -> str:
         """Create a folder for a run, and remove the oldest ones when there are more than `RUNS_KEPT`. Return its id."""
@@ -355,6 +423,19 @@ class Home:
         return known[chosen]
 
 
+class RemovedHome(Home):
+    """A topology that runs although its folder was removed. It can only be stopped."""
+
+    @property
+    def sockets(self) -> Path:
+        """The folder of the launcher's second socket."""
+        return self._note()
+
+    def running(self) -> LockFile | None:
+        """Return the launcher's second lock."""
+        return _holder(self._note() / LOCK)
+
+
 class AgentHome(Home):
     """The folder of a topology on the host of an agent."""
 
@@ -368,6 +449,11 @@ class AgentHome(Home):
     def has_launcher(self) -> bool:
         """Return whether the launcher is on this host, too, with the same folder."""
         return _holder(self.folder / LOCK) is not None
+
+
+def is_held(path: Path) -> bool:
+    """Return whether a launcher has the lock at this path."""
+    return _holder(path) is not None
 
 
 def _holder(path: Path) -> LockFile | None:

@@ -1,7 +1,7 @@
 """Files of a launcher for other programs: the topology of its run, and the book.
 
 A launcher goes on when the disk is full. A file that could not be written is tried again each second, with its newest
-content.
+content. If a user removes the folder, the files are written again when a client misses them.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any
 
 from zactor.home.address_books import BOOK
 from zactor.home.book_signal import BookSignal
+from zactor.home.folders import REMOVED
 from zactor.storage.atomic import write_whole
 from zactor.system.machine import boot_id
 from zactor.values.words import encode
@@ -25,10 +26,18 @@ class RunFiles:
     can again.
 
     They are not synced: a power failure also ends their run. Only their user can read them: they hold secrets.
-    With the topology's folder of `sockets`, each new book wakes the clients.
+    With the topology's folder of `sockets`, each new book wakes the clients. `on_removed` is called when the folder
+    was made again.
     """
 
-    def __init__(self, folder: Path, trouble: Callable[[str], None], sockets: Path | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        trouble: Callable[[str], None],
+        sockets: Path | None = None,
+        on_removed: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._on_removed = on_removed
         self.folder = folder
         self._sockets = sockets
         self._signal: BookSignal | None = None
@@ -43,7 +52,29 @@ class RunFiles:
         self.newest[name], self._waiting[name] = value, encode(value)
         self._write()
 
+    def restore(self) -> None:
+        """Write the files again if they were removed."""
+        if self._note_removal():
+            self._write()
+
+    def _note_removal(self) -> bool:
+        """Make the folder again if files are missing, and let all of them wait. Return whether that was needed."""
+        written = self.newest.keys() - self._waiting.keys()
+        if self.folder.is_dir() and all((self.folder / name).exists() for name in written):
+            return False
+        try:
+            for folder in (self.folder.parent, self.folder):  # not the topology's folder, whose lock would be missing
+                folder.mkdir(mode=0o700, exist_ok=True)
+            (self.folder / REMOVED).touch(0o600)
+            self._on_removed()
+        except OSError:
+            return False
+        # The book comes last, since it wakes the clients.
+        self._waiting = {name: encode(self.newest[name]) for name in sorted(self.newest, key=BOOK.__eq__)}
+        return True
+
     def _write(self) -> None:
+        self._note_removal()
         was_waiting = self._timer is not None
         self._stop_retrying()
         try:
@@ -51,7 +82,7 @@ class RunFiles:
                 write_whole(self.folder / name, data, durable=False, mode=0o600)
                 del self._waiting[name]
                 if name == BOOK and self._sockets is not None:
-                    self._signal = self._signal or BookSignal(self._sockets)
+                    self._signal = self._signal or BookSignal(self._sockets, self.restore)
                     self._signal.send()
         except OSError as problem:
             self._timer = asyncio.get_running_loop().call_later(RETRY_S, self._write)

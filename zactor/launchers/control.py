@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import select
+import signal
 import socket
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
@@ -31,7 +33,7 @@ from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.process import encode_line
 from zactor.storage.statefolder import STATE_FORMAT
-from zactor.system.processes import Pidfd, ProcessById, open_process
+from zactor.system.processes import Pidfd, ProcessById, is_stopped, open_process
 from zactor.system.sockets import end_output, peer_pid, reachable
 from zactor.topology.model import Process, Topology
 from zactor.units import format_size
@@ -185,19 +187,25 @@ class Control:
         self._run = run
         self._home = home
         self._on_down = on_down
-        self._server: asyncio.Server | None = None
+        self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.refused = 0
 
     async def open(self) -> None:
         """Listen. Raises OSError when no socket can be created."""
-        path = reachable(self._home.sockets / SOCKET)
-        self._server = await asyncio.start_unix_server(self._on_connection, path, limit=REQUEST_SIZE_MAX)
+        await self._listen(self._home.sockets)
+        with contextlib.suppress(UserError, OSError):  # only for a `down` after the topology's folder was removed
+            if self._home.note_folder != self._home.sockets:
+                await self._listen(self._home.note_folder)
+
+    async def _listen(self, folder: Path) -> None:
+        path = reachable(folder / SOCKET)
+        self._servers.append(await asyncio.start_unix_server(self._on_connection, path, limit=REQUEST_SIZE_MAX))
 
     async def close(self) -> None:
         """Stop listening, and drop all requests."""
-        if self._server is not None:
-            self._server.close()
+        for server in self._servers:
+            server.close()
         for task in self._tasks:
             task.cancel()
         if self._tasks:
@@ -376,6 +384,7 @@ def ask_launcher(
     if len(line) > REQUEST_SIZE_MAX:
         raise UserError(f"this topology is too large to be changed while it runs; bring {home.name} down and up")
     with _connected(home) as connection:
+        _check_awake(connection, home)
         connection.settimeout(GRACE_S + getattr(request, "timeout_s", 0.0))
         return _answer(connection, home, line, on_plan)
 
@@ -403,6 +412,7 @@ def with_image(home: Home, work: Callable[[int, IsThere], None], left_out: dict[
 
 def _with_image(home: Home, request: TakeImage, work: Callable[[int, IsThere], None], left_out: dict[str, str]) -> None:
     with _connected(home) as connection:
+        _check_awake(connection, home)
         connection.settimeout(GRACE_S + TAKE_S)
 
         def on_taken(reply: SnapshotNumber) -> None:
@@ -427,9 +437,20 @@ def ask_down(home: Home) -> Pidfd | ProcessById | None:
         if peer:  # else it is in a container, whose processes are not visible here
             with contextlib.suppress(OSError):
                 launcher = open_process(peer)
+                lock = home.running()
+                if isinstance(launcher, Pidfd) and is_stopped(peer) and lock is not None and not lock.is_program:
+                    launcher.kill(signal.SIGCONT)  # as after Ctrl-Z: it has to run in order to stop its processes
         connection.settimeout(GRACE_S)
         _answer(connection, home, encode_line(DownRequest()), lambda _plan: None)
         return launcher
+
+
+def _check_awake(connection: socket.socket, home: Home) -> None:
+    """Raise `Unreachable` for a launcher that stands still. It would carry out the request whenever it goes on."""
+    if (pid := peer_pid(connection)) and is_stopped(pid):
+        raise Unreachable(
+            f"nothing was done: the launcher of {home.name} is stopped, as by Ctrl-Z; resume it with: kill -CONT {pid}"
+        )
 
 
 def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callable[[Any], None]) -> RequestOutcome:
@@ -446,7 +467,8 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
                     raise Late(answer.because) if answer.late else UserError(_with_advice(answer.because))
                 on_reply(answer)
     except TimeoutError:
-        raise Unreachable(f"the launcher of {home.name} does not answer: it is busy or hangs") from None
+        later = "it may still do this when it goes on"
+        raise Unreachable(f"the launcher of {home.name} does not answer: it is busy or hangs; {later}") from None
     except (ConnectionError, msgspec.DecodeError):
         pass  # the launcher ended, perhaps within a line
     raise Unreachable(f"{home.name} went down before that was done")
@@ -470,7 +492,8 @@ def _connected(home: Home) -> socket.socket:
     deadline_s = time.monotonic() + BACKLOG_S
     while True:
         try:
-            connection.connect(reachable(home.sockets / SOCKET))
+            second = home.note_folder / SOCKET if lock is not None and not home.sockets.is_dir() else None
+            connection.connect(reachable(second or home.sockets / SOCKET))
         except (FileNotFoundError, ConnectionRefusedError) as problem:
             # The launcher is about to listen: its lock comes before everything else.
             if time.monotonic() > deadline_s or home.running() is None:

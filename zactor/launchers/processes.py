@@ -86,7 +86,7 @@ class Processes:
         self._engine = engine
         self._receive = tell
         self._lines = Lines(home.run_folder(run) / LOG)
-        self._files = RunFiles(home.run_folder(run), self._on_files, home.sockets)
+        self._files = RunFiles(home.run_folder(run), self._on_files, home.sockets, self._on_removed)
         self._reporter = Reporter(home.run_folder(run), self._on_unreported)
         self._version = 0
         self._changes_count = 0  # of `_publish_soon`, in this pass of the loop
@@ -363,6 +363,7 @@ class Processes:
             if not known.runs:
                 member.found = None
             incarnation = member.incarnation
+            self._files.restore()  # the process needs the folder for its log
             assignment = self._assignment(member)
             member.handle = await self._engine.start(
                 assignment,
@@ -640,6 +641,12 @@ class Processes:
     def _on_unreported(self, because: str) -> None:
         head = {"level": "warning", "hlc": hlc.from_wall(time.time_ns()), "node": LAUNCHER, "process": LAUNCHER}
         self._lines.add(head | {"event": "report_unwritten", "because": because})
+
+    def _on_removed(self) -> None:
+        """Begin a new log in the folder of the run, which a user has removed."""
+        removed, self._lines = self._lines, Lines(self._files.folder / LOG)
+        removed.close()
+        self.say("files", LAUNCHER, "removed", "logs and recordings of each process are lost until it is restarted")
 
     def _on_files(self, trouble: str) -> None:
         if trouble:

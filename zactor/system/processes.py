@@ -164,6 +164,13 @@ def parent_of(pid: int) -> int:
     return 0
 
 
+def is_stopped(pid: int) -> bool:
+    """Return whether a process stands still, as after Ctrl-Z or SIGSTOP. False if it is gone, and off Linux."""
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[:1] == [b"T"]
+    return False
+
+
 def command_line_of(pid: int) -> list[str]:
     """Return the command line of a process. Raises `OSError`, always off Linux."""
     return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).rstrip("\0 ").split("\0")

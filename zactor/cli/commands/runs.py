@@ -27,7 +27,7 @@ from zactor.cli.common import (
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.selection import began_ns
 from zactor.errors import UserError
-from zactor.home.folders import Home, NotRunning, command_name
+from zactor.home.folders import REMOVED, Home, NotRunning, command_name
 from zactor.recording.file import read
 from zactor.topology.model import Topology
 from zactor.units import format_duration, format_size
@@ -164,6 +164,8 @@ def home_and_run(
         return None, _named_folder(Path(run))
     home = home_of_run(topology, folder)
     found = home.run_folder(_one_of(home, run))
+    if (found / REMOVED).exists():
+        say(f"{found.name} was removed while it ran: it has only logs and recordings of processes that started later")
     fetch_hosts(home, found, only_logs=only_logs)
     return home, found
 

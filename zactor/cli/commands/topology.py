@@ -43,8 +43,17 @@ from zactor.cli.common import (
     write_out,
 )
 from zactor.errors import UserError
-from zactor.home.discovery import running
-from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name, file_of
+from zactor.home.discovery import require_files, running
+from zactor.home.folders import (
+    FolderRemoved,
+    Home,
+    LockFile,
+    NotRunning,
+    RemovedHome,
+    Unreachable,
+    command_name,
+    file_of,
+)
 from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
@@ -139,7 +148,11 @@ def up(
     check_file_on_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
+    home.check_not_removed()
+    home.patience_s = startup_s
     lock = home.running()
+    if lock is not None and not take:
+        require_files(home, lock)
     watcher = None
     if watch:
         from zactor.cli.watch.orders import ReloadOrder
@@ -151,6 +164,8 @@ def up(
         from zactor.cli.takeover import find_left
 
         left = find_left(topology, home, may_start=yes)
+        if left is not None and metrics not in (None, left.topology.metrics):
+            say(f"--metrics has no effect, since {topology.name} is taken over as it runs; bring it down first")
         raise typer.Exit(
             run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent, watcher=watcher)
         )
@@ -206,7 +221,7 @@ def down(
     A program that launched it goes on.
     """
     try:
-        home, lock = find_running(topology, folder)
+        home, lock = find_running(topology, folder, needs_files=False)
     except NotRunning:
         path = Path(topology or DEFAULT_FILE)
         if not delete_state or not is_given(path):
@@ -388,6 +403,8 @@ def ls(as_json: JsonOption = False) -> None:
     else:
         say(f"nothing is running; start a topology with: {command_name()} up FILE")
     for home, lock in found:
+        if isinstance(home, RemovedHome):
+            say(str(FolderRemoved(home.folder, lock)))
         for host, because in _away(home, lock).items():
             say(f"{home.name}: host {host} does not answer ({because})")
 
