@@ -20,4 +20,4 @@ sim:
   ppm: 25
   without: [slow_disk, full_disk, fail_sync, misdirect, refuse]
   sometimes: [clock_synced, clock_holdover, falseticker]
-  judges: [ntp.truth_inside, ntp.external_consistency]
+  judges: [ntp.truth_inside, ntp.steps_are_logged, ntp.external_consistency]

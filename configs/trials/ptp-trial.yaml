@@ -29,5 +29,5 @@ sim:
   steady: [master]
   ppm: 25
   without: [slow_disk, full_disk, fail_sync, misdirect, refuse]
-  judges: [ptp.truth_inside, ntp.external_consistency]
+  judges: [ptp.truth_inside, ntp.steps_are_logged, ntp.external_consistency]
   settles: [ptp.one_grandmaster]

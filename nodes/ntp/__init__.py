@@ -17,5 +17,8 @@ KINDS: dict[str, type[Actor]] = {
 }
 
 COMMANDS = {"time": "nodes.ntp.cli:app"}
-INVARIANTS = {"ntp.truth_inside": "nodes.ntp.invariants:NtpTruthInside"}
+INVARIANTS = {
+    "ntp.truth_inside": "nodes.ntp.invariants:NtpTruthInside",
+    "ntp.steps_are_logged": "nodes.ntp.invariants:StepsAreLogged",
+}
 JUDGES = {"ntp.external_consistency": "nodes.ntp.invariants:external_consistency"}

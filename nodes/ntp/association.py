@@ -41,12 +41,25 @@ BURST_COUNTS: dict[Stamps, int] = {"kernel": 3, "zeromq": 5, "user": 12}
 
 MISSED_MAX = 3
 """After more polls in a row without an answer by UDP, an actor is asked by ZeroMQ again."""
-Tally = Literal["selected", "survivor", "outlier", "falseticker", "contradicted", "unconfirmed", "loop", "unreachable"]
+
+Tally = Literal[
+    "selected", "survivor", "outlier", "falseticker", "contradicted", "unconfirmed", "too far", "loop", "unreachable"
+]
 """The result of the last selection for one server (RFC 5905, 11.2).
 
 Without a majority, a server that answers is `contradicted` if the time of another one cannot be right beside its own,
-else `unconfirmed`. `loop`: the server has its time from this client.
+else `unconfirmed`. `loop`: the server has its time from this client. `too far`: its time is more than `step_max` away.
 """
+
+PROBLEMS = {
+    "unreachable": "does not answer",
+    "refused": "refuses this client by a kiss-o'-death",
+    "kiss RATE": "wants fewer requests",
+    "unsynchronized": "does not know the time itself",
+    "distance": "may itself be wrong by more than 1.5s",
+    "loop": "has its time from this client",
+}
+"""The states of a server that is of no use, in words."""
 
 
 class _Asked:
@@ -81,12 +94,16 @@ class Association:
         own: int = 0,
     ) -> None:
         self.name = name
-        self.reference_id = identity(name)
+        self.reference_id = identity(udp or name)
         self.is_near = is_near
         self.stamps = stamps
         self.udp = udp
         self.tally: Tally = "unreachable"
         self.is_loop = False
+        self.unresolved = ""
+        """Why its name has no address, while it has none."""
+        self.same_as = ""
+        """Another server of this client that has the only address of this one."""
         self._problem = ""  # why its last answer was refused
         self.contradicts: tuple[str, ...] = ()
         """Servers whose time cannot be right if this one's is."""
@@ -255,7 +272,7 @@ class Association:
             offset_ns = now_ns + self.estimator.offset_at(now_ns) - time_ns
         return SourceStatus(
             self.name,
-            self._state(),
+            self.state,
             0 if self.last is None else self.last.stratum,
             self.reach,
             2.0**self.poll,
@@ -268,10 +285,28 @@ class Association:
             self.contradicts,
         )
 
-    def _state(self) -> str:
+    @property
+    def state(self) -> str:
+        """Its `tally`, or the reason why it takes no part in the selection."""
         if self.is_denied:
             return "refused"
+        if self.same_as:
+            return "duplicate"
+        if self.unresolved:
+            return "unresolved"
         return self.tally if self.is_fit else self._problem or "unreachable"
+
+    def problem(self, least: int) -> str:
+        """Why it is not followed, where `least` servers have to agree: the rest of a sentence after its name."""
+        if self.same_as:
+            return f"is the same server as {self.same_as}"
+        if self.unresolved:
+            return f"cannot be looked up: {self.unresolved}"
+        if self.contradicts:
+            return f"contradicts {', '.join(self.contradicts)}"
+        if self.is_fit:
+            return f"answers, but {least} must agree" if least > 1 else "is being measured"
+        return PROBLEMS.get(self.state, f"gives answers that are refused ({self.state})")
 
 
 def _distance_ns(response: Response) -> int:

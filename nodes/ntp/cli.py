@@ -69,6 +69,9 @@ def status(node: NodeOption = None, flags: TopologyFlags = ONLY, json: JsonOptio
         if not json:
             head = ("CLOCK", "STATUS", "BOUND", "FREQUENCY", "SOURCE", "STATE", "OFFSET", "DELAY", "JITTER", "STAMPS")
             print_table((*head, "REACH", "POLL"), rows)
+            for name, clock in zip(names, found, strict=True):
+                if isinstance(clock, ClockStatus) and clock.problem:
+                    say(f"{name}: {clock.problem}")
         return OK if all(isinstance(each, ClockStatus) and each.status != "unsynced" for each in found) else FAILED
 
     _run(Status, work, node, *flags)

@@ -7,26 +7,40 @@ client is also a server for others, one stratum below its own (RFC 5905, 3).
 from __future__ import annotations
 
 import math
-import re
+from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 
 from zactor.actor import Actor, NodeConfig, link, on
 from zactor.backoff import Backoff
 from zactor.clocks.clock import STEADY, Steering
 from zactor.clocks.estimator import Exchange
 from zactor.clocks.status import ClockStatus, Stamps, Status
+from zactor.clocks.steps import STEP_NS_MAX
 from zactor.context import Later
+from zactor.errors import UserError
 from zactor.message import Envelope, Message, Ref, Refs
+from zactor.system.names import addresses_of
 from zactor.units import Duration, UdpAddress
 
 from .association import Association
 from .gateway import NtpGateway, Reading
+from .hosts import FORMS, NtpHost, is_abroad, parse_host
 from .messages import ONCE, Measure, Request, Response, Skew
 from .packet import POLL_MAX, identity, to_ns
 from .responder import Reference
+from .settings import (
+    POLL_ABROAD_NS_MIN,
+    POLL_HOST_NS,
+    POLL_HOST_TIMES_MAX,
+    POLL_MIN,
+    POLL_NS,
+    POLL_NS_MAX,
+    SECOND_NS,
+    client_errors,
+    client_idle_settings,
+)
 from .system import System
-
-SECOND_NS = 1_000_000_000
 
 RETRY_S = 0.05
 """The first interval between requests to an actor, until there is an estimate. It doubles with each missing answer."""
@@ -44,14 +58,11 @@ SETTLE_NS = 2 * SECOND_NS
 
 DAY_NS = 86_400 * SECOND_NS
 
-POLL_NS, POLL_NS_MAX = SECOND_NS, 8 * SECOND_NS
-"""The shortest and the longest interval between two requests to an actor."""
+LOOK_UP_AGAIN = Backoff(1.0, 64.0)
+"""The seconds until a name without an address is looked up again."""
 
-POLL_HOST_NS, POLL_HOST_TIMES_MAX = 64 * SECOND_NS, 16
-"""The shortest interval between two requests to an external server, and the factor to the longest, as in ntpd."""
-
-POLL_ABROAD_NS_MIN = 16 * SECOND_NS
-"""Servers on other machines are never asked more often (RFC 5905, 7.2: MINPOLL)."""
+SILENT_MAX = 3
+"""After so many polls in a row without an answer, a name is looked up again. Before its first answer, after one."""
 
 LEAPS_NS = {1: -SECOND_NS, 2: SECOND_NS}
 """The change of the time by a leap second, for each leap indicator that announces one (RFC 5905, 7.3)."""
@@ -60,9 +71,12 @@ LEAP_S = 1.0
 """The margin after a leap second until all servers have applied it: none does at exactly the right moment."""
 
 ANYWHERE = "udp://0.0.0.0:*"
-"""The local address of a client that asks servers on other machines. Requests from there are dropped."""
+"""The local address of a client without a `listen` that asks IPv4 addresses of other machines.
 
-_HOST = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}:[0-9]{1,5}")
+Requests from there are dropped. For all other servers abroad, the world opens a socket that is connected to each.
+"""
+
+LISTEN = "udp://127.0.0.1:*"
 
 
 class Poll(Message[None]):
@@ -99,12 +113,13 @@ class _Measured:
 
 
 class NtpClient(Actor):
-    """Asks `servers`, which are actors, and `hosts`, which are external servers, such as `127.0.0.1:123`.
+    """Asks `servers`, which are actors, and `hosts`, which are external servers, such as `pool.example.org`.
 
     It asks each every `poll`, and while all is steady less often, up to `poll_max`. 0: actors every 1 s to 8 s, and
     `hosts` every 64 s to 1024 s; those on other machines are never asked more often than every 16 s. `agree`: how many
     must have the same time to be believed; by default, more than half of all. `steers`: whether the actors of its
     process read this clock. `stamps`: who takes the times of exchanges. `listen` and `rate` are as those of a server.
+    `step_max`: the largest step that the clock makes once it has a time.
     """
 
     servers: Refs[Request] = link(overflow="drop")
@@ -114,24 +129,24 @@ class NtpClient(Actor):
     agree: int = 0
     steers: bool = False
     stamps: Stamps = "kernel"
-    listen: UdpAddress = "udp://127.0.0.1:*"
+    listen: UdpAddress = LISTEN
     rate: int = 100
+    step_max: Duration = STEP_NS_MAX
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Report a client without servers, and a host that is no IP address and port: names are not looked up."""
-        hosts = placed.settings["hosts"]
-        if not placed.links.get("servers") and not hosts:
-            yield "servers", "the client has no server: expected `servers`, or `hosts` for external ones"
-        for host in hosts:
-            if _HOST.fullmatch(host) is None:
-                yield "hosts", f"expected the address and port of a server, such as 192.0.2.1:123, found {host!r}"
+        """Report a client without servers, and settings with which it would never get the time."""
+        return client_errors(placed)
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        return client_idle_settings(placed)
 
     async def on_start(self) -> None:
         """Remember how fast this clock is, and ask everybody."""
         saved = await self.disk.read(DRIFT)
-        frequency = _frequency_in(saved)
-        self._system = System(self.agree)
+        self._frequency = _frequency_in(saved)
+        self._system = System(self.agree, self.step_max)
         self._saved_ns = self._began_ns = self.now_ns()
         self._leap_ns = 0  # the end of the last day that had a leap second
         self._leap_timer = 0
@@ -140,17 +155,22 @@ class NtpClient(Actor):
         self._refs = {ref.name: ref for ref in self.servers}
         self._measured: dict[str, _Measured] = {}
         self._timers: dict[str, int] = {}
-        self._sources = {name: self._association(name, frequency) for name in (*self._refs, *self.hosts)}
+        self._hosts = _parsed(self.hosts)
+        self._looking_up: set[str] = set()
+        self._failed_look_ups: Counter[str] = Counter()  # in a row
+        self._sources = {name: self._association(name, "") for name in self._refs}
+        self._sources |= {name: self._association(name, host.address) for name, host in self._hosts.items()}
         self._gateway = NtpGateway(self, self._read, self.rate, self._on_response, self._on_left)
-        await self._gateway.open(ANYWHERE if any(map(_is_abroad, self.hosts)) else self.listen, self.stamps)
+        is_open = self.listen == LISTEN and any(map(_is_ipv4_abroad, self._hosts.values()))
+        await self._gateway.open(ANYWHERE if is_open else self.listen, self.stamps)
         for name in self._sources:
             self._ask(name)
         self._gateway.flush()
 
-    def _association(self, name: str, frequency: float) -> Association:
+    def _association(self, name: str, address: str) -> Association:
         is_near = name in self._refs
         poll_ns = self.poll or (POLL_NS if is_near else POLL_HOST_NS)
-        poll_ns = max(poll_ns, POLL_ABROAD_NS_MIN if not is_near and _is_abroad(name) else 0)
+        poll_ns = max(poll_ns, POLL_ABROAD_NS_MIN if address and is_abroad(address) else 0)
         most_ns = self.poll_max or (POLL_NS_MAX if is_near else POLL_HOST_TIMES_MAX * poll_ns)
         return Association(
             name,
@@ -158,8 +178,8 @@ class NtpClient(Actor):
             (_exponent(poll_ns), _exponent(max(poll_ns, most_ns))),
             is_near=is_near,
             stamps=self.stamps,
-            udp="" if is_near else name,
-            frequency=frequency,
+            udp=address,
+            frequency=self._frequency,
             own=identity(self.ref.name),
         )
 
@@ -172,23 +192,35 @@ class NtpClient(Actor):
         """The state of this clock in the first line, then a line for each server."""
         steering = self._system.steering
         if steering is None:
-            return "unsynced"
-        held = "holdover" if self._system.is_held else "synced"
+            return f"unsynced: {self._problem()}"
         bound_us = (steering.latest_ns - steering.earliest_ns) / 2e3
-        first = f"{held} with {self._system.source}, to {bound_us:.1f} us then; {steering.frequency_ppb / 1e3:.3f} ppm"
-        return "\n".join([first, *(f"{each.name}: {each.tally}" for each in self._sources.values())])
+        first = f"synced with {self._system.source}, to {bound_us:.1f} us then; {steering.frequency_ppb / 1e3:.3f} ppm"
+        if self._system.is_held:
+            first = f"holdover: {self._problem()}"
+        return "\n".join([first, *(f"{each.name}: {each.state}" for each in self._sources.values())])
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Warn while no server tells a time that can be believed."""
+        problem = self._problem()
+        return {"clock_without_source": problem} if problem else {}
+
+    def _problem(self) -> str:
+        """Why this clock follows no server, or ""."""
         if self._system.steering is not None and not self._system.is_held:
-            return {}
-        return {"clock_without_source": f"no usable time from {', '.join(self._sources)}"}
+            return ""
+        return "a leap second is passing" if self._is_leaping else self._system.problem([*self._sources.values()])
 
     # --- asking
     def _ask(self, name: str) -> None:
         """Begin a poll of a server, and set the timer of the next one."""
         source = self._sources[name]
         if source.is_denied:
+            return
+        is_silent = source.missed >= (1 if source.last is None else SILENT_MAX)
+        if name in self._hosts and self._hosts[name].is_name and (is_silent or not source.udp):
+            self._look_up(name)
+        if not source.is_near and not source.udp:
+            source.unresolved = source.unresolved or "the name server has not answered yet"
             return
         wait_s = 2.0**source.poll
         if source.is_near and not source.estimator.is_ready:
@@ -218,6 +250,36 @@ class NtpClient(Actor):
             self._begin_again("this machine has slept")
         self._select()
         self._ask(message.server)
+
+    # --- names of hosts
+    def _look_up(self, name: str) -> None:
+        if name not in self._looking_up:
+            self._looking_up.add(name)
+            self.then(self.in_thread(addresses_of, self._hosts[name].host), partial(self._on_addresses, name))
+
+    def _on_addresses(self, name: str, found: tuple[list[str], str] | None, error: Exception | None) -> None:
+        """Ask the next address of a name. A server that has an address keeps it while its name has none."""
+        self._looking_up.discard(name)
+        ips, because = found or ([], f"{type(error).__name__}: {error}")
+        source, host = self._sources[name], self._hosts[name]
+        if source.udp and not source.missed:  # it has answered meanwhile
+            return
+        taken = {each.udp: each.name for each in self._sources.values() if each is not source}
+        address = host.next_address(ips, source.udp, taken)
+        if address:
+            del self._failed_look_ups[name]
+            if address != source.udp:
+                self.log.info("host_resolved", host=name, address=address)
+                self._sources[name] = self._association(name, address)
+                self._ask(name)
+            return
+        if not source.udp:
+            source.unresolved = because
+            source.same_as = taken[host.at(ips[0])] if ips else ""
+            self._ask_after(LOOK_UP_AGAIN.at(min(self._failed_look_ups[name], POLL_MAX)), name)
+        if not self._failed_look_ups[name]:
+            self.log.warning("host_unresolved", host=name, because=because or "other servers have all its addresses")
+        self._failed_look_ups[name] += 1
 
     # --- answers
     @on
@@ -365,7 +427,7 @@ class NtpClient(Actor):
         time_ns = wall_ns + now_ns - raw_ns if steering is None else steering.guess(now_ns)
         sources = tuple(each.status(now_ns, time_ns) for each in self._sources.values())
         if steering is None or reference is None:
-            return ClockStatus("unsynced", "", 0, 0, 16, sources)
+            return ClockStatus("unsynced", "", 0, 0, 16, sources, self._problem())
         known = steering.interval(now_ns)
         return ClockStatus(
             "holdover" if self._system.is_held else known.status,
@@ -374,6 +436,7 @@ class NtpClient(Actor):
             steering.frequency_ppb,
             reference.stratum,
             sources,
+            self._problem(),
         )
 
     # --- measuring others
@@ -424,13 +487,24 @@ class NtpClient(Actor):
         self._gateway.flush()
 
 
-def _is_abroad(host: str) -> bool:
-    """Whether a server is on another machine."""
-    return not host.startswith("127.")
+def _parsed(hosts: tuple[str, ...]) -> dict[str, NtpHost]:
+    """The external servers by their names in `hosts`, each once. Raises `UserError` for an entry that names none."""
+    found: dict[str, NtpHost] = {}
+    for written in hosts:
+        host = parse_host(written)
+        if host is None:
+            raise UserError(f"hosts: expected {FORMS}, found {written[:200]!r}")
+        if host not in found.values():
+            found[written] = host
+    return found
+
+
+def _is_ipv4_abroad(host: NtpHost) -> bool:
+    return not host.is_name and ":" not in host.host and is_abroad(host.address)
 
 
 def _exponent(span_ns: int) -> int:
-    return max(-4, min(POLL_MAX, round(math.log2(max(1, span_ns) / SECOND_NS))))
+    return max(POLL_MIN, min(POLL_MAX, round(math.log2(max(1, span_ns) / SECOND_NS))))
 
 
 def _frequency_in(saved: bytes) -> float:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from zactor.actor import Actor
-from zactor.clocks.clock import Clock
+from zactor.clocks.clock import STEP_NS, Clock, Steering
 from zactor.context import clock_of
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
@@ -36,6 +37,41 @@ class NtpTruthInside:
                 known = steering.interval(clock.raw_ns())
                 if off_ns := known.off_ns(truth_ns):
                     return f"{name} ({known.status}) has bounds that exclude the true time, by {off_ns / 1e3:.1f} us"
+        return None
+
+
+class StepsAreLogged:
+    """No clock that a node of NTP or PTP steers jumps without a log event, or by more than the node's `step_max`."""
+
+    is_local = True
+
+    def __init__(self) -> None:
+        self._seen: dict[str, tuple[Actor, Steering | None]] = {}
+        self._told: set[str] = set()  # the nodes that have logged a step since they were last looked at
+
+    def hear(self, log: tuple[int, str, str, str, dict[str, Any]]) -> None:
+        """Note the nodes that log a step."""
+        _, _, node, event, _ = log
+        if event in ("clock_stepped", "leap_second"):
+            self._told.add(node)
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Name a clock that has jumped without a word, or too far."""
+        for name, actor in actors.items():
+            if not getattr(actor, "steers", False):
+                continue
+            new, has_told = clock_of(actor).steering, name in self._told
+            before, old = self._seen.get(name, (None, None))
+            self._seen[name] = (actor, new)
+            self._told.discard(name)
+            if before is not actor or old is None or new is None:
+                continue
+            by_ns = new.time_ns - old.guess(new.raw_ns)
+            if abs(by_ns) > STEP_NS and not has_told:
+                return f"the clock of {name} has jumped by {by_ns / 1e6:.0f} ms, and it has not logged that"
+            may_lead = not getattr(actor, "slave_only", True)  # a grandmaster has the time of its machine
+            if not may_lead and abs(by_ns) > getattr(actor, "step_max", abs(by_ns)):
+                return f"the clock of {name} has jumped by {by_ns / 1e6:.0f} ms, beyond its step_max"
         return None
 
 

@@ -7,18 +7,15 @@ from typing import Literal
 
 from zactor.actor import Actor, NodeConfig, on
 from zactor.clocks.status import ClockStatus, Status
+from zactor.clocks.steps import MachineJumps, signed
 from zactor.message import Envelope
 from zactor.units import Duration, UdpAddress, format_duration
 
+from .association import DISTANCE_NS_MAX
 from .gateway import NtpGateway, Reading
 from .messages import Request
 from .packet import STRATUM_MAX, code
 from .responder import Reference
-
-JUMP_NS = 1_000_000
-"""A jump of the machine's clock by more than this is logged; a daemon that steers the clock stays below it."""
-
-SLEW_PPM = 1_000
 
 LEAPS = {"none": 0, "insert": 1, "delete": 2}
 
@@ -41,14 +38,21 @@ class NtpServer(Actor):
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Report a stratum that no server can have."""
+        """Report a stratum that no server can have, and a rate at which it would answer nobody."""
         stratum = placed.settings["stratum"]
         if not 0 < stratum < STRATUM_MAX:
             yield "stratum", f"expected a number from 1 to {STRATUM_MAX - 1}, found {stratum}"
+        if placed.settings["rate"] <= 0:
+            yield "rate", f"expected the requests a second of one client, from 1 on, found {placed.settings['rate']}"
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        if placed.settings["dispersion"] > DISTANCE_NS_MAX:
+            yield f"clients refuse its time, since its dispersion is above {format_duration(DISTANCE_NS_MAX)}"
 
     async def on_start(self) -> None:
         """Open the UDP port. Raises `Refused` if that is not possible."""
-        self._ahead: tuple[int, int] | None = None  # of the raw clock, and when
+        self._jumps = MachineJumps()
         self._gateway = NtpGateway(self, self._read, self.rate)
         await self._gateway.open(self.listen, self.stamps)
         self._gateway.flush()
@@ -60,15 +64,10 @@ class NtpServer(Actor):
 
     def _read(self) -> tuple[Reading, Reference | None]:
         raw_ns, wall_ns = self.clock.machine()
-        ahead_ns = wall_ns - raw_ns
-        if self._ahead is not None:
-            moved_ns = ahead_ns - self._ahead[0]
-            if abs(moved_ns) > JUMP_NS + (raw_ns - self._ahead[1]) * SLEW_PPM // 1_000_000:
-                by = ("-" if moved_ns < 0 else "") + format_duration(abs(moved_ns))
-                because = "this machine's clock was set, and with it the time of all clients"
-                self.log.warning("machine_clock_jumped", by=by, because=because)
-        self._ahead = ahead_ns, raw_ns
-        ahead_ns += self.offset
+        if moved_ns := self._jumps.since_last(raw_ns, wall_ns):
+            because = "this machine's clock was set, and with it the time of all clients"
+            self.log.warning("machine_clock_jumped", by=signed(moved_ns), because=because)
+        ahead_ns = wall_ns - raw_ns + self.offset
         reference = Reference(self.stratum, 0, self.dispersion, code("LOCL"), wall_ns + self.offset, LEAPS[self.leap])
         return lambda time_ns: time_ns + ahead_ns, reference
 

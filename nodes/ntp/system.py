@@ -1,8 +1,7 @@
 """One time from all servers of a client, with bounds that hold, pure (RFC 5905, 11 and 12).
 
-It follows the majority of servers that agree. Without one it keeps the last time, whose bounds grow. A small change is
-approached slowly; one of more than `STEP_NS` is made at once; one of more than `PANIC_NS` is refused, and logged for an
-operator.
+It follows the majority of servers that agree. Without one it keeps the last time, whose bounds grow.
+It does so, too, if their time is a larger step away than `zactor.clocks.steps` allows.
 """
 
 from __future__ import annotations
@@ -10,20 +9,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from zactor.clocks.clock import STEP_NS as STEP_NS
 from zactor.clocks.clock import Steering
+from zactor.clocks.steps import RULE, STEP_NS_MAX, step_between
 
 from .association import Association
 from .packet import STRATUM_MAX
 from .responder import UNKNOWN, Reference
 from .selection import Candidate, Selection, combine, select
 
-STEP_NS = 128_000_000
-"""RFC 5905, 7.2: STEPT."""
+PANIC_NS, DISCIPLINE = STEP_NS_MAX, RULE  # the former names, which programs may import
 
-PANIC_NS = 1_000_000_000_000
-"""RFC 5905, 7.2: PANICT."""
-
-SELECTION, DISCIPLINE = "RFC 5905 11.2.1", "RFC 5905 12"
+SELECTION = "RFC 5905 11.2.1"
 
 
 class Event(NamedTuple):
@@ -37,15 +34,17 @@ class System:
     """The time as one client knows it. `steering` is None until enough servers have agreed.
 
     That is `agree` of them, or more than half if it is 0. Servers that have their time from this client do not count.
+    `refusal`: why it refuses the time on which they agree.
     """
 
-    def __init__(self, agree: int) -> None:
+    def __init__(self, agree: int, step_ns_max: int = STEP_NS_MAX) -> None:
+        self._step_ns_max = step_ns_max
         self._agree = self._least = agree
         self.steering: Steering | None = None
         self._selected: Association | None = None
         self.source = ""
         self.is_held = False
-        self.is_panicking = False
+        self.refusal = ""
         self._tallies: dict[str, str] = {}
 
     def update(self, now_ns: int, sources: Sequence[Association]) -> tuple[bool, list[Event]]:
@@ -54,14 +53,18 @@ class System:
         for each in sources:
             if each.is_loop:
                 each.tally, each.contradicts = "loop", ()
-        sources = [each for each in sources if not each.is_loop]
+        sources = [each for each in sources if not each.is_loop and not each.same_as]
         self._least = self._agree or len(sources) // 2 + 1
         candidates = [each.candidate(now_ns) for each in sources if each.is_fit]
         verdict = select(candidates, self._least, len(sources) - len(candidates))
         self._note_tallies(sources, verdict, events)
         self._note_contradictions(sources, candidates if verdict is None else [], events)
         if verdict is None:
-            self._hold(f"fewer than {self._least} agree" if candidates else "no server answers", events)
+            self.refusal = ""
+            if candidates:
+                self._hold(f"fewer than {self._least} agree", events)
+            else:
+                self._hold(self.problem(sources) if any(map(_answers, sources)) else "no server answers", events)
             return False, events
         offset_ns, frequency = combine(verdict.survivors)
         offset_ns = min(verdict.highest_ns, max(verdict.lowest_ns, offset_ns))
@@ -74,11 +77,21 @@ class System:
             round(frequency * 1e9),
             8 * 1_000_000_000 << max(0, best.poll),
         )
-        is_step = self._is_step(steering, events)
+        is_step = self._is_step(best, steering, events)
         if is_step is None:
             return False, events
         self._follow(best, steering, events)
         return is_step, events
+
+    @property
+    def is_panicking(self) -> bool:
+        """Whether it refuses the time of its servers."""
+        return bool(self.refusal)
+
+    def problem(self, sources: Sequence[Association]) -> str:
+        """Why it follows none of these servers."""
+        causes = "; ".join(f"{each.name} {each.problem(self._least)}" for each in sources)
+        return self.refusal or causes or "all its servers have their time from this client"
 
     def _best(self, verdict: Selection, sources: Sequence[Association]) -> Association:
         """The nearest to the truth; the one of before, as long as it is no farther down (RFC 5905, 11.2.2)."""
@@ -89,27 +102,20 @@ class System:
         )
         return next(each for each in sources if each.name == name)
 
-    def _is_step(self, new: Steering, events: list[Event]) -> bool | None:
-        """Whether what is known now contradicts what was. None: by so much that it cannot be right."""
-        old = self.steering
-        if old is None:
+    def _is_step(self, best: Association, new: Steering, events: list[Event]) -> bool | None:
+        """Whether the time makes a step. None: one so large that it is refused."""
+        step, was_refused = step_between(self.steering, new), bool(self.refusal)
+        self.refusal = "" if step is None else step.refusal(best.name, self._step_ns_max)
+        if step is None:
             return False
-        moved_ns = new.time_ns - old.guess(new.raw_ns)
-        if abs(moved_ns) > PANIC_NS:
-            if not self.is_panicking:
-                self.is_panicking = True
-                because = "the servers' time has moved by more than 1000 s; restart this node if they are right"
-                events.append(
-                    Event("clock_panic", {"seconds": round(moved_ns / 1e9), "because": because, "rule": DISCIPLINE})
-                )
-            return None
-        self.is_panicking = False
-        is_disjoint = new.contradicts(old)
-        if not is_disjoint and abs(moved_ns) <= STEP_NS:
-            return False
-        because = "what was known is contradicted" if is_disjoint else "it moved by more than 128 ms"
-        events.append(Event("clock_stepped", {"by_ms": moved_ns / 1e6, "because": because, "rule": DISCIPLINE}))
-        return True
+        if not self.refusal:
+            events.append(Event("clock_stepped", step.fields()))
+            return True
+        if not was_refused:
+            events.append(Event("clock_panic", step.panic_fields(self.refusal)))
+        self.is_held = True
+        best.tally = "too far"
+        return None
 
     def _follow(self, best: Association, steering: Steering, events: list[Event]) -> None:
         assert best.last is not None
@@ -198,6 +204,11 @@ class System:
         """Discard the time."""
         self.steering = self._selected = None
         self.is_held = False
+        self.refusal = ""
+
+
+def _answers(source: Association) -> bool:
+    return source.state not in ("unreachable", "unresolved")
 
 
 def _are_apart(one: Candidate, other: Candidate) -> bool:

@@ -6,31 +6,37 @@ import hashlib
 from collections.abc import Iterator
 from typing import Literal
 
-from zactor.actor import Actor, NodeConfig, link, on
+from zactor.actor import Actor, NodeConfig, describe, link, on
 from zactor.clocks.clock import Status as Known
 from zactor.clocks.clock import Steering
 from zactor.clocks.estimator import DRIFT_PPM, Estimator
 from zactor.clocks.status import ClockStatus, LastExchange, PtpExchange, SourceStatus, Status
+from zactor.clocks.steps import STEP_NS_MAX, MachineJumps, Step, signed, step_between
 from zactor.message import Envelope, Refs
 from zactor.sansio.effects import Effect, Send
 from zactor.sansio.shell import Due, Shell
+from zactor.units import Duration
 
 from .announce import Defaults
 from .delay import DelayMeasurement
 from .gateway import PtpGateway
-from .messages import INTERVAL_MAX, Announce, DelayReq, DelayResp, FollowUp, PortIdentity, PtpMessage, Sync
-from .ordinary_clock import OrdinaryClock
+from .messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, PtpMessage, Sync
+from .ordinary_clock import SLAVES, OrdinaryClock
 from .port import State
 from .servo import PiServo
-
-BYTES, INTERVALS = ("priority1", "clock_class", "priority2", "domain"), ("announce", "sync")
-"""Settings that are numbers of one byte, and those that are logarithms of seconds."""
+from .settings import clock_errors, clock_idle_settings
 
 IDENTITY, IDENTITY_BYTES = "identity", 8
 """The file with the clock's identity, and the size of that (7.5.2.2)."""
 
 FRESH = 8
 """Intervals of `Sync` after which a time that was measured is not called synchronized any more."""
+
+MEASURING_NS = 2_000_000_000
+"""The time that a busy machine gets for an exchange, beyond `FRESH`, before its master counts as silent."""
+
+SILENCES_MAX = 2
+"""A clock that never had a master warns after it has waited so often in vain: others need one wait to elect theirs."""
 
 
 class PtpClock(Actor):
@@ -40,7 +46,8 @@ class PtpClock(Actor):
     PTP clock is a peer. `priority1`, `clock_class` and `priority2`: the least one wins, in this order. `announce`,
     `sync`: how often a master sends these messages, logarithms of seconds. `asymmetry_ns`: by how much the path from
     the master takes longer than the mean of both paths. `steers`: whether the actors of its process read this clock.
-    `servo`: what makes one time of all that is measured.
+    `servo`: what makes one time of all that is measured. `step_max`: the largest step that the clock makes once it has
+    the time of a master.
     """
 
     peers: Refs[PtpMessage] = link(overflow="drop")
@@ -55,17 +62,16 @@ class PtpClock(Actor):
     slave_only: bool = False
     steers: bool = False
     servo: Literal["estimator", "pi"] = "estimator"
+    step_max: Duration = STEP_NS_MAX
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """A clock of two ports would have to be a boundary clock; and numbers have to fit into their fields."""
-        settings = placed.settings
-        if settings["interface"] and placed.links.get("peers"):
-            yield "interface", "an ordinary clock has one port: expected peers or an interface, found both"
-        for names, least, most in ((BYTES, 0, 255), (INTERVALS, -INTERVAL_MAX, INTERVAL_MAX)):
-            for name in names:
-                if not least <= settings[name] <= most:
-                    yield name, f"expected a number from {least} to {most}, found {settings[name]}"
+        return clock_errors(placed)
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        return clock_idle_settings(placed, {name: each.default for name, each in describe(cls).settings.items()})
 
     async def on_start(self) -> None:
         """Open the port, and wait for a master. Raises `Refused` if the interface cannot be used."""
@@ -92,6 +98,10 @@ class PtpClock(Actor):
         self._servo = PiServo()
         self._measured_from: PortIdentity | None = None
         self._delay_ns = 0
+        self._jumps = MachineJumps()
+        self._refusal = ""  # why it refuses the time of its master
+        self._heard_ns = self._measured_ns = 0  # when its master last announced itself, and was last measured
+        self._is_measured = False  # since it last announced itself
         if self.interface:
             await self._gateway.open(self.interface)
         self._do(self._core.start())
@@ -121,12 +131,28 @@ class PtpClock(Actor):
         return self._core.grandmaster
 
     def status(self) -> str:
-        """The state of its port, and its grandmaster."""
-        return f"{self._core.state}, grandmaster {self._core.grandmaster:016x}"
+        """The state of its port, its grandmaster, and why it does not follow that."""
+        state, problem = f"{self._core.state}, grandmaster {self._core.grandmaster:016x}", self._problem()
+        return f"{state}: {problem}" if problem else state
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
-        """Warn while it has no master, and is none itself."""
-        return {"clock_without_source": "no master announces itself"} if self._core.state == "LISTENING" else {}
+        """Warn while it follows no master, and is none itself."""
+        problem = self._problem()
+        return {"clock_without_source": problem} if problem else {}
+
+    def _problem(self) -> str:
+        """Why this clock follows no master although it should, or ""."""
+        core = self._core
+        if core.state in SLAVES and self._refusal:
+            return self._refusal
+        if core.state in SLAVES and self._heard_ns - self._measured_ns > self._fresh_ns() + MEASURING_NS:
+            problem = f"{core.master} announces itself, but no exchange with it ends: do Sync and Delay_Req arrive?"
+        elif core.state == "LISTENING" and core.silences >= (SILENCES_MAX if self._steering is None else 1):
+            problem = "no master announces itself"
+        else:
+            return ""
+        ignored = (core.refused + self._gateway.dropped).most_common(1)
+        return "; ".join([problem, *(f"it ignores messages: {because}" for because, _ in ignored)])
 
     @on
     def report(self, message: Status) -> ClockStatus:  # noqa: ARG002 - it has no fields
@@ -135,9 +161,10 @@ class PtpClock(Actor):
         time_ns, bound_ns = self._time_ns(raw_ns)
         steps = 0 if core.parent is None else core.parent.steps_removed + 1
         known: Known = "synced" if core.state == "MASTER" else "unsynced"
+        problem = self._problem()
         offset_ns = jitter_ns = 0
         if core.state != "MASTER" and steering is not None:
-            known = steering.interval(raw_ns).status
+            known = "holdover" if problem else steering.interval(raw_ns).status
         if steps and self._estimator.is_ready:  # not yet, of a new master
             offset_ns = raw_ns + self._estimator.offset_at(raw_ns) - time_ns
             jitter_ns = self._estimator.deviation_at(raw_ns)
@@ -155,7 +182,7 @@ class PtpClock(Actor):
             refused=dict(core.refused + self._gateway.dropped),
         )
         frequency_ppb = 0 if steering is None else steering.frequency_ppb
-        return ClockStatus(known, core.master if steps else "", bound_ns, frequency_ppb, steps, (source,))
+        return ClockStatus(known, core.master if steps else "", bound_ns, frequency_ppb, steps, (source,), problem)
 
     @on
     def last_exchange(self, message: LastExchange) -> PtpExchange | None:  # noqa: ARG002 - it has no fields
@@ -198,15 +225,27 @@ class PtpClock(Actor):
             self._core.on_left(message, left_ns)
         elif self._core.state == "MASTER":
             time_ns, bound_ns = self._time_ns(left_ns)
+            if self._steering is None:
+                self._note_jump(left_ns, time_ns)
             self._show(self._steering or Steering(left_ns, time_ns, time_ns, time_ns, 0, self._fresh_ns()))
             self._do(self._core.on_left(message, time_ns, bound_ns))
+
+    def _note_jump(self, raw_ns: int, wall_ns: int) -> None:
+        """Log it if the clock of this machine was set, whose time this master gives."""
+        if moved_ns := self._jumps.since_last(raw_ns, wall_ns):
+            because = "this machine's clock was set, and with it the time of all slaves"
+            self.log.warning("machine_clock_jumped", by=signed(moved_ns), because=because)
+            if self.steers:
+                self.log.warning("clock_stepped", **Step(moved_ns, "this machine's clock was set").fields())
 
     # --- messages
     @on
     def due(self, message: Due) -> None:
         """Pass a due timer to the core."""
         if self._shell.is_due(message):
-            self._do(self._core.on_timer(message.name, self.now_ns()))
+            parent, now_ns = self._core.parent, self.now_ns()
+            self._do(self._core.on_timer(message.name, now_ns))
+            self._note_parent(parent, now_ns)
 
     @on
     def hear(self, message: PtpMessage, envelope: Envelope) -> None:
@@ -219,7 +258,9 @@ class PtpClock(Actor):
         core = self._core
         match message:
             case Announce():
-                self._do(core.on_announce(message, source, self.now_ns()))
+                parent, now_ns = core.parent, self.now_ns()
+                self._do(core.on_announce(message, source, now_ns))
+                self._note_parent(parent, now_ns)
             case Sync():
                 self._do(core.on_sync(message, source, came_ns))
             case FollowUp():
@@ -235,6 +276,17 @@ class PtpClock(Actor):
                 else:
                     self._do(done)
 
+    def _note_parent(self, before: Announce | None, now_ns: int) -> None:
+        """Note the time, by which a master is found that is never measured. A new master gets a new chance."""
+        parent = self._core.parent
+        if parent is None or before is None or parent.source != before.source:
+            self._refusal = ""
+            self._is_measured = True
+        if self._is_measured:
+            self._measured_ns = now_ns
+            self._is_measured = False
+        self._heard_ns = now_ns
+
     def _follow(self, measured: DelayMeasurement) -> None:
         """Take an exchange with the master into the estimate, and steer by that."""
         parent = self._core.parent
@@ -244,7 +296,10 @@ class PtpClock(Actor):
             self._measured_from, self._estimator = parent.source, Estimator()
         exchange = measured.exchange
         self._delay_ns = exchange.delay_ns
-        self._estimator.add(exchange, measured.bound_ns)
+        self._is_measured = True
+        if self._estimator.add(exchange, measured.bound_ns) == "jumped":
+            self.log.warning("source_jumped", source=self._core.master, because="four exchanges contradict all before")
+            self._servo = PiServo()
         if not self._estimator.is_ready:
             return
         raw_ns = self.clock.raw_ns()
@@ -257,15 +312,32 @@ class PtpClock(Actor):
         # A few exchanges give a poor estimate, which a later grandmaster would pass on to others.
         frequency_ppb = max(-DRIFT_PPM * 1000, min(DRIFT_PPM * 1000, frequency_ppb))
         times = (time_ns, raw_ns + lowest, raw_ns + highest)
-        self._steering = Steering(raw_ns, *times, frequency_ppb, self._fresh_ns())
-        self._show(self._steering)
+        self._steer(Steering(raw_ns, *times, frequency_ppb, self._fresh_ns()))
+
+    def _steer(self, new: Steering) -> None:
+        """Follow the time of the master, unless it is more than `step_max` from that of a master before."""
+        step, was_refused = step_between(self._steering or self._shown, new), bool(self._refusal)
+        self._refusal = ""
+        if step is not None:
+            self._servo = PiServo()  # it would take the step for an error of the frequency
+            if self._steering is not None:
+                self._refusal = step.refusal(self._core.master, self.step_max)
+            if not self._refusal:
+                self.log.warning("clock_stepped", **step.fields())
+            elif not was_refused:
+                self.log.warning("clock_panic", **step.panic_fields(self._refusal))
+        if self._refusal:
+            self._do(self._core.on_refused())
+            return
+        self._steering = new
+        self._show(new, is_step=step is not None)
         self._do(self._core.on_calibrated())
 
-    def _show(self, new: Steering) -> None:
+    def _show(self, new: Steering, *, is_step: bool = False) -> None:
         """Steer the clock that the actors of this process read. A time outside its last bounds is a step."""
         if not self.steers or new is self._shown:
             return
-        self.clock.steer(new, is_step=self._shown is not None and new.contradicts(self._shown))
+        self.clock.steer(new, is_step=is_step or (self._shown is not None and new.contradicts(self._shown)))
         self._shown = new
 
     def _fresh_ns(self) -> int:

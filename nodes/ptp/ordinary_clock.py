@@ -43,6 +43,8 @@ class OrdinaryClock:
         self.state: State = "INITIALIZING"
         self.parent: Announce | None = None
         self.refused: Counter[str] = Counter()
+        self.silences = 0
+        """How often a clock that is slave only has waited for a master in vain."""
         self._peers = peers
         self._own = data_set(defaults)
         self._superior: PortIdentity | None = None  # the master that keeps this port from leading, as slave or passive
@@ -97,6 +99,7 @@ class OrdinaryClock:
         if self._best(now_ns) is not None:  # another one is there already
             return self._decide(now_ns) or [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]
         if self.defaults.is_slave_only:
+            self.silences += 1
             self.parent, self.state = None, "LISTENING"
             return [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]
         return self._on_event("ANNOUNCE_RECEIPT_TIMEOUT_EXPIRES", "no master announces itself", "9.2.6.12")
@@ -188,6 +191,10 @@ class OrdinaryClock:
     def on_calibrated(self) -> list[Effect]:
         """The master's time was measured: the clock is its slave now."""
         return self._on_event("MASTER_CLOCK_SELECTED", "its time is known", "9.2.6.13")
+
+    def on_refused(self) -> list[Effect]:
+        """The master's time is not followed: the clock is not calibrated."""
+        return self._on_event("SYNCHRONIZATION_FAULT", "the time of its master is refused", "9.2.5, figure 30")
 
     # --- who is master
     def _is_ours(self, source: PortIdentity, domain: int) -> bool:

@@ -27,7 +27,8 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "clock": Key(
             "clock: {source: time}",
-            "The node that tells all processes the [time](../../nodes/ntp/README.md): one of kind `ntp.server`.",
+            "The node that tells all processes the [time](../../nodes/ntp/README.md): one of kind `ntp.server`. "
+            "`step_max` limits the steps of their clocks.",
         ),
         "peer_timeout": Key("peer_timeout: 2s", "A process that is silent for this time counts as lost. 100ms to 1h."),
         "include": Key("include: base.yaml", "Files to read first. Keys in this file [override](#includes) theirs."),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import socket
 from typing import Any
 
 import pytest
@@ -109,3 +110,27 @@ def test_the_clocks_of_this_machine_are_read_at_once() -> None:
     assert before_ns <= found_ns <= raw_ns()
     assert wall_ns > 1_700_000_000 * 10**9
     assert boot_ns > 0
+
+
+@pytest.mark.parametrize("has_stamps", [True, False])
+def test_a_port_exchanges_datagrams_with_an_address_of_ipv6(has_stamps: bool) -> None:
+    async def exchange(there: socket.socket) -> None:
+        here, address = Ear(has_stamps=has_stamps), f"[::1]:{there.getsockname()[1]}"
+
+        here.port.say([[address.encode(), b"ask"]])
+        await asyncio.sleep(0)
+        there.sendto(b"answer", there.recvfrom(100)[1])
+        heard = await here.hear()
+        here.port.close()
+
+        found = [(each.address, each.content, each.is_sent) for each in heard]
+        assert found == [(address, b"ask", True), (address, b"answer", False)]
+
+    try:
+        there = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+        there.bind(("::1", 0))
+    except OSError as problem:
+        pytest.skip(f"needs IPv6 on the loopback interface: {problem}")
+    with there:
+        there.settimeout(PATIENCE_S)
+        asyncio.run(exchange(there))

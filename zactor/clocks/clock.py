@@ -22,6 +22,9 @@ FOREVER_NS = (1 << 63) - 1
 SLEW_PPM = 500
 """By how much `time_ns` may run faster or slower than time does while it comes nearer to it (as adjtime(3) does)."""
 
+STEP_NS = 128_000_000
+"""A larger change of the time is a step. RFC 5905, 7.2: STEPT."""
+
 SLEEP_NS = 100_000_000
 """The shortest sleep of a machine to notice. No daemon moves the clock by more between two passes of a kernel."""
 
@@ -115,6 +118,14 @@ class Clock:
             self._low_ns, self._high_ns = steering.earliest_ns - steering.raw_ns, steering.latest_ns - steering.raw_ns
         if is_step or steering is None:
             self._earliest, self._latest, self._shown = -FOREVER_NS, 0, None
+
+    def first_step_ns(self, steering: Steering) -> int:
+        """Return the step that `time_ns` makes from the machine's clock to a first estimate; 0 if there is none."""
+        if self.steering is not None:
+            return 0
+        raw_ns, wall_ns, _ = self.clocks()
+        by_ns = steering.guess(raw_ns) - wall_ns
+        return by_ns if abs(by_ns) > STEP_NS else 0
 
     def has_slept(self, ahead_ns: int) -> int:
         """Whether this machine has slept, and for how many nanoseconds: then nothing is known any more.

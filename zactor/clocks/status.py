@@ -45,6 +45,8 @@ class ClockStatus(msgspec.Struct, frozen=True):
     frequency_ppb: int
     stratum: int
     sources: tuple[SourceStatus, ...] = ()
+    problem: str = ""
+    """Why it follows no source, if it should follow one."""
 
 
 class Status(Message[ClockStatus]):

@@ -16,6 +16,8 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "nodes.files.s3.deletes": "delete_object delete_objects",
     },
     "nodes.kv.connection": {"nodes.kv.retired": "KvDoor"},
+    "nodes.ntp.server": {"zactor.clocks.steps": "JUMP_NS SLEW_PPM"},
+    "nodes.ptp.actor": {"nodes.ptp.settings": "BYTES INTERVALS"},
     "zactor.sim.escapes": {"zactor.sim.stand_ins": "stand_in"},
     "zactor.cell": {"zactor.kernel.asking.asks": "asking"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},

@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextvars
 import inspect
 import itertools
+import socket
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from zactor.errors import Cancelled
 from zactor.kernel.events import step_owner
 from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
+from zactor.system.names import addresses_of, only_localhost
 from zactor.world import Call, CallCancelled, InThread, Iterate, Iteration, as_result
 
 
@@ -30,6 +33,8 @@ def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, Base
 
 def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
     function = stand_ins.get(operation.function, operation.function)
+    if function is addresses_of:
+        function = partial(addresses_of, getaddrinfo=stand_ins.get(socket.getaddrinfo, only_localhost))
     try:
         if isinstance(operation, Iterate):
             return _iterated(operation, function, stand_ins), None

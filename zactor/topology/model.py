@@ -299,6 +299,8 @@ class Topology(msgspec.Struct, frozen=True):
     """The variables of the command's environment that secrets and `env_file`s refer to. The values may be secret."""
     notices: tuple[str, ...] = ()
     """Sentences about the file that the command shows to the user. They are no errors."""
+    clock_settings: dict[str, Any] = {}
+    """The further settings of the actors that `clock` adds, as the file has them."""
 
     @property
     def variables(self) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ import fnmatch
 import itertools
 import re
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import msgspec
 
@@ -105,12 +106,15 @@ def check_count(
 
 
 def with_clocks(
-    processes: Iterable[Process], sources: tuple[str, ...], nodes: dict[str, NodeSpec]
+    processes: Iterable[Process],
+    sources: tuple[str, ...],
+    nodes: dict[str, NodeSpec],
+    settings: dict[str, Any] | None = None,
 ) -> tuple[Process, ...]:
     """Add to each process an actor that asks these nodes for the time: in `store/0` it is `clock/store/0`."""
     if not sources:
         return tuple(processes)
-    clock = NodeSpec(CLOCK, CLOCK_KIND, None, {"steers": True}, {"servers": sources}, None)
+    clock = NodeSpec(CLOCK, CLOCK_KIND, None, {"steers": True} | (settings or {}), {"servers": sources}, None)
     links = {"servers": expand(sources, clock, "", nodes)}
 
     def with_clock(process: Process) -> Process:
@@ -158,7 +162,9 @@ def with_replicas(topology: Topology, counts: dict[str, int]) -> Topology:
         like = before.get(process.name) or of_node[process.instances[0].node]
         placed[index] = msgspec.structs.replace(process, env=like.env, environment=like.environment)
     hosts = {process.name: process.host for process in topology.processes}
-    processes = with_clocks(on_hosts(placed, topology.hosts, nodes, hosts), topology.clock, nodes)
+    processes = with_clocks(
+        on_hosts(placed, topology.hosts, nodes, hosts), topology.clock, nodes, topology.clock_settings
+    )
     numbered = tuple(
         msgspec.structs.replace(process, number=number, transport=transports.get(process.name, process.transport))
         for number, process in enumerate(processes, 1)

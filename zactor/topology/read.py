@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.clocks.steps import check_step_max
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.plugins import registry
@@ -78,6 +79,9 @@ NODE_KEYS = (
     "subscribe", "keep", "stop_timeout", "env", "env_file", "was", *SHARDING_KEYS,
 )  # fmt: skip
 
+CLOCK_KINDS = (CLOCK_KIND, "ptp.clock")
+"""The kinds that can steer the clock of their process."""
+
 _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
 
 
@@ -117,6 +121,7 @@ def read(
             nodes[name] = msgspec.structs.replace(nodes[name], sources=sources)
     placed = check.check_nodes(nodes, counted, kinds, node_tree, report)
     clock = _clock(tree, counted, nodes, folder, report)
+    clock_settings = _clock_settings(tree, report)
     trials = TrialReader(report, counted, nodes, folder, written.hosts)
     nemesis = trials.nemesis(written.nemesis) if written.nemesis is not None else ()
     trial = trials.trial(written.sim) if written.sim is not None else None
@@ -128,18 +133,22 @@ def read(
         processes = _placed(written, kinds, homes, folder, tree, report)
     check_imports(processes, node_tree, report)
     report.raise_if_any()
+    processes = placement.with_clocks(processes, clock, nodes, clock_settings)
+    if not inline:
+        _note_rival_clocks(processes, node_tree, report)
     return Topology(
         name=written.name,
         file=str(path),
         folder=str(folder),
         nodes=nodes,
-        processes=placement.with_clocks(processes, clock, nodes),
+        processes=processes,
         try_=written.try_,
         peer_timeout_ns=written.peer_timeout_ns,
         sim=trial,
         nemesis=nemesis,
         text=as_one(text, tree, overrides or {}),
         clock=clock,
+        clock_settings=clock_settings,
         hosts={} if inline else written.hosts,
         transport=written.transport,
         env=written.env,
@@ -218,7 +227,7 @@ def _clock(
     source = found.get("source")
     names: list[Any] = [] if source is None else source.plain()
     names = names if isinstance(names, list) else [names]
-    is_alone = isinstance(found.value, dict) and found.value.keys() == {"source"}
+    is_alone = isinstance(found.value, dict) and found.value.keys() <= {"source", "step_max"}
     if source is None or not is_alone or not names or not all(isinstance(name, str) for name in names):
         report.add(found.at, "clock", f"expected a source such as {{source: time}}, found {word(found.plain())}")
         return ()
@@ -232,6 +241,30 @@ def _clock(
         elif not _tells_the_time(nodes.get(name.partition("/")[0]), folder):
             report.add(source.at, "clock.source", f"{name} does not tell the time; a node of kind ntp.server does")
     return tuple(names)
+
+
+def _clock_settings(tree: SourceTree, report: Diagnostics) -> dict[str, Any]:
+    """Return the settings that the key `clock` gives to the clocks of all processes."""
+    written = tree.follow("clock", "step_max")
+    if written is None:
+        return {}
+    try:
+        problems = [text for _, text in check_step_max(parse_duration(written.plain()))]
+    except UserError as problem:
+        problems = [str(problem)]
+    for text in problems:
+        report.add(written.at, "clock.step_max", text)
+    return {"step_max": written.plain()}
+
+
+def _note_rival_clocks(processes: Sequence[Process], tree: SourceTree, report: Diagnostics) -> None:
+    """Name the nodes that steer the same clock: each would undo what the other has done."""
+    for process in processes:
+        rivals = [each for each in process.instances if each.kind in CLOCK_KINDS and each.settings.get("steers")]
+        if len(rivals) > 1:
+            names = " and ".join(each.name for each in rivals)
+            text = f"{names} steer the one clock of process {process.name}, so it jumps between their times"
+            report.add_notice(tree.place(rivals[0].node, "settings", "steers"), f"{text}; let only one of them steer")
 
 
 def _tells_the_time(node: NodeSpec | None, folder: Path) -> bool:

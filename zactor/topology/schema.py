@@ -75,7 +75,7 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
             "additionalProperties": {"$ref": "#/$defs/node"},
         },
         "processes": {"type": "object", "additionalProperties": _PROCESS},
-        "clock": _object({"source": {"anyOf": [_TEXT, _TEXTS]}}, ["source"])
+        "clock": _object({"source": {"anyOf": [_TEXT, _TEXTS]}, "step_max": _DURATION}, ["source"])
         | {"description": "The source of the time for all processes: a node of kind ntp.server."},
         "peer_timeout": _DURATION | {"title": "How long a process may be silent before it counts as lost."},
         "sim": _sim(),

@@ -29,7 +29,7 @@ clock: {source: time}
 nodes:
   time: {kind: ntp.server, settings: {offset: 5ms}}
   stamper: {kind: ntp.stamper, replicas: 2}
-  outside: {kind: ntp.client, settings: {hosts: ["127.0.0.1:PORT"], poll: 250ms}}
+  outside: {kind: ntp.client, settings: {hosts: ["localhost:PORT"], poll: 250ms}}
 """
 
 

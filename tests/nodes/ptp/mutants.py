@@ -53,6 +53,7 @@ MUTANTS = (
         "where nobody leads a slave does",
         CLOCK,
         "        if self.defaults.is_slave_only:\n"
+        "            self.silences += 1\n"
         '            self.parent, self.state = None, "LISTENING"\n'
         "            return [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]\n",
         "",
