@@ -39,6 +39,12 @@ SLOW_EVERY_NS = 60_000_000_000
 WITHOUT_STATE = ("state_lost", "state_outdated")
 """The early warnings of an actor without the right state. Such an actor is `degraded`, and still gets messages."""
 
+WITHOUT_SOURCE = "clock_without_source"
+"""The early warning of a clock that cannot do its job. Once the warning lasts, the clock is `degraded`.
+
+The launcher is not told, as it is of `degrading_warnings`. Else a time server that is away would make all pods unready.
+"""
+
 INSPECTED_MAX = 1000
 """The most actors in an answer of `inspect`, which has to fit into one message. Nodes come before children."""
 
@@ -106,6 +112,8 @@ def _about(cell: Cell) -> dict[str, Any]:
     warnings |= {
         name: text for name, text in cell.kernel.hooks.warnings_of(cell.name).items() if name not in WITHOUT_STATE
     }
+    if state == "ready" and WITHOUT_SOURCE in warnings:
+        state = "degraded"
     about: dict[str, object] = {
         "name": cell.name,
         "kind": cell.kind.__name__,
