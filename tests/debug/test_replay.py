@@ -5,10 +5,12 @@ from __future__ import annotations
 import datetime as dt
 import functools
 import random
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
+import structlog
 
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay, ReplayOutcome
@@ -224,6 +226,38 @@ def test_after_its_start_was_overwritten_a_replay_begins_at_a_checkpoint(tmp_pat
     assert outcome.difference is None
     assert 100 < outcome.inputs < 1500
     assert outcome.outputs == 2 * outcome.inputs
+
+
+tenant = ContextVar("tenant_of_the_adder", default="nobody")
+
+
+class Binding(Actor):
+    ears: Ref[Heard]
+
+    def on_start(self) -> None:
+        tenant.set("ada")
+        structlog.contextvars.bind_contextvars(shop=1)
+
+    @on
+    def add(self, message: Add) -> int:
+        self.tell(self.ears, Heard(text=f"{tenant.get()} {structlog.contextvars.get_contextvars()}"))
+        tenant.set(str(message.amount))
+        return len(tenant.get())
+
+
+class DurableBinding(Binding, durable=True):
+    pass
+
+
+@pytest.mark.parametrize("kind", [Binding, DurableBinding])
+@pytest.mark.parametrize("count", [3, 600])
+def test_a_replay_has_the_context_variables_of_on_start(tmp_path: Path, kind: type[Actor], count: int) -> None:
+    recording = Recorded(tmp_path / "p.rec", kind, budget_bytes=4 * SEGMENT).add(count).read()
+
+    outcome = replay(recording)
+
+    assert (outcome.difference, recording.from_start) == (None, count == 3)
+    assert outcome.outputs > 3
 
 
 def test_a_kind_without_a_checkpoint_says_what_to_do(tmp_path: Path) -> None:

@@ -137,7 +137,7 @@ def _rows_of(entry: list[Any]) -> list[Any]:
     """Return the rows of a turn's mail, or of a whole mailbox: those are written once, at a start or a checkpoint."""
     rows = None
     if entry[KIND] in (MAIL, CHECKPOINT):
-        rows = entry[-1]
+        rows = entry[-2] if isinstance(entry[-1], dict) else entry[-1]  # context variables may follow
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == "boot":
         rows = entry[INPUT_VALUES][-1]
     return rows if isinstance(rows, list) else []

@@ -55,6 +55,7 @@ from zactor.recording.extract import (
 from zactor.recording.file import NothingRecorded, Recording
 from zactor.recording.objects import Needed
 from zactor.recording.values import LostValue, NotRecordable, find_class, thaw
+from zactor.recording.variables import set_variables
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly
 from zactor.values.secret import Secret
@@ -338,7 +339,8 @@ class Replay:
         assert start is not None
         actor = cell.kind.__new__(cell.kind)
         actor._cell = cell
-        actor.from_checkpoint(with_cell(thaw(start.state), cell))
+        cell.variables.run(set_variables, start.variables, cell.kind)
+        cell.variables.run(actor.from_checkpoint, with_cell(thaw(start.state), cell))
         cell.actor = actor
         cell.generation = start.generation
         cell.spawned = start.spawned

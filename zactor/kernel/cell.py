@@ -13,7 +13,7 @@ import random
 from asyncio import CancelledError
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterator
-from contextvars import Context
+from contextvars import Context, ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
@@ -413,6 +413,12 @@ class Cell:
             if self.kernel.tap is not None:
                 self.kernel.tap.input(self, "chance", self.stream)
         return self.stream
+
+    def own_variables(self) -> dict[ContextVar[Any], object]:
+        """Return the context variables that `__init__` and `on_start` have set, beyond those of the program."""
+        left = self.variables if self.durable is None else self.durable.shown_variables()
+        inherited = self.kernel.variables
+        return {each: value for each, value in left.items() if each not in inherited or inherited[each] is not value}
 
     def measured(self) -> Measures:
         """Return the counters and histograms of the actor's node. Children share the metrics of their parent."""

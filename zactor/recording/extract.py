@@ -113,6 +113,7 @@ class Start(msgspec.Struct):
     spawned: int
     state: Any
     rng_state: Any
+    variables: dict[str, Any] = {}
 
 
 class ActorExtract:
@@ -208,14 +209,22 @@ class ActorExtract:
             raise ValueError(f"of kind {kind}")
 
     def _checkpoint(
-        self, module: str, kind: str, generation: int, spawned: int, state: Any, rng_state: Any, rows: list[Any]
+        self,
+        module: str,
+        kind: str,
+        generation: int,
+        spawned: int,
+        state: Any,
+        rng_state: Any,
+        rows: list[Any],
+        variables: dict[str, Any] | None = None,
     ) -> None:
         self.seen = True
         self._deal()
         self._box = deque(_fed(row) for row in rows)
         if self.overwritten:  # else it goes on from where we are
             self._begin_here()
-            self.start = Start(module, kind, generation, spawned, state, rng_state)
+            self.start = Start(module, kind, generation, spawned, state, rng_state, variables or {})
 
     def _begin_here(self) -> None:
         self.overwritten = False

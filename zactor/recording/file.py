@@ -51,6 +51,7 @@ HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT 
 | `OUTPUTS, digests` | outputs that are neither messages nor answers |
 | `DROPPED, first id, actor, count` | messages that the actor was not fed |
 | `CHECKPOINT, actor, module, class, generation, spawned, state, rng, rows` | a state from which a replay can begin |
+| the same, and `variables` | with the context variables that `on_start` has left |
 
 `turn` is the sequence, token, stamp and time at the start of a turn, in its first entry; else it is None.
 """

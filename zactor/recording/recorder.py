@@ -45,6 +45,7 @@ from zactor.recording.file import (
 )
 from zactor.recording.handlers import Code, handlers_of, without_secrets
 from zactor.recording.values import FUNCTIONS, PIECE_BYTES, NotRecordable, freeze, keep, operation_digest, unkept
+from zactor.recording.variables import frozen_variables
 from zactor.values.codec import encoded, packed, packer, widened
 from zactor.version import VERSION
 from zactor.world import Operation
@@ -695,7 +696,7 @@ class Recorder:
         if track.transient or self._room <= 0:
             return
         try:
-            state = freeze(without_cell(actor.checkpoint()), items_max=CHECKPOINT_ITEMS_MAX)
+            state = freeze(without_cell(cell.variables.copy().run(actor.checkpoint)), items_max=CHECKPOINT_ITEMS_MAX)
         except Exception:  # a kind without one: it is replayed from its start, while that is there
             track.transient = True
             return
@@ -705,7 +706,9 @@ class Recorder:
         kind, seen = cell.kind, track.seen
         stream = None if cell.stream is None else rng_state(cell.stream)
         place = (CHECKPOINT, cell.name, kind.__module__, kind.__qualname__, cell.generation, cell.spawned)
-        entry = (*place, state, stream, self._mailbox(cell))
+        entry: tuple[Any, ...] = (*place, state, stream, self._mailbox(cell))
+        if variables := frozen_variables(cell.own_variables()):
+            entry = (*entry, variables)
         size = len(encode(entry))
         if size < self._room:
             self._room -= size

@@ -1,0 +1,48 @@
+"""The context variables that `on_start` has left, as a part of a checkpoint.
+
+A replay that begins at a checkpoint calls no `on_start`, but the handlers may read what it has set. A `ContextVar` is
+an object of one process, so a checkpoint has its name, and the replay searches the modules for that name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import Any
+
+from zactor.recording.values import NotRecordable, freeze, thaw
+
+ITEMS_MAX = 1_000
+"""The most items in the value of one variable. Variables hold labels, and state belongs into attributes."""
+
+_STRUCTLOG = "structlog_"
+"""The prefix of the variables that structlog makes at the first `bind_contextvars` of a field."""
+
+
+def frozen_variables(variables: dict[ContextVar[Any], object]) -> dict[str, Any]:
+    """Return the values of variables as they are recorded, by name. A client or the like is left out."""
+    frozen = {}
+    for variable, value in variables.items():
+        with contextlib.suppress(NotRecordable):  # a handler that needs it differs, which the replay reports
+            frozen[variable.name] = freeze(value, items_max=ITEMS_MAX)
+    return frozen
+
+
+def set_variables(frozen: dict[str, Any], kind: type) -> None:
+    """Set the variables of a checkpoint in the current context. One whose name is not unique stays unset."""
+    if not frozen:
+        return
+    known = set(_variables_in(kind))
+    for name, value in frozen.items():
+        named = [each for each in known if each.name == name]
+        if name.startswith(_STRUCTLOG) and "structlog" in sys.modules:
+            sys.modules["structlog"].contextvars.bind_contextvars(**{name.removeprefix(_STRUCTLOG): thaw(value)})
+        elif len(named) == 1:
+            named[0].set(thaw(value))
+
+
+def _variables_in(kind: type) -> Iterator[ContextVar[Any]]:
+    for holder in (*kind.__mro__, *list(sys.modules.values())):
+        yield from (each for each in list(getattr(holder, "__dict__", {}).values()) if type(each) is ContextVar)
