@@ -254,7 +254,7 @@ def describe(kind: type[Actor]) -> Description:
     if isinstance(found, Description):
         return found
     kind.__zactor_refresh__()
-    constructors.check_not_frozen(kind)
+    constructors.check_decorator(kind)
     about = read_description(kind)
     tables = [] if kind._durability is None else _tables_of(kind)
     kind.__zactor_init__ = constructors.read_init(kind, {*about.settings, *about.links, *about.topics, *tables})

@@ -17,6 +17,7 @@ from unittest import mock
 import attrs
 import msgspec
 import pytest
+import tenacity
 
 import zactor
 from zactor import Actor, Failure, Message, Stream, Workflow, on
@@ -77,6 +78,7 @@ NAMES = {
     **{each.__name__: each for each in (Quote, Other, Begin, Counted, wrapping, bare, passing, waiting, describe, on)},
     "dataclass": dataclasses.dataclass,
     "field": dataclasses.field,
+    "tenacity": tenacity,
     "T": TypeVar("T"),
 }
 

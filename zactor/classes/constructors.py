@@ -111,8 +111,12 @@ def is_computed(default: object) -> bool:
     return isinstance(default, property | functools.cached_property)
 
 
-def check_not_frozen(kind: type) -> None:
-    """Raise TypeError for a class whose objects take no assignment."""
+def check_decorator(kind: type) -> None:
+    """Raise TypeError for a class whose objects take no assignment, or lose their attributes in `__init__`."""
+    if hasattr(kind, "__pydantic_validator__"):
+        where = f"{place_of_class(kind)}: {kind.__name__}"
+        fix = "use dataclasses.dataclass, or give it a setting whose type is a model"
+        raise TypeError(f"{where} is a class of pydantic, whose __init__ discards settings and links; {fix}")
     is_frozen = getattr(vars(kind).get("__dataclass_params__"), "frozen", False)
     if is_frozen or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs":
         fix = "write @dataclass or @define without frozen=True"

@@ -14,6 +14,7 @@ from types import FunctionType
 from typing import Any
 
 from zactor.classes.callables import MARK, is_async, is_method, layers_of, place_of, place_of_class
+from zactor.classes.pauses import pause_by_actor, retried_actor
 
 _OWN_MODULES = ("zactor.actor", "zactor.durability.kinds", "zactor.workflows.workflow")
 """The classes and methods of these modules are not the user's: they declare and override no handler."""
@@ -80,11 +81,12 @@ class ClassMethod:
     def function(self, *, is_awaited: bool) -> Callable[..., Any]:
         """Return a function of an actor and the values for the method. With `is_awaited` it returns a coroutine."""
         member: Callable[..., Any] = self.member
-        is_plain = type(self.member) is FunctionType and inspect.unwrap(member) is self.written
+        has_retry = is_awaited and pause_by_actor(self.layers)
+        is_plain = not has_retry and type(self.member) is FunctionType and inspect.unwrap(member) is self.written
         if is_plain and (inspect.iscoroutinefunction(member) or not is_awaited):
             return member
         call = _caller_of(member, takes_self=inspect.isfunction(self.written))
-        function: Any = _awaiting(call) if is_awaited else call
+        function: Any = _awaiting(call, has_retry=has_retry) if is_awaited else call
         if inspect.isfunction(self.written):
             functools.update_wrapper(function, self.written, updated=())
         function.__name__ = self.name
@@ -102,10 +104,12 @@ def _caller_of(member: Any, *, takes_self: bool) -> Callable[..., Any]:
     return call_bound if hasattr(type(member), "__get__") else call_object
 
 
-def _awaiting(call: Callable[..., Any]) -> Callable[..., Any]:
+def _awaiting(call: Callable[..., Any], *, has_retry: bool) -> Callable[..., Any]:
     """Return an async function. A plain decorator may return the coroutine that it wraps, or an answer of its own."""
 
     async def call_and_await(actor: Any, *values: Any) -> Any:
+        if has_retry:
+            retried_actor.set(actor)  # in the handler's own context variables
         result = call(actor, *values)
         return await result if inspect.isawaitable(result) else result
 
