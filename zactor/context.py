@@ -323,7 +323,7 @@ class Log:
     - Each line of loguru, `warnings` or another library that prints is an event `printed`.
 
     An event of a thread that a library starts itself has no message, and a node only if that is alone in its process.
-    Handlers share their context variables, so use `bound_contextvars` within a handler that does not wait, or `bind`.
+    Each handler has its own context variables, so the fields of `bind_contextvars` stay with one message.
     """
 
     __slots__ = ("_cell",)
