@@ -594,7 +594,7 @@ def load_(
         give_up_s=seconds(flags.timeout),
         seed=seed,
     )
-    _run(lambda kv: drive(kv, asked_for, history, as_json), flags, flags.timeout)
+    _run(lambda kv: drive(kv, asked_for, history, as_json), flags, flags.timeout, may_wait=True)
 
 
 # --- what the commands share
@@ -610,16 +610,18 @@ def _range_of(key: str, end: str | None, prefix: bool) -> tuple[bytes, bytes | N
     return key.encode(), None if end is None else end.encode()
 
 
-def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT) -> None:
-    """Join the topology, call `work` with the store, and exit with its code."""
-    from zactor.cli.client import run  # not needed for help
+def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT, *, may_wait: bool = False) -> None:
+    """Join the topology, call `work` with the store, and exit with its code. `may_wait`: it outlasts a silent store."""
+    from zactor.cli.client import run, while_answered  # not needed for help
 
     from .connection import STORE
 
     async def joined(client: TopologyClient) -> int | None:
         kv = KvClient(client, client.replicas(*STORE, flags.node), seconds(timeout))
+        is_limited = isinstance(flags, TimedFlags) and not may_wait
         try:
-            return await work(kv)
+            async with while_answered(client, seconds(timeout)) if is_limited else nullcontext():
+                return await work(kv)
         except LeaseLost as error:
             say(str(error))
             return FAILED

@@ -67,6 +67,16 @@ def test_send_to_a_paused_node_says_that_the_message_may_arrive(alone: Place) ->
     assert "the process of greeter did not take the message within 100ms" in done.err
 
 
+@pytest.mark.live
+def test_a_paused_store_is_not_waited_for_beyond_the_timeout(alone: Place) -> None:
+    alone.run("zactor up -d kv.yaml")
+    alone.command("zactor fault pause kv")
+
+    done = alone.command("zactor kv get key --timeout 100ms")
+
+    assert (done.code, done.err.startswith("zactor: AskTimeout: no answer came for 0.1 s")) == (124, True)
+
+
 def test_a_gateway_serves_neither_of_two_messages_of_one_name() -> None:
     class Get(Message[str], wire="users.Get"):
         pass

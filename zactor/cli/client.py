@@ -12,6 +12,13 @@ import typer
 
 from zactor.cli.common import find_running
 from zactor.clients.topology_client import TopologyClient as TopologyClient
+from zactor.errors import AskTimeout
+
+LOOK_S = 0.1
+"""Seconds between two checks whether an answer has come."""
+
+SPARE_S = 0.5
+"""Seconds beyond a timeout in which a client may report its own, more exact failure."""
 
 
 @asynccontextmanager
@@ -20,6 +27,36 @@ async def connect(topology: str | None, folder: Path | None) -> AsyncIterator[To
     home, _ = find_running(topology, folder)
     async with TopologyClient(home) as client:
         yield client
+
+
+@asynccontextmanager
+async def while_answered(client: TopologyClient, timeout_s: float) -> AsyncIterator[None]:
+    """End the work within by `AskTimeout` when no process has answered for so long.
+
+    A client of a replicated service counts its time from the first failed attempt, and an attempt may take longer than
+    a command's `--timeout`. Time in which the loop is blocked, as by a full pipe, does not count.
+    """
+
+    async def watch() -> None:
+        count, silent_s = -1, 0.0
+        while silent_s < timeout_s + SPARE_S:
+            await asyncio.sleep(LOOK_S)
+            before, count = count, client.count_received()
+            silent_s = silent_s + LOOK_S if count == before else 0.0
+        limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watcher = asyncio.create_task(watch())
+            try:
+                yield
+            finally:
+                watcher.cancel()
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        causes = "the processes are paused, busy or away; a change may still be made"
+        raise AskTimeout(f"no answer came for {timeout_s:g} s: {causes}") from None
 
 
 def run(
