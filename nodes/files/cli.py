@@ -1,8 +1,8 @@
 """`zactor fs`: the files of a running topology, by commands like those of a shell.
 
-Each command finds the topology and its metadata server, and calls `FilesClient`, `trees` or `tar`. A command with
-the name of a POSIX command behaves like it: what is copied or moved to an existing folder goes into it, and a slash at
-the end of a name means a folder. Several sources are handled in turn, and one that fails does not stop the others.
+Each command finds the topology and its metadata server, and calls `FilesClient`, `cli_transfers` or `tar`. A command
+with the name of a POSIX command behaves like it: what is copied or moved to an existing folder goes into it, and a
+slash at the end of a name means a folder. A source that fails does not stop the others.
 """
 
 from __future__ import annotations
@@ -10,11 +10,9 @@ from __future__ import annotations
 import asyncio
 import io
 import os
-import stat
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import IO, Annotated, Any
 
@@ -23,7 +21,6 @@ import typer
 from zactor.cli.common import (
     FAILED,
     OK,
-    USAGE,
     VIOLATION,
     JsonOption,
     find_running,
@@ -31,19 +28,19 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.errors import Refused, UserError, ZactorError
+from zactor.errors import Refused, UserError
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
-from . import cli_output
-from .cli_paths import Destination, path_there, plain_path, stat_itself
+from . import cli_output, cli_transfers
+from .cli_paths import path_there, plain_path
+from .cli_transfers import CopyOptions, for_each, opened, text_of
 from .clients import fsck as check
 from .clients import tar, trees
 from .clients.client import FilesClient
-from .clients.localfiles import progress_bar, read_pieces, whole_file
-from .clients.trees import join
-from .messages import IsAFolder
+from .clients.localfiles import progress_bar, whole_file
+from .metaserver.health import Health
 from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
 
@@ -86,26 +83,8 @@ def put(
     if local_folders and not recursive:
         raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to put it with all that is in it")
 
-    async def work(files: FilesClient) -> int:
-        target = await Destination.of(files, path, len(local))
-
-        async def store(each: str) -> list[str]:
-            where = target.of_local(each, is_folder=each in local_folders)
-            if each in local_folders or (resume and each != "-"):
-                with progress_bar(where, None, quiet=quiet) as progress:
-                    found = await trees.put_tree(
-                        files, _local_source(each), where, resume=resume, progress=_tree_bar(progress)
-                    )
-                return _problems(found)
-            with _opened(each) as source:
-                size, mode = _size_and_mode(source)
-                with progress_bar(where, size, quiet=quiet) as progress:
-                    await files.put(read_pieces(source), where, size=size, mode=mode, progress=progress)
-            return []
-
-        return await _each(local, store)
-
-    _run(work, *flags)
+    how = CopyOptions(recursive, resume, quiet)
+    _run(lambda files: cli_transfers.put(files, local, path, how), *flags)
 
 
 @app.command()
@@ -123,33 +102,14 @@ def get(
     if len(path) > 1 and local != "-" and not Path(local).is_dir():
         raise UserError(f"{local} is no folder; several files need one to go into")
 
-    async def fetch(files: FilesClient, each: str) -> list[str]:
-        source = await path_there(files, each)
-        if local == "-":
-            await _show(files, source)
-            return []
-        found = await files.stat(source)
-        where = _local_target(local, each, is_folder=found.kind == "folder")
-        if found.kind == "folder" and not recursive:
-            raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
-        with progress_bar(each, found.size if found.kind == "file" else None, quiet=quiet) as progress:
-            if found.kind == "folder" or resume:
-                got = await trees.get_tree(files, source, where, resume=resume, progress=_tree_bar(progress))
-                return _problems(got)
-            await trees.get_file(files, source, where, progress=progress)
-        return []
-
-    _run(lambda files: _each(path, partial(fetch, files)), *flags)
+    how = CopyOptions(recursive, resume, quiet)
+    _run(lambda files: _show(files, path) if local == "-" else cli_transfers.get(files, path, local, how), *flags)
 
 
 @app.command()
 def cat(path: PathsArgument, flags: TopologyFlags = ONLY) -> None:
     """Write files to standard output, one after the other."""
-
-    async def show(files: FilesClient, each: str) -> None:
-        await _show(files, await path_there(files, each))
-
-    _run(lambda files: _each(path, partial(show, files)), *flags)
+    _run(lambda files: _show(files, path), *flags)
 
 
 @app.command()
@@ -186,7 +146,7 @@ def restore(
     """Unpack a tar archive into a folder; files of the same name are replaced."""
 
     async def work(files: FilesClient) -> int:
-        with _opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
+        with opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
             moved = await tar.restore(files, source, plain_path(path), progress)
         return _print_totals("restored", moved)
 
@@ -202,24 +162,7 @@ def cp(
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Copy files within the file system."""
-
-    async def work(files: FilesClient) -> int:
-        target = await Destination.of(files, to, len(path))
-
-        async def copy(each: str) -> list[str]:
-            source = await path_there(files, each)
-            is_folder = (await files.stat(source)).kind == "folder"
-            if is_folder and not recursive:
-                raise IsAFolder(f"{each} is a folder; add -r to copy it with all that is in it")
-            where = target.of_path(each, is_folder=is_folder)
-            if is_folder:
-                return _problems(await trees.copy_tree(files, source, where))
-            await trees.copy(files, source, where)
-            return []
-
-        return await _each(path, copy)
-
-    _run(work, *flags)
+    _run(lambda files: cli_transfers.copy(files, path, to, CopyOptions(recursive)), *flags)
 
 
 @app.command()
@@ -229,17 +172,7 @@ def mv(
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Rename files and folders, each in one step."""
-
-    async def work(files: FilesClient) -> int:
-        target = await Destination.of(files, to, len(path))
-
-        async def move(each: str) -> None:
-            found = await stat_itself(files, each)
-            await files.rename(plain_path(each), target.of_path(each, is_folder=found.kind == "folder"))
-
-        return await _each(path, move)
-
-    _run(work, *flags)
+    _run(lambda files: cli_transfers.move(files, path, to), *flags)
 
 
 @app.command()
@@ -253,16 +186,7 @@ def rm(
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
         raise UserError("this would remove all files; add --yes if that is meant")
 
-    async def remove(files: FilesClient, each: str) -> None:
-        found = await stat_itself(files, each)
-        if found.kind == "folder" and not recursive:
-            raise IsAFolder(f"{each} is a folder; add -r to remove it with all that is in it")
-        # The root itself stays.
-        below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [plain_path(each)]
-        for name in below:
-            await trees.remove_tree(files, name)
-
-    _run(lambda files: _each(path, partial(remove, files)), *flags)
+    _run(lambda files: cli_transfers.remove(files, path, recursive=recursive), *flags)
 
 
 @app.command()
@@ -274,7 +198,7 @@ def mkdir(
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Make folders."""
-    _run(lambda files: _each(path, lambda each: files.mkdir(plain_path(each), parents=parents)), *flags)
+    _run(lambda files: for_each(path, lambda each: files.mkdir(plain_path(each), parents=parents)), *flags)
 
 
 # --- reading names
@@ -387,13 +311,16 @@ def drain(
 ) -> None:
     """Empty a file server, to take it away: its copies go to others, and it gets nothing new.
 
-    The copies go on moving after Ctrl-C; `zactor fs undrain` stops that.
+    The copies go on moving after Ctrl-C; `zactor fs undrain` stops that. A server that is out of service and has the
+    last copy of a file is refused.
     """
 
     async def work(files: FilesClient) -> int:
         health = await files.health()
         if health is not None and all(each.server != server for each in health.servers):
             raise Refused(f"there is no file server {server}; see: zactor fs df")
+        if stranded := await _stranded(files, health, server):
+            raise Refused(f"{server} cannot be drained: {stranded}")
         await _set_leaving(files, server, is_leaving=True)
         space = await files.space()
         left = cli_output.left(space, server)
@@ -412,6 +339,9 @@ def undrain(server: ServerArgument, flags: TopologyFlags = ONLY) -> None:
 
     async def work(files: FilesClient) -> None:
         await _set_leaving(files, server, is_leaving=False)
+        health = await files.health()
+        if health is not None and not any(each.server == server and each.is_up for each in health.servers):
+            say(f"{server} is out of service, so it gets files only when it is back; see: zactor fs df")
 
     _run(work, *flags)
 
@@ -458,6 +388,9 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
         if not left.is_leaving:
             say(f"{server} stays: zactor fs undrain was called")
             return FAILED
+        if stranded := await _stranded(files, await files.health(), server):
+            say(f"{server} is not empty, and stays leaving: {stranded}")
+            return FAILED
         first = max(first, left.used)
         if progress is not None:
             progress(first - left.used)
@@ -474,42 +407,28 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
         await asyncio.sleep(LOOK_EVERY_S)
 
 
+async def _stranded(files: FilesClient, health: Health | None, server: str) -> str:
+    """Return why no server can give some chunks of this one, and what to do; "" if all can be copied."""
+    if health is None or not health.out_of_reach:
+        return ""
+    own = next((each for each in health.servers if each.server == server), None)
+    if own is not None and own.is_up:
+        is_lost = own.lacking > 0 and all(each.is_up for each in health.servers)
+        return "it lacks chunks that no server has; remove the files that zactor fs fsck names" if is_lost else ""
+    async for problem in files.problems():
+        if server in problem.chunk.servers and not problem.up:
+            servers = " and ".join(problem.chunk.servers)
+            fix = f"zactor start {server}, or remove the files that zactor fs fsck names"
+            return f"the last copies of {problem.path} are on {servers}, out of service; first {fix}"
+    return ""
+
+
 def _print_cause(left: ServerSpace | None, because: str) -> None:
     if left is not None and because:
         say(f"{left.server} still has {cli_output.count(left.chunks, 'chunk')}: {because}")
 
 
 # --- what they share
-def _local_source(local: str) -> Path:
-    """The local path to put. `LINK/` is the folder to which the link leads, and `LINK` the link."""
-    return Path(local).resolve() if local.endswith("/") else Path(local)
-
-
-def _local_target(local: str, path: str, *, is_folder: bool) -> Path:
-    """Where what is fetched goes here. Raises UserError when a file should go into a folder that is missing."""
-    target = Path(local)
-    if local.endswith("/") and not target.is_dir() and (target.exists() or not is_folder):
-        raise UserError(f"{local} is no folder")
-    return target / (plain_path(path).rpartition("/")[2] or ".") if target.is_dir() else target
-
-
-@contextmanager
-def _opened(local: str) -> Iterator[io.RawIOBase]:
-    """A file here, or standard input, without a buffer: see `read_pieces`."""
-    if local == "-":
-        standard_input: Any = sys.stdin.buffer  # of which types do not know what it reads from
-        yield standard_input.raw
-        return
-    with open(local, "rb", buffering=0) as file:
-        yield file
-
-
-def _size_and_mode(source: io.RawIOBase) -> tuple[int | None, int | None]:
-    """The bytes and permissions of a plain file; a pipe has none."""
-    status = os.fstat(source.fileno())
-    return (status.st_size, stat.S_IMODE(status.st_mode)) if stat.S_ISREG(status.st_mode) else (None, None)
-
-
 @contextmanager
 def _sink(local: str) -> Iterator[IO[bytes]]:
     """A file here that appears whole, a pipe or a device as it is, or standard output."""
@@ -523,9 +442,13 @@ def _sink(local: str) -> Iterator[IO[bytes]]:
             yield file
 
 
-async def _show(files: FilesClient, path: str) -> None:
-    """Write a file to standard output."""
-    await trees.pour(files, path, sys.stdout.buffer)
+async def _show(files: FilesClient, paths: list[str]) -> int:
+    """Write files to standard output. Returns the exit code."""
+
+    async def show(path: str) -> None:
+        await trees.pour(files, await path_there(files, path), sys.stdout.buffer)
+
+    return await for_each(paths, show)
 
 
 def _print_json(row: dict[str, Any]) -> None:
@@ -536,40 +459,6 @@ def _print(*lines: str) -> None:
     """Print lines. A terminal gets control characters escaped, and a pipe the exact bytes of names."""
     for line in lines:
         print(harmless(readable(line)) if sys.stdout.isatty() else line)
-
-
-async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence[str] | None]]) -> int:
-    """Call `work` for each source, and print the problems that it returns or raises. Returns the exit code."""
-    code = 0
-    for source in sources:
-        try:
-            problems, failed = await work(source) or (), FAILED
-        except Refused as refusal:
-            problems, failed = [str(refusal)], FAILED
-        except BrokenPipeError:
-            raise  # the reader of our output has ended, as in `fs cat /log | head`
-        except OSError as error:
-            problems, failed = [_text(error)], USAGE
-        for problem in problems:
-            say(problem)
-            code = code or failed
-    return code
-
-
-def _problems(found: trees.TreeReport) -> list[str]:
-    """One line for each failure in a tree."""
-    return [_text_of(each.path, each.error) for each in found.problems]
-
-
-def _text_of(path: str, error: Exception) -> str:
-    if isinstance(error, OSError) and error.filename:
-        return _text(error)
-    return f"{path}: {'' if isinstance(error, ZactorError | OSError) else f'{type(error).__name__}: '}{error}"
-
-
-def _text(error: OSError) -> str:
-    where = f"{error.filename}: " if error.filename else ""
-    return f"{where}{error.strerror or error}"
 
 
 def _print_totals(done: str, moved: tar.Moved) -> int:
@@ -584,11 +473,6 @@ def _print_totals(done: str, moved: tar.Moved) -> int:
 
 
 app.command()(s3)
-
-
-def _tree_bar(progress: Callable[[int], None] | None) -> trees.TreeProgress | None:
-    """A bar that shows the bytes of all files."""
-    return None if progress is None else lambda _files, size: progress(size)
 
 
 def _run(work: Callable[[FilesClient], Awaitable[int | None]], topology: str | None, folder: Path | None) -> None:
@@ -608,5 +492,5 @@ def _run(work: Callable[[FilesClient], Awaitable[int | None]], topology: str | N
     except BrokenPipeError:
         raise
     except OSError as error:
-        raise UserError(_text(error)) from error
+        raise UserError(text_of(error)) from error
     raise typer.Exit(code)

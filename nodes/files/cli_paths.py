@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from .clients.client import FilesClient
+from .clients.plans import Pair, StoredSide
 from .messages import IsAFolder, NotAFolder, NotFound
 from .operations import Stat
 from .paths import join
@@ -44,6 +45,10 @@ class Destination:
         name = source.rstrip("/").rpartition("/")[2]
         return self._place("" if name in (".", "..") else name, is_folder=is_folder)
 
+    def pair(self, source: str, target: str) -> Pair:
+        """The pair of a copy to one of these targets. A link to a file is followed, and one to a folder is copied."""
+        return Pair(source, target, follows="files", is_named=target == self._path)
+
     def _place(self, name: str, *, is_folder: bool) -> str:
         if self._is_for_folders and not is_folder:
             raise NotFound(f"there is no folder {self._path}; make it with: zactor fs mkdir {self._path}")
@@ -73,26 +78,7 @@ async def path_there(files: FilesClient, path: str) -> str:
     if (await files.stat(plain)).kind != "folder":
         raise NotAFolder(f"{plain} is no folder")
     is_link = (await files.stat(plain, follow=False)).kind == "link"
-    return await _without_links(files, plain) if is_link else plain
-
-
-async def _without_links(files: FilesClient, path: str) -> str:
-    """The path of a folder that is there, with every link in it followed, as realpath(1) does."""
-    here: list[str] = []
-    todo = path.split("/")[::-1]
-    while todo:
-        name = todo.pop()
-        if name == "..":
-            del here[-1:]
-        elif name not in ("", "."):
-            found = await files.stat("/".join(["", *here, name]), follow=False)
-            if found.kind != "link":
-                here.append(name)
-                continue
-            todo += found.target.split("/")[::-1]
-            if found.target.startswith("/"):
-                here.clear()
-    return "/" + "/".join(here)
+    return await StoredSide(files).place(plain, True) if is_link else plain
 
 
 async def stat_itself(files: FilesClient, path: str) -> Stat:

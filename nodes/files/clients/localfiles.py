@@ -8,8 +8,10 @@ and only if that is a terminal.
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import secrets
+import stat
 import sys
 import threading
 from collections import deque
@@ -19,9 +21,11 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import IO, Generic, TypeVar
 
+from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
+from .plans import LocalStat
 from .source import Readable
 
 T = TypeVar("T")
@@ -142,13 +146,75 @@ def _read_all(file: Readable, feed: ThreadQueue[bytes]) -> None:
             feed.end()
 
 
+class LocalSide:
+    """The names of this computer, as a `Side` of a plan. A thread reads each folder, unless `may_block`."""
+
+    def __init__(self, *, may_block: bool = False) -> None:
+        self._may_block = may_block
+
+    async def stat(self, path: str, follow: bool) -> LocalStat:
+        """Return the file, folder or link at a path."""
+        return _local_stat(path, follow=follow)
+
+    async def entries(self, folder: str) -> dict[str, LocalStat | OSError]:
+        """Return the entries of a folder by name, sorted. An entry that cannot be examined has its error."""
+        return _local_entries(folder) if self._may_block else await asyncio.to_thread(_local_entries, folder)
+
+    async def place(self, path: str, follow: bool) -> str:
+        """Return a path without links; a link at its end stays unless `follow`."""
+        return _local_place(path, follow=follow)
+
+
+def _local_stat(path: str, *, follow: bool = False) -> LocalStat:
+    try:
+        status = os.stat(path, follow_symlinks=follow)
+    except OSError as error:
+        if error.errno == errno.ELOOP:
+            raise FileNotFoundError(errno.ENOENT, error.strerror, path) from error
+        raise
+    mode = stat.S_IMODE(status.st_mode)
+    if stat.S_ISDIR(status.st_mode):
+        return LocalStat("folder", 0, mode)
+    if stat.S_ISLNK(status.st_mode):
+        return LocalStat("link", 0, mode, os.readlink(path))
+    return LocalStat("file" if stat.S_ISREG(status.st_mode) else "other", status.st_size, mode)
+
+
+def _local_entries(folder: str) -> dict[str, LocalStat | OSError]:
+    entries: dict[str, LocalStat | OSError] = {}
+    for name in sorted(os.listdir(folder)):
+        try:
+            entries[name] = _local_stat(os.path.join(folder, name))
+        except OSError as error:
+            entries[name] = error
+    return entries
+
+
+def _local_place(path: str, *, follow: bool) -> str:
+    folder, name = os.path.split(path)
+    # A descriptor such as /dev/stdin has no other path.
+    if name in ("", ".", "..") or (follow and not is_no_file(Path(path))):
+        return os.path.realpath(path)
+    return os.path.join(os.path.realpath(folder), name)
+
+
+def link_locally(path: str, target: str) -> None:
+    """Make a link on this computer. A link that is there is replaced, and nothing else."""
+    if os.path.islink(path):
+        os.unlink(path)
+    os.symlink(target, path)
+
+
 @contextmanager
 def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
     """A file to write that gets its name when the block ends well. Otherwise nothing of it is left.
 
     Until then it lies beside it, under a name that nobody else uses. With `keep_part` that is `part_of(path)`: one that
-    is there is gone on with, at its end, and it stays when the block fails. Raises OSError.
+    is there is gone on with, at its end, and it stays when the block fails. A link at `path` stays, and the file that
+    it leads to is replaced. Raises OSError.
     """
+    if path.is_symlink():
+        path = Path(os.path.realpath(path, strict=True))
     part = part_of(path) if keep_part else path.with_name(f".{secrets.token_hex(8)}.part")
     try:
         file = part.open("ab" if keep_part else "xb")

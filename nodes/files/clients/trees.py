@@ -1,8 +1,8 @@
 """Whole folders: put, get, copy, walk and remove trees of files, for programs with an asyncio loop.
 
 Small files go 16 at a time, since each waits mostly for others; of large ones, which fill the wire, 2. Whatever fails
-with one file is noted with its name, and the rest goes on. What is there already with the same content is left with
-`resume`.
+with one file is noted with its name, and the rest goes on. `plans` decides which name goes where. What is there
+already with the same content is left with `resume`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import stat
+import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -18,16 +18,17 @@ from typing import IO, Any, Self, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import READ_SIZE, AlreadyExists, BadPath, NotFound
-from ..operations import Content, Denied, Remove, Stat
+from ..operations import Content, Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
-from .localfiles import part_of, whole_file
+from .localfiles import LocalSide, link_locally, part_of, whole_file
 from .metadata import refusal
+from .plans import Pair, Plan, RefusedStep, Side, Step, StoredSide, TransferPlanner
 
 SMALL_AT_ONCE = 16
 LARGE_AT_ONCE = 2
@@ -106,17 +107,20 @@ async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeP
 
     Raises `BadPath` for a copy into the source itself.
     """
-    if f"{to}/".startswith(f"{source.rstrip('/')}/"):
-        raise BadPath(f"{to}: a copy of {source} cannot lie below it")
+    side = StoredSide(files)
+    return await copy_planned(files, await _plan(side, side, source.rstrip("/") or "/", to), progress=progress)
+
+
+async def copy_planned(files: FilesClient, plan: Plan, *, progress: TreeProgress | None = None) -> TreeReport:
+    """Take the steps of a copy within the file system."""
     async with _Work(progress) as work:
-        async for here, found in walk(files, source):
-            target = to + here[len(source.rstrip("/")) :]
-            if found.kind == "folder":
-                await work.now(target, files.mkdir(target, parents=True, mode=found.mode))
-            elif found.kind == "link":
-                await work.now(target, _link(files, target, found.target))
+        for refused in plan.refused:
+            work.failed(refused.target, refused.error)
+        for step in plan.steps:
+            if step.found.kind == "file":
+                await work.add(step.target, step.found.size, _Copy(files, step.source, step.target, work).run)
             else:
-                await work.add(target, found.size, _Copy(files, here, target, work).run)
+                await work.now(step.target, _make(files, step))
         return await work.finish()
 
 
@@ -128,24 +132,25 @@ async def put_tree(
 
     With `resume` a file that is there with the same size and checksum is left as it is.
     """
+    plan = await _plan(LocalSide(), StoredSide(files), os.fspath(local), path)
+    return await put_planned(files, plan, resume=resume, progress=progress)
+
+
+async def put_planned(
+    files: FilesClient, plan: Plan, *, resume: bool = False, progress: TreeProgress | None = None
+) -> TreeReport:
+    """Take the steps of a copy from this computer."""
     async with _Work(progress) as work:
-        for here in await asyncio.to_thread(_local_tree, local):
-            below = here.relative_to(local).as_posix()
-            target = path if below == "." else join(path, below)
-            try:
-                status = here.lstat()
-            except OSError as error:
-                work.failed(target, error)
-                continue
-            mode = stat.S_IMODE(status.st_mode)
-            if stat.S_ISDIR(status.st_mode):
-                await work.now(target, files.mkdir(target, parents=True, mode=mode))
-            elif stat.S_ISLNK(status.st_mode):
-                await work.now(target, _link(files, target, os.readlink(here)))
-            elif stat.S_ISREG(status.st_mode):
-                await work.add(target, status.st_size, _Put(files, here, target, mode, resume, work).run)
+        for refused in plan.refused:
+            work.failed(refused.target, refused.error)
+        for step in plan.steps:
+            if step.found.kind == "file":
+                put = _Put(files, Path(step.source), step.target, step.found.mode, resume, work)
+                await work.add(step.target, step.found.size, put.run)
+            elif step.found.kind == "other":
+                work.failed(step.target, OSError(f"{step.source} is neither a file nor a folder nor a link"))
             else:
-                work.failed(target, OSError(f"{here} is neither a file nor a folder nor a link"))
+                await work.now(step.target, _make(files, step))
         return await work.finish()
 
 
@@ -157,22 +162,43 @@ async def get_tree(
     With `resume` a file that is here with the same size and checksum is left as it is, and one that an earlier try with
     `resume` has begun is gone on with, behind those of its chunks that are right.
     """
+    plan = await _plan(StoredSide(files), LocalSide(), path, os.fspath(local))
+    return await get_planned(files, plan, resume=resume, progress=progress)
+
+
+async def get_planned(
+    files: FilesClient, plan: Plan, *, resume: bool = False, progress: TreeProgress | None = None
+) -> TreeReport:
+    """Take the steps of a copy to this computer."""
     async with _Work(progress) as work:
-        modes: list[tuple[Path, int]] = []
-        async for here, found in walk(files, path):
-            below = here[len(path.rstrip("/")) + 1 :]
-            target = local / below if below else local
-            if found.kind == "folder":
-                await work.now(here, asyncio.to_thread(target.mkdir, parents=True, exist_ok=True))
-                modes.append((target, found.mode))
-            elif found.kind == "link":
-                await work.now(here, asyncio.to_thread(_local_link, target, found.target))
+        for refused in plan.refused:
+            work.failed(refused.source, refused.error)
+        for step in plan.steps:
+            if step.found.kind == "folder":
+                await work.now(step.source, asyncio.to_thread(os.makedirs, step.target, exist_ok=True))
+            elif step.found.kind == "link":
+                await work.now(step.source, asyncio.to_thread(link_locally, step.target, step.found.target))
             else:
-                await work.add(here, found.size, _Get(files, here, target, resume, work).run)
+                get = _Get(files, step.source, Path(step.target), resume, work)
+                await work.add(step.source, step.found.size, get.run)
         report = await work.finish()
-        for folder, mode in reversed(modes):  # at the end: one that may not be written would take nothing
-            await work.now(str(folder), asyncio.to_thread(os.chmod, folder, mode))
+        for step in reversed(plan.steps):  # at the end: a folder that may not be written would take nothing
+            if step.found.kind == "folder":
+                await work.now(step.target, asyncio.to_thread(os.chmod, step.target, step.found.mode))
         return report
+
+
+async def _plan(sources: Side, targets: Side, source: str, target: str) -> Plan:
+    """Plan one tree. Raises for a missing source and for a copy into itself; other refusals are in the plan."""
+    await sources.stat(source, False)
+    planner, pair = TransferPlanner(sources, targets), Pair(source, target)
+    try:
+        await planner.add(pair)
+    except BadPath:
+        raise
+    except (Refused, OSError) as error:
+        return Plan(pair, refused=[RefusedStep(source, target, error)])
+    return planner.finish()[0]
 
 
 async def get_file(
@@ -377,35 +403,30 @@ class _Get(msgspec.Struct):
         return True
 
 
-async def _link(files: FilesClient, path: str, target: str) -> None:
-    """Make a link. A link that is there is replaced, and nothing else."""
+async def _make(files: FilesClient, step: Step) -> None:
+    """Make the folder or the link of a step."""
+    if step.found.kind == "folder":
+        await files.mkdir(step.target, parents=True, mode=step.found.mode)
+    else:
+        await link(files, step.target, step.found.target)
+
+
+async def link(files: FilesClient, path: str, target: str, *, replaces_file: bool = False) -> None:
+    """Make a link. It replaces a link in one step, and with `replaces_file` a file, too."""
     try:
         await files.symlink(path, target)
     except AlreadyExists:
         found = await files.stat(path, follow=False)
-        if found.kind != "link":
+        if found.kind != "link" and not replaces_file:
             raise
-        if found.target != target:
-            await files.remove(path)
-            await files.symlink(path, target)
-
-
-def _local_link(path: Path, target: str) -> None:
-    if path.is_symlink():
-        path.unlink()
-    path.symlink_to(target)
-
-
-def _local_tree(top: Path) -> list[Path]:
-    """A folder before what is in it, sorted. Raises OSError when `top` is not there."""
-    top.lstat()
-    found = [top]
-    if top.is_dir():
-        for folder, folders, names in os.walk(top):
-            folders.sort()
-            # os.walk takes a link to a folder for a folder, and does not follow it: it is listed with the files.
-            found += [Path(folder, name) for name in sorted((*folders, *names))]
-    return found
+        if found.target == target:
+            return
+        # One request, so nobody sees the other name. Removing first would take an implied folder along.
+        beside = join(path.rpartition("/")[0], f".{secrets.token_hex(8)}.part")
+        made, renamed, _ = await files.change((MakeLink(beside, target), Rename(beside, path), Remove(beside)))
+        for outcome in (made, renamed):
+            if isinstance(outcome, Denied):
+                raise refusal(outcome) from None
 
 
 # --- what is here already

@@ -349,6 +349,20 @@ def test_ctrl_c_leaves_a_draining_under_way(files: Launched) -> None:
     stat(files, "/a")
 
 
+def test_a_stopped_server_with_last_copies_is_not_drained(tmp_path: Path) -> None:
+    with Launched(tmp_path, TOPOLOGY.replace("chunk_size", "copies: 1, chunk_size")) as files:
+        put_random(files.ready(), "/a", 10)
+        (server,) = json.loads(fs(files, "stat", "/a", "--json"))["chunks"][0]["held"]
+        zactor("stop", server, folder=files.folder)
+        eventually(lambda: tried("fs", "df", folder=files.folder).returncode == 3)
+
+        said = fs(files, "drain", server, code=1)
+
+        assert f"the last copies of /a are on {server}" in said
+        assert '"is_leaving":true' not in tried("fs", "df", "--json", folder=files.folder).stdout
+        assert "out of service" in zactor("fs", "undrain", server, folder=files.folder).stderr
+
+
 def test_what_fails_with_one_file_does_not_keep_the_others(files: Launched) -> None:
     tree = files.folder / "tree"
     tree.mkdir()

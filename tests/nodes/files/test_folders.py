@@ -208,7 +208,7 @@ def test_what_fails_with_one_file_is_said_and_the_rest_goes_on(tree: Path, tmp_p
 
     put, got = run(cluster, work)
 
-    assert [problem.path for problem in put.problems] == ["/t/pipe", "/t/large"]
+    assert [problem.path for problem in put.problems] == ["/t/large", "/t/pipe"]
     assert put.files == 31
     assert [(problem.path, type(problem.error)) for problem in got.problems] == [("/t/large", Corrupt)]
     assert got.files == 31
