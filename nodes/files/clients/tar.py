@@ -3,7 +3,8 @@
 What is saved is each file in one version, verified as it is read; while others change the folder, not all of them are
 of one moment. What is restored is what a tar has: names, modes, times, links and contents; and attributes of files,
 which other tars pass over.
-A name that leads out of the folder, or through a link that the archive itself brings, is refused.
+A name that leads out of the folder, or through a link that the archive itself brings, is refused. A link that is
+there is replaced, and not written through. `tar_reader` notices an archive that is cut or damaged.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -23,13 +24,17 @@ from zactor.errors import Failure, Refused, UserError
 from zactor.message import UNDECODABLE, decoder, encode
 from zactor.version import VERSION
 
-from ..messages import SMALL_SIZE_MAX, NotFound
+from ..chunks import content_crc, file_checksum
+from ..messages import SMALL_SIZE_MAX, IsAFolder, NotFound
 from ..operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat
 from .client import FilesClient, Writable
 from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue
 from .metadata import refusal
+from .plans import StoredSide
 from .source import Readable, Source
-from .trees import copy, join
+from .tar_checks import content_comment, sealed
+from .tar_reader import RECORD_SIZE, WRITER, ArchiveItem, DamagedContent, read_archive
+from .trees import copy, join, link
 from .upload import Progress
 
 AT_ONCE = 16
@@ -45,12 +50,7 @@ this prefix no tar warns of what it does not know."""
 TIMES_AT_ONCE = 256
 """Times that one request sets."""
 
-RECORD_SIZE = 10_240
-"""An archive is a whole number of these."""
-
 _decode_attributes = decoder(Attributes)
-
-_Item: TypeAlias = tarfile.TarInfo | bytes
 
 
 class Moved(msgspec.Struct):
@@ -71,11 +71,12 @@ async def save(files: FilesClient, path: str, sink: Writable, progress: Progress
 async def restore(files: FilesClient, source: Readable, path: str, progress: Progress | None = None) -> Moved:
     """Put what an archive has into a folder, which is made when it is not there. `source` may block.
 
-    The archive may be compressed by gzip, bzip2 or xz. Raises UserError for one that is none, or ends too early; what
-    came before it is there.
+    The archive may be compressed by gzip, bzip2 or xz. Raises UserError for one that is none, is cut or is damaged;
+    the members before that point are stored.
     """
     await files.mkdir(path, parents=True)
-    return await _Restoring(files, path, progress).run(source)
+    # Without links, since the archive may replace a link that leads to its folder.
+    return await _Restoring(files, await StoredSide(files).place(path, True), progress).run(source)
 
 
 class _Saving:
@@ -93,7 +94,7 @@ class _Saving:
         own = await self._files.stat(path)
         below = self._below(path, "") if own.kind == "folder" else self._alone(path, own)
         # For whoever looks into the file: any tar passes a comment over.
-        self._buffer += tarfile.TarInfo.create_pax_global_header({"comment": f"zactor {VERSION}"})
+        self._buffer += sealed(tarfile.TarInfo.create_pax_global_header({"comment": f"{WRITER}{VERSION}"}))
         window: list[tuple[str, str, Stat, asyncio.Task[bytes] | None]] = []
         try:
             async for where, name, stat in below:
@@ -140,7 +141,9 @@ class _Saving:
             else:
                 body = await content
                 size = len(body)
-                await self._write(_header(name, msgspec.structs.replace(stat, size=size), tarfile.REGTYPE) + body)
+                comment = content_comment(file_checksum([content_crc(body)]), [size]) if body else ""
+                stat = msgspec.structs.replace(stat, size=size)
+                await self._write(_header(name, stat, tarfile.REGTYPE, comment) + body)
         except NotFound:  # raised before anything of it was written
             self._moved.problems.append(f"{where}: was removed before it was read")
             return
@@ -152,7 +155,9 @@ class _Saving:
         reader = await self._files.open(where)
         try:
             stat = reader.stat
-            await self._write(_header(name, stat, tarfile.REGTYPE))
+            checksum = file_checksum([chunk.crc for chunk in reader.chunks])
+            comment = content_comment(checksum, [chunk.size for chunk in reader.chunks])
+            await self._write(_header(name, stat, tarfile.REGTYPE, comment))
             part = await reader.read(0, PART_SIZE)
             for offset in range(PART_SIZE, stat.size + PART_SIZE, PART_SIZE):
                 following = asyncio.ensure_future(reader.read(offset, PART_SIZE))
@@ -185,7 +190,7 @@ async def _let_go(tasks: Iterable[asyncio.Task[Any]]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _header(name: str, stat: Stat, kind: bytes) -> bytes:
+def _header(name: str, stat: Stat, kind: bytes, comment: str = "") -> bytes:
     info = tarfile.TarInfo(f"{name}/" if kind == tarfile.DIRTYPE else name)
     info.type = kind
     info.size = stat.size if kind == tarfile.REGTYPE else 0
@@ -193,7 +198,7 @@ def _header(name: str, stat: Stat, kind: bytes) -> bytes:
     info.linkname = stat.target
     seconds, fraction_ns = divmod(stat.mtime_ns, 10**9)
     info.mtime = seconds
-    headers: dict[str, str] = {}
+    headers = {"comment": comment} if comment else {}
     if fraction_ns:
         headers["mtime"] = f"{Decimal(stat.mtime_ns).scaleb(-9):f}"
     if stat.is_implied:
@@ -201,7 +206,7 @@ def _header(name: str, stat: Stat, kind: bytes) -> bytes:
     if stat.attributes:
         headers[ATTRIBUTES] = b64encode(encode(stat.attributes)).decode()
     info.pax_headers = headers
-    return info.tobuf(tarfile.PAX_FORMAT)
+    return sealed(info.tobuf(tarfile.PAX_FORMAT))
 
 
 def _attributes_of(info: tarfile.TarInfo) -> dict[str, bytes]:
@@ -229,13 +234,14 @@ class _Restoring:
         self._progress = progress
         self._moved = Moved()
         self._read = 0
-        self._folders = {self._path}  # that are there
+        self._folders: set[str] = set()  # that are there, and whose links are known
+        self._old: dict[str, str] = {}  # the kinds of the links and folders that were there before
         self._links: set[str] = set()  # that the archive brought
         self._puts: dict[str, asyncio.Task[None]] = {}
         self._times: dict[str, int] = {}  # of folders, and copies: each name that comes changes that of its folder
 
     async def run(self, source: Readable) -> Moved:
-        feed: ThreadQueue[_Item] = ThreadQueue(b"")
+        feed: ThreadQueue[ArchiveItem] = ThreadQueue(b"")
         # A daemon: see `read_pieces`.
         threading.Thread(target=_take_apart, args=(source, feed), name="zactor.fs", daemon=True).start()
         items = feed.pieces()
@@ -245,12 +251,21 @@ class _Restoring:
                     await self._take(item, items)
             await self._settle()
             await self._set_times()
+        except _Unreadable as problem:
+            await self._settle()
+            raise UserError("\n".join([self._incomplete(problem), *self._moved.problems])) from problem
         finally:
             await items.aclose()
             await _let_go(self._puts.values())
         return self._moved
 
-    async def _take(self, info: tarfile.TarInfo, items: AsyncGenerator[_Item, None]) -> None:
+    def _incomplete(self, problem: _Unreadable) -> str:
+        text = f"this is no tar archive, or not all of one: {problem}"
+        if not self._moved.files:
+            return text
+        return f"{text}; files stored so far: {self._moved.files}. Restore a whole archive over them"
+
+    async def _take(self, info: tarfile.TarInfo, items: AsyncGenerator[ArchiveItem, None]) -> None:
         content = _Content(items, info.size if info.isreg() else 0, self._count)
         try:
             path = self._where(info.name)
@@ -261,9 +276,10 @@ class _Restoring:
             elif info.isdir():
                 await self._files.chmod(path or "/", info.mode & 0o7777)
                 self._keep_time(path or "/", info)
-        except Failure as failure:
+        except (Failure, DamagedContent) as failure:
             self._moved.problems.append(f"{info.name}: {failure}")
-        await content.skip()
+        with suppress(DamagedContent):  # the member is named already
+            await content.skip()
 
     def _where(self, name: str) -> str:
         """The path of a member. Raises `Refused` for one that leads elsewhere."""
@@ -279,12 +295,13 @@ class _Restoring:
 
     async def _put(self, path: str, info: tarfile.TarInfo, content: _Content) -> None:
         await self._settle(path)
-        await self._prepare(path)
         if info.size > SMALL_SIZE_MAX:
+            await self._prepare(path)
             await self._store(content.pieces(), path, info)
             self._count_file(info.size)
             return
         body = b"".join([piece async for piece in content.pieces()])
+        await self._prepare(path)
         if len(self._puts) >= AT_ONCE:
             await self._settle(next(iter(self._puts)))
         self._puts[path] = asyncio.ensure_future(self._put_small(path, body, info))
@@ -303,41 +320,80 @@ class _Restoring:
         await self._files.put(source, path, size=info.size, mode=mode, attributes=attributes, mtime_ns=_time_of(info))
 
     async def _prepare(self, path: str) -> None:
-        """Make the folder of a file. Remove a link of the archive that has its name: the put would follow it."""
-        self._times.pop(path, None)  # of what had this name: a link that comes now would be followed
-        folder = path.rpartition("/")[0]
-        if folder not in self._folders:
-            await self._files.mkdir(folder, parents=True)
-            self._folders.add(folder)
-        if path in self._links:
-            await self._files.remove(path)
+        """Make the folder of a member. Remove a link that has its name: a put would follow it."""
+        await self._enter(path.rpartition("/")[0])
+        if path in self._links or self._old.get(path) == "link":
+            folder = path.rpartition("/")[0] or "/"
+            # An implied folder goes with its last entry, so it is made again.
+            await self._change(Remove(path), MakeFolder(folder, parents=True, is_implied=True))
             self._links.discard(path)
+            self._old.pop(path, None)
+            self._forget_below(path)
+        self._times.pop(path, None)
+
+    async def _enter(self, folder: str) -> None:
+        """Make a folder if it is missing, and learn which links it has."""
+        if folder in self._folders:
+            return
+        try:
+            entries = self._files.list(folder or "/")
+            self._old |= {f"{folder}/{entry.name}": entry.kind async for entry in entries if entry.kind != "file"}
+        except NotFound:
+            await self._files.mkdir(folder, parents=True)
+        self._folders.add(folder)
+
+    def _forget_below(self, path: str) -> None:
+        """Forget the folders at and below a name that gets another meaning."""
+        self._folders = {folder for folder in self._folders if not f"{folder}/".startswith(f"{path}/")}
 
     async def _make(self, path: str, info: tarfile.TarInfo) -> None:
         """Make a folder or a link, or a copy in the place of a hard link."""
         if info.isdir():
-            await self._settle(path)
-            mode = info.mode & 0o7777
-            await self._change(MakeFolder(path, True, mode, IMPLIED in info.pax_headers), SetMode(path, mode))
-            self._folders.add(path)
-            self._keep_time(path, info)
-            self._moved.folders += 1
+            await self._make_folder(path, info)
         elif info.issym():
-            await self._settle(path)
-            await self._prepare(path)
-            with suppress(Refused):
-                await self._files.remove(path)  # tar(1) puts a link in the place of what was there
-            await self._change(MakeLink(path, info.linkname))
-            self._links.add(path)
-            self._moved.links += 1
+            await self._make_link(path, info.linkname)
         elif info.islnk():
             await self._settle()
+            source = self._where(info.linkname)
+            found = await self._files.stat(source, follow=False)
+            if found.kind == "link":
+                await self._make_link(path, found.target)
+                return
             await self._prepare(path)
-            stat = await copy(self._files, self._where(info.linkname), path)
+            stat = await copy(self._files, source, path)
             self._keep_time(path, info)
             self._count_file(stat.size)
         else:
             raise Refused("is no file, folder or link, and is left out")
+
+    async def _make_folder(self, path: str, info: tarfile.TarInfo) -> None:
+        await self._settle(path)
+        await self._prepare(path)
+        mode = info.mode & 0o7777
+        is_implied = IMPLIED in info.pax_headers
+        (outcome,) = await self._files.change((MakeFolder(path, False, mode, is_implied),))
+        if isinstance(outcome, Denied) or path in self._old:  # this also refuses a file of that name
+            await self._change(MakeFolder(path, True, mode, is_implied))
+            await self._change(SetMode(path, mode))
+            await self._enter(path)
+        self._folders.add(path)
+        self._keep_time(path, info)
+        self._moved.folders += 1
+
+    async def _make_link(self, path: str, target: str) -> None:
+        """Make a link. As with tar(1), it takes the place of a file, a link or an empty folder."""
+        await self._settle(path)
+        await self._enter(path.rpartition("/")[0])
+        try:
+            await link(self._files, path, target, replaces_file=True)
+        except IsAFolder:
+            await self._settle()  # puts into the folder
+            await self._change(Remove(path), MakeLink(path, target))
+        if path in self._folders:
+            self._forget_below(path)
+        self._times.pop(path, None)  # of what had this name: the link would be followed
+        self._links.add(path)
+        self._moved.links += 1
 
     async def _change(self, *operations: MakeFolder | SetMode | MakeLink | Remove) -> None:
         for outcome in await self._files.change(operations):
@@ -378,15 +434,18 @@ class _Restoring:
 class _Content:
     """The bytes of one member, out of the stream of all."""
 
-    def __init__(self, items: AsyncGenerator[_Item, None], size: int, count: Progress) -> None:
+    def __init__(self, items: AsyncGenerator[ArchiveItem, None], size: int, count: Progress) -> None:
         self._items = items
         self._left = size
         self._count = count
 
     async def pieces(self) -> AsyncIterator[bytes]:
-        """The bytes, in order; b"" when none came for a while."""
+        """The bytes, in order; b"" when none came for a while. Raises `DamagedContent` before the last ones."""
         while self._left:
-            piece = cast("bytes", await anext(self._items))
+            piece = cast("bytes | DamagedContent", await anext(self._items))
+            if isinstance(piece, DamagedContent):
+                self._left = 0
+                raise piece
             self._left -= len(piece)
             self._count(len(piece))
             yield piece
@@ -397,17 +456,19 @@ class _Content:
             pass
 
 
-def _take_apart(source: Readable, feed: ThreadQueue[_Item]) -> None:
+class _Unreadable(Exception):
+    """The archive cannot be read on."""
+
+
+def _take_apart(source: Readable, feed: ThreadQueue[ArchiveItem]) -> None:
     """In a thread: each member, and behind it its content."""
     with suppress(NobodyReads):
         try:
-            with tarfile.open(fileobj=cast("tarfile._Fileobj", source), mode="r|*", bufsize=PIECE_SIZE) as archive:
-                for info in archive:
-                    feed.send(info)
-                    content = archive.extractfile(info) if info.isreg() else None
-                    while content is not None and (piece := content.read(PIECE_SIZE)):
-                        feed.send(piece)
-        except (tarfile.TarError, EOFError, OSError) as problem:
-            feed.fail(UserError(f"this is no tar archive, or not all of one: {problem}"))
+            for item in read_archive(source):
+                feed.send(item)
+        except NobodyReads:
+            raise
+        except Exception as problem:  # whatever it is: the coroutine would wait for ever
+            feed.fail(_Unreadable(str(problem) or type(problem).__name__))
         else:
             feed.end()

@@ -1,0 +1,223 @@
+"""Reads a tar archive from a stream, and raises unless the archive is whole.
+
+`tarfile` takes a missing or damaged header for the end of the archive, passes over damaged pax records, and as a stream
+never reads the checksum at the end of compressed data. So this reader checks the headers of each member before
+`tarfile` parses them, requires the two zero blocks that end an archive (POSIX.1-2001, pax), and reads on to the end of
+the stream. It blocks, so a thread runs it.
+"""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import lzma
+import re
+import tarfile
+from collections.abc import Callable, Iterator
+from typing import Any, TypeAlias, cast
+
+from crc32c import crc32c
+
+from ..messages import READ_SIZE
+from .source import Readable
+from .tar_checks import SEALED_NAME, ContentCheck, padded
+
+RECORD_SIZE = 10_240
+"""An archive of `fs save` is a whole number of these."""
+
+WRITER = "zactor "
+"""The beginning of the comment with which `fs save` opens an archive."""
+
+HEADERS_SIZE_MAX = 16 << 20
+"""Bytes of the headers of one member. The sizes of 65,536 chunks take 1 MiB."""
+
+_ZEROS = bytes(tarfile.BLOCKSIZE)
+_PAX_TYPES = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
+_NAME_TYPES = (tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK)
+_PAX_RECORD = re.compile(rb"(\d{1,9}) [^=\n]+=")
+
+_COMPRESSIONS: tuple[tuple[re.Pattern[bytes], Callable[[Any], Readable]], ...] = (
+    (re.compile(rb"\x1f\x8b\x08"), lambda stream: gzip.GzipFile(fileobj=stream, mode="rb")),
+    (re.compile(rb"BZh[1-9]1AY&SY"), bz2.BZ2File),
+    (re.compile(rb"\xfd7zXZ|\x5d\x00\x00\x80"), lzma.LZMAFile),
+)
+
+
+class DamagedArchive(Exception):
+    """The stream is no archive, or is cut or damaged."""
+
+
+class DamagedContent(Exception):
+    """The content of one member is not what was saved. The archive goes on."""
+
+
+ArchiveItem: TypeAlias = tarfile.TarInfo | bytes | DamagedContent
+
+
+def read_archive(source: Readable) -> Iterator[ArchiveItem]:
+    """Yield each member, and behind a file its content in pieces. `DamagedContent` takes the place of the last piece.
+
+    Raises `DamagedArchive`, and the errors of `source`, of `tarfile` and of the decompression.
+    """
+    stream = _decompressed(source)
+    archive: tarfile.TarFile | None = None
+    is_saved = False
+    while True:
+        headers = _Headers(stream)
+        is_saved = is_saved or headers.is_saved
+        if headers.is_end:
+            break
+        archive = archive or tarfile.TarFile(fileobj=cast("Any", stream))
+        info = archive.next()
+        if info is None:
+            raise DamagedArchive(f"the header before byte {stream.tell()} is damaged")
+        cast("Any", archive).members.clear()  # they would grow with the archive
+        yield info
+        if info.isreg():
+            yield from _content(archive, info, info.pax_headers.get("comment", "") if headers.is_sealed else "")
+        if not stream.seek(archive.offset) and headers.is_sealed:
+            raise DamagedArchive(f"the bytes behind {info.name} are damaged")
+    _check_end(stream, is_saved=is_saved)
+
+
+def _content(archive: tarfile.TarFile, info: tarfile.TarInfo, comment: str) -> Iterator[bytes | DamagedContent]:
+    content, check, left = archive.extractfile(info), ContentCheck(comment), info.size
+    while left and content is not None:
+        piece = content.read(READ_SIZE)
+        if not piece:
+            raise DamagedArchive(f"it ends within {info.name}")
+        check.add(piece)
+        left -= len(piece)
+        yield piece if left or check.is_right else DamagedContent("is damaged in the archive, and is left out")
+
+
+def _check_end(stream: _Stream, *, is_saved: bool) -> None:
+    """Read from the first zero block to the end of the stream, where a decompression verifies its checksum."""
+    end = stream.tell() - tarfile.BLOCKSIZE
+    while piece := stream.read(READ_SIZE):
+        if piece.count(0) != len(piece):
+            hint = "a header is damaged, or archives were joined, which have to be restored one by one"
+            raise DamagedArchive(f"there is more behind the end mark at byte {end}: {hint}")
+    if stream.tell() < end + 2 * tarfile.BLOCKSIZE or (is_saved and stream.tell() % RECORD_SIZE):
+        raise DamagedArchive(f"it ends within its end mark, after {stream.tell()} bytes")
+
+
+def _decompressed(source: Readable) -> _Stream:
+    stream = _Stream(source)
+    start = stream.read(tarfile.BLOCKSIZE)
+    stream.give_back(start)
+    for magic, decompress in _COMPRESSIONS:
+        if magic.match(start):
+            return _Stream(decompress(stream))
+    return stream
+
+
+class _Headers:
+    """Checks the headers of the next member, and leaves them in the stream. At the end mark it takes one block."""
+
+    def __init__(self, stream: _Stream) -> None:
+        self.is_sealed = False  # the member's records have a checksum
+        self.is_saved = False  # the comment of `fs save` is among the headers
+        self._stream = stream
+        self._taken = b""
+        is_begun = False
+        while (block := self._take(tarfile.BLOCKSIZE)) != _ZEROS:
+            header = self._parse(block)
+            if header.type not in (*_PAX_TYPES, *_NAME_TYPES):
+                stream.give_back(self._taken)
+                break
+            is_begun = is_begun or header.type != tarfile.XGLTYPE
+            body = self._take(padded(header.size))
+            if header.type in _PAX_TYPES:
+                self._check_records(header, body)
+        self.is_end = block == _ZEROS
+        if self.is_end and is_begun:
+            raise self._damaged()
+
+    def _take(self, size: int) -> bytes:
+        if not 0 <= size <= HEADERS_SIZE_MAX - len(self._taken):
+            raise self._damaged()
+        taken = self._stream.read(size)
+        if len(taken) < size:
+            raise DamagedArchive(f"it ends after {self._stream.tell()} bytes, without an end mark")
+        self._taken += taken
+        return taken
+
+    def _parse(self, block: bytes) -> tarfile.TarInfo:
+        try:
+            header = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
+        except tarfile.HeaderError as error:
+            raise self._damaged() from error
+        if header.size < 0:
+            raise self._damaged()
+        return header
+
+    def _check_records(self, header: tarfile.TarInfo, body: bytes) -> None:
+        seal = SEALED_NAME.fullmatch(header.name)
+        if seal is not None and int(seal[1], 16) != crc32c(body):
+            raise self._damaged()
+        start = 0
+        while start < header.size:
+            record = _PAX_RECORD.match(body, start)
+            end = start if record is None else start + int(record[1])
+            if record is None or not record.end() < end <= header.size or body[end - 1 : end] != b"\n":
+                raise self._damaged()
+            start = end
+        if header.type == tarfile.XGLTYPE:
+            self.is_saved = f" comment={WRITER}".encode() in body
+        else:
+            self.is_sealed = seal is not None
+
+    def _damaged(self) -> DamagedArchive:
+        return DamagedArchive(f"the header at byte {self._stream.tell() - len(self._taken)} is damaged")
+
+
+class _Stream:
+    """A source as the file that `tarfile` and the decompressions need: `read` is short only at the end."""
+
+    def __init__(self, source: Readable) -> None:
+        self._source = source
+        self._buffer = memoryview(b"")
+        self._again = b""  # bytes that were given back
+        self._position = 0
+        # When a decompression fails, its `read` drops the bytes that it has so far.
+        self._read_some = getattr(source, "read1", source.read)
+
+    def read(self, size: int) -> bytes:
+        again, self._again = self._again[:size], self._again[size:]
+        parts: list[bytes | memoryview] = [again]
+        size -= len(again)
+        self._position += len(again)
+        while size > 0:
+            if not self._buffer:
+                self._buffer = memoryview(self._read_some(READ_SIZE) or b"")
+            if not self._buffer:
+                break
+            part, self._buffer = self._buffer[:size], self._buffer[size:]
+            parts.append(part)
+            size -= len(part)
+            self._position += len(part)
+        return b"".join(parts)
+
+    def give_back(self, content: bytes) -> None:
+        """Put the last bytes back, to read them again."""
+        self._again = content + self._again
+        self._position -= len(content)
+
+    def tell(self) -> int:
+        return self._position
+
+    def seekable(self) -> bool:
+        return False
+
+    def seek(self, position: int) -> bool:
+        """Go forward. Return whether only zeros were passed."""
+        if position < self._position:
+            raise DamagedArchive(f"a header before byte {self._position} leads backwards")
+        has_only_zeros = True
+        while self._position < position:
+            passed = self.read(min(READ_SIZE, position - self._position))
+            if not passed:
+                raise DamagedArchive(f"it ends after {self._position} bytes, without an end mark")
+            has_only_zeros = has_only_zeros and passed.count(0) == len(passed)
+        return has_only_zeros
