@@ -73,7 +73,8 @@ class ZactorFile(AbstractBufferedFile):
                 self._details = fs.details_of(path, self._reader.stat, self._reader.stat)
             else:
                 fs.make_room(self._files, self._place)
-                _check_writable(self._files, self._place, mode)
+                if not fs.deferred.removes(path):
+                    _check_writable(self._files, self._place, mode)
         super().__init__(fs, path, mode, block_size if mode == "rb" else PIECE_SIZE, autocommit, size=size, **options)
 
     def __exit__(self, kind: object, *_error: object) -> None:
@@ -123,8 +124,14 @@ class ZactorFile(AbstractBufferedFile):
         self.buffer, self._whole = io.BytesIO(), None
 
     def commit(self) -> None:
-        """Make the file appear, with all that was written."""
+        """Make the file appear, with all that was written. Raises OSError if the file is still open."""
+        if self._is_discarded:
+            return
+        if not self.forced:
+            raise OSError(errno.EBUSY, "the file is still open; close it before its transaction ends", self.path)
         with as_os_error(self.path):
+            if not self.autocommit:  # the transaction may have removed its folder
+                self.fs.make_room(self._files, self._place)
             if self._upload is not None:
                 self._upload.finish()
             elif self._whole is not None:

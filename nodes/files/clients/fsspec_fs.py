@@ -13,11 +13,9 @@ that comes by the URL of another topology leads there: a list may have paths of 
 from __future__ import annotations
 
 import atexit
-import errno
 import io
 import os
 import re
-import shutil
 import stat
 import threading
 from collections.abc import Iterator
@@ -28,8 +26,7 @@ from typing import Any, NamedTuple
 
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK
-from fsspec.implementations.local import LocalFileSystem
-from fsspec.utils import isfilelike, other_paths, stringify_path
+from fsspec.utils import isfilelike, stringify_path
 
 from zactor.errors import Failure, UserError
 from zactor.home.discovery import find_running
@@ -38,8 +35,11 @@ from zactor.storage.atomic import is_no_file
 
 from ..messages import IsAFolder, NotAFolder
 from ..operations import Stat
+from . import fsspec_transfers as transfers
 from .connect import Files
+from .fsspec_deferred import DeferredCalls, ZactorTransaction
 from .fsspec_file import Compressed, Text, ZactorFile, as_os_error, forgotten
+from .fsspec_pairs import MAGIC, MISSING, TransferCall, check_depth, paths_of
 from .localfiles import PIECE_SIZE, read_pieces, whole_file
 from .trees import join
 
@@ -47,8 +47,6 @@ PROTOCOL = "zactor"
 URL = f"{PROTOCOL}://"
 
 _SLASHES = re.compile("/{2,}")
-_MAGIC = re.compile(r"[*?[]")
-_MISSING = frozenset([errno.ENOENT, errno.ENOTDIR, errno.EINVAL, errno.ELOOP])
 
 
 class Plain(str):
@@ -66,6 +64,7 @@ class ZactorFileSystem(AbstractFileSystem):
 
     protocol = PROTOCOL
     root_marker = "/"
+    transaction_type = ZactorTransaction
 
     def __init__(
         self,
@@ -84,6 +83,11 @@ class ZactorFileSystem(AbstractFileSystem):
     def files(self) -> Files:
         """The client, as `nodes.files.clients.connect` has it."""
         return _connected(self._meant)
+
+    @property
+    def deferred(self) -> DeferredCalls:
+        """The calls that wait for the end of the transaction."""
+        return DeferredCalls(self)
 
     @property
     def fsid(self) -> str:
@@ -126,7 +130,7 @@ class ZactorFileSystem(AbstractFileSystem):
         return _connected(meant), str(plain)
 
     @contextmanager
-    def _at(self, path: Any) -> Iterator[tuple[Files, str, str]]:
+    def locate(self, path: Any) -> Iterator[tuple[Files, str, str]]:
         """Give the client for a path, the path there, and its name here. In the block failures become OSErrors."""
         name = self._name(path)
         with as_os_error(name):
@@ -151,24 +155,24 @@ class ZactorFileSystem(AbstractFileSystem):
     def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
         """Find the names that match a pattern. A part of it that exists as a name is taken literally."""
         name = self._name(path)
-        if not _MAGIC.search(name):
+        if not MAGIC.search(name):
             return super().glob(path, maxdepth=maxdepth, **options)
         if self.lexists(name):
             return {name: self.info(name)} if options.get("detail") else [name]
         names = name.split("/")
         for depth, part in enumerate(names):
-            if _MAGIC.search(part) and self.lexists("/".join(name.split("/")[: depth + 1])):
-                names[depth] = _MAGIC.sub(r"[\g<0>]", part)
+            if MAGIC.search(part) and self.lexists("/".join(name.split("/")[: depth + 1])):
+                names[depth] = MAGIC.sub(r"[\g<0>]", part)
         return super().glob("/".join(names) + "/" * path.endswith("/"), maxdepth=maxdepth, **options)
 
     # --- reading names
     def info(self, path: str, **_options: Any) -> dict[str, Any]:
-        with self._at(path) as (files, there, name):
+        with self.locate(path) as (files, there, name):
             found = files.stat(there, follow=False)
             return self.details_of(name, found, files.stat(there) if found.kind == "link" else found)
 
     def ls(self, path: str, detail: bool = True, **_options: Any) -> list[Any]:
-        with self._at(path) as (files, there, name):
+        with self.locate(path) as (files, there, name):
             own = files.stat(there)
             if own.kind != "folder":
                 found = [self.details_of(name, own, own)]
@@ -176,21 +180,32 @@ class ZactorFileSystem(AbstractFileSystem):
                 found = [self._details_in(files, there, name, item) for item in files.list(there)]
         return found if detail else [each["name"] for each in found]
 
+    def walk(
+        self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **options: Any
+    ) -> Iterator[Any]:
+        """Walk as fsspec does. But a folder that is there and cannot be listed raises, also in `find` and `glob`."""
+        yield from super().walk(path, maxdepth, topdown, on_error or _raise_unless_missing, **options)
+
+    def isdir(self, path: str) -> bool:
+        return self._kind(path, follow=True) == "folder"
+
+    def isfile(self, path: str) -> bool:
+        return self._kind(path, follow=True) == "file"
+
     def exists(self, path: str, **_options: Any) -> bool:
-        return self._is_there(path, follow=True)
+        return self._kind(path, follow=True) is not None
 
     def lexists(self, path: str, **_options: Any) -> bool:
-        return self._is_there(path, follow=False)
+        return self._kind(path, follow=False) is not None
 
-    def _is_there(self, path: str, *, follow: bool) -> bool:
+    def _kind(self, path: str, *, follow: bool) -> str | None:
+        """Return the kind of a name; None if it is missing. Raises OSError if that cannot be learned."""
         try:
-            with self._at(path) as (files, there, _):
-                files.stat(there, follow)
+            with self.locate(path) as (files, there, _):
+                return files.stat(there, follow).kind
         except OSError as error:
-            if error.errno in _MISSING:
-                return False
-            raise
-        return True
+            _raise_unless_missing(error)
+        return None
 
     def created(self, path: str) -> datetime:
         """The time of the last change. For a file it is also when it was created: each put makes a new one."""
@@ -230,84 +245,78 @@ class ZactorFileSystem(AbstractFileSystem):
 
     # --- changing names
     def mkdir(self, path: str, create_parents: bool = True, **_options: Any) -> None:
-        with self._at(path) as (files, there, _):
+        if self.deferred.removes(path):
+            self.makedirs(path, exist_ok=True)
+            return
+        with self.locate(path) as (files, there, _):
             if create_parents:
                 _make_parents(files, there)
             files.mkdir(there)
 
     def makedirs(self, path: str, exist_ok: bool = False) -> None:
-        with self._at(path) as (files, there, _):
-            if not exist_ok:
-                self.mkdir(path)
+        if not exist_ok:
+            self.mkdir(path)
+            return
+        with self.locate(path) as (files, there, _):
+            if self.deferred.removes(path):
+                self.deferred.run(lambda: files.mkdir(there, parents=True), writes=path)
             elif there != "/":
                 files.mkdir(there, parents=True)
 
     def rmdir(self, path: str) -> None:
-        with self._at(path) as (files, there, name):
-            if files.stat(there, follow=False).kind != "folder":
-                raise NotAFolder(f"{name} is no folder")
-            files.remove(there)
+        self.deferred.run(lambda: self._remove(path, is_folder=True), removes=paths_of(path))
 
     def rm_file(self, path: str) -> None:
-        with self._at(path) as (files, there, name):
-            if files.stat(there, follow=False).kind == "folder":
-                raise IsAFolder(f"{name} is a folder")
-            files.remove(there)
+        self.deferred.run(lambda: self._remove(path, is_folder=False), removes=paths_of(path))
 
     _rm = rm_file
 
-    def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
-        if maxdepth is not None:
-            super().rm(path, recursive=recursive, maxdepth=maxdepth)
-            return
-        for each in reversed(self.expand_path(path)):
-            with self._at(each) as (files, there, _):
-                if recursive:
-                    files.remove_tree(there)
-                else:
-                    self.rm_file(each)
+    def _remove(self, path: str, *, is_folder: bool) -> None:
+        with self.locate(path) as (files, there, name):
+            if (files.stat(there, follow=False).kind == "folder") != is_folder:
+                raise NotAFolder(f"{name} is no folder") if is_folder else IsAFolder(f"{name} is a folder")
+            files.remove(there)
 
-    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
-        """Rename a single name in one step. All else is copied and removed, as fsspec does it."""
-        is_single = isinstance(path1, str) and isinstance(path2, str) and maxdepth is None
-        if not is_single or (_MAGIC.search(path1) and not self.lexists(path1)):
-            super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **options)
-            return
-        if self._name(path1) == self._name(path2):
-            return
-        if path2.endswith("/") or self.isdir(path2):
-            path2 = f"{path2.rstrip('/')}/{self._name(path1).rpartition('/')[2]}"
-        with self._at(path1) as (files, source, _):
-            other, target = self.find_files(self._name(path2))
-            if other is not files:
-                super().mv(path1, path2, recursive=recursive, **options)
-            elif source != target:
-                self.make_room(files, target)
-                files.rename(source, target)
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        check_depth(maxdepth)
+        paths = paths_of(path)
+        self.deferred.run(lambda: transfers.remove(self, paths, recursive=recursive, maxdepth=maxdepth), removes=paths)
 
-    def copy(self, path1: Any, path2: Any, recursive: bool = False, *rest: Any, **options: Any) -> None:
-        if isinstance(path2, str) and self._is_odd(path1):
-            depth = rest[0] if rest else options.get("maxdepth")
-            path1, path2 = _pairs(self, path1, path2, self.isdir(path2), recursive, depth)
-        super().copy(path1, path2, recursive, *rest, **options)
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_options: Any) -> None:
+        """Rename a single name in one step, and several names one by one."""
+        call = TransferCall(paths_of(path1), paths_of(path2), recursive, maxdepth, moves=True)
+        self.deferred.run(lambda: transfers.move(self, call), writes=call.targets, removes=call.sources)
+
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **_options: Any,
+    ) -> None:
+        """Copy names. A missing source raises, unless `on_error` is "ignore"."""
+        skips = on_error == "ignore"
+        call = TransferCall(paths_of(path1), paths_of(path2), recursive, maxdepth, skips_missing=skips)
+        self.deferred.run(
+            lambda: transfers.copy(self, call), reads=None if skips else call.sources, writes=call.targets
+        )
 
     def cp_file(self, path1: str, path2: str, **_options: Any) -> None:
         if self.isdir(path1):
             self.makedirs(path2, exist_ok=True)
             return
-        with self._at(path1) as (files, source, _):
-            other, target = self.find_files(self._name(path2))
-            if other is files:
-                self.make_room(files, target)
-                files.copy(source, target)
-                return
-        with self.open(path1, "rb") as reader, self.open(path2, "wb") as writer:
-            shutil.copyfileobj(reader, writer, PIECE_SIZE)
+        source, target = self._name(path1), self._name(path2)
+        self.deferred.run(lambda: transfers.copy_file(self, source, target), reads=source, writes=target)
 
     def touch(self, path: str, truncate: bool = True, **_options: Any) -> None:
         if not truncate and self.exists(path):
             raise NotImplementedError("the time of a file is that of its content; touch(truncate=True) makes it empty")
-        with self._at(path) as (files, there, _):
+        if self._intrans:
+            self.open(path, "wb").close()
+            return
+        with self.locate(path) as (files, there, _):
             self.make_room(files, there)
             files.create(there, replace=True)
 
@@ -318,12 +327,8 @@ class ZactorFileSystem(AbstractFileSystem):
 
     def make_parents(self, path: str) -> None:
         """Make the folders above a path, unless `auto_mkdir` is off."""
-        with self._at(path) as (files, there, _):
+        with self.locate(path) as (files, there, _):
             self.make_room(files, there)
-
-    def _is_odd(self, path: Any) -> bool:
-        """Whether a path exists though it has `*`, `?` or `[` in it: fsspec would take it for a pattern."""
-        return isinstance(path, str) and _MAGIC.search(path) is not None and self.lexists(path)
 
     # --- content
     def _open(
@@ -357,7 +362,7 @@ class ZactorFileSystem(AbstractFileSystem):
         return Text(inner, **text) if is_text else inner
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_options: Any) -> bytes:
-        with self._at(path) as (files, there, _):
+        with self.locate(path) as (files, there, _):
             if start is None and end is None:
                 return files.read(there)
             with files.open(there) as reader:
@@ -368,17 +373,20 @@ class ZactorFileSystem(AbstractFileSystem):
         if self._intrans:  # the file appears with the others of the transaction
             super().pipe_file(path, value, mode=mode, **options)
             return
-        with self._at(path) as (files, there, _):
+        with self.locate(path) as (files, there, _):
             self.make_room(files, there)
             files.put(io.BytesIO(value), there, size=memoryview(value).nbytes, replace=mode != "create")
 
     def put(
-        self, lpath: Any, rpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, **options: Any
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
     ) -> None:
-        if isinstance(lpath, str) and isinstance(rpath, str) and _MAGIC.search(lpath) and os.path.lexists(lpath):
-            depth = options.get("maxdepth")
-            lpath, rpath = _pairs(LocalFileSystem(), lpath, rpath, self.isdir(rpath), recursive, depth)
-        super().put(lpath, rpath, recursive=recursive, callback=callback, **options)
+        transfers.put(self, TransferCall(paths_of(lpath), paths_of(rpath), recursive, maxdepth), callback, options)
 
     def put_file(
         self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **options: Any
@@ -389,25 +397,29 @@ class ZactorFileSystem(AbstractFileSystem):
         if self._intrans:
             super().put_file(lpath, rpath, callback=callback, mode=mode, **options)
             return
-        with open(lpath, "rb", buffering=0) as file, self._at(rpath) as (files, there, _):
+        with open(lpath, "rb", buffering=0) as file, self.locate(rpath) as (files, there, _):
             size = os.fstat(file.fileno()).st_size
             callback.set_size(size)
             self.make_room(files, there)
             files.put(read_pieces(file), there, size=size, replace=mode != "create", progress=callback.absolute_update)
 
     def get(
-        self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, **options: Any
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
     ) -> None:
-        if isinstance(lpath, str) and self._is_odd(rpath):
-            rpath, lpath = _pairs(self, rpath, lpath, os.path.isdir(lpath), recursive, options.get("maxdepth"))
-        super().get(rpath, lpath, recursive=recursive, callback=callback, **options)
+        transfers.get(self, TransferCall(paths_of(rpath), paths_of(lpath), recursive, maxdepth), callback, options)
 
     def get_file(
         self, rpath: str, lpath: Any, callback: Any = DEFAULT_CALLBACK, outfile: Any = None, **_options: Any
     ) -> None:
         if outfile is None and isfilelike(lpath):
             outfile = lpath
-        with self._at(rpath) as (files, there, _):
+        with self.locate(rpath) as (files, there, _):
             if outfile is None:
                 found, target = files.stat(there), Path(lpath)
                 if found.kind == "folder":
@@ -439,16 +451,9 @@ def _make_parents(files: Files, path: str) -> None:
         files.mkdir(parent, parents=True)
 
 
-def _pairs(
-    fs: AbstractFileSystem, source: str, target: str, is_folder: bool, recursive: bool, maxdepth: int | None
-) -> tuple[list[str], list[str]]:
-    """The paths to copy and their targets, by fsspec's rules for a name that is no pattern."""
-    name = fs._strip_protocol(source)
-    paths = sorted({name, *fs.find(name, maxdepth=maxdepth, withdirs=True)}) if recursive else [name]
-    if not recursive or maxdepth is not None:
-        paths = [path for path in paths if not fs.isdir(path)]
-    goes_into = (is_folder or target.endswith("/")) and not source.endswith("/")
-    return paths, other_paths(paths, target, exists=goes_into)
+def _raise_unless_missing(error: OSError) -> None:
+    if error.errno not in MISSING:
+        raise error
 
 
 # --- one client for each topology
