@@ -68,6 +68,7 @@ SPARE_PARTS = 64
 merged. So a segment is no larger than that, unless it would be below `SEGMENT_SIZE_LEAST`."""
 
 SEGMENT_SIZE_LEAST = 256 << 10
+SEGMENT_SIZE = 64 << 20
 
 SCRUB_SIZE = 4 << 20
 """Bytes that are verified together, now and then."""
@@ -120,7 +121,7 @@ class FileServer(Actor):
     capacity: ByteSize = 10 << 30
     zone: Zone = ""
     scrub_every: Duration = 7 * 86_400 * 10**9
-    segment_size: ByteSize = 64 << 20
+    segment_size: ByteSize = SEGMENT_SIZE
 
     repairs_itself: ClassVar[bool] = True
 
@@ -153,11 +154,22 @@ class FileServer(Actor):
         """Refuse sizes with which it cannot work."""
         return _wrong_settings(placed.settings["capacity"], placed.settings["segment_size"])
 
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        """Yield a line for each setting that is allowed, but cannot do what it is meant to."""
+        capacity, segment_size = placed.settings["capacity"], placed.settings["segment_size"]
+        if capacity < BLOCK_SIZE:
+            yield f"a `capacity` of {format_size(capacity)} takes hardly any file; write it with a unit, such as 10GiB"
+        elif segment_size not in (SEGMENT_SIZE, used := _segment_size(capacity, segment_size)):
+            yield f"`segment_size` has no effect: with this `capacity` a segment has at most {format_size(used)}"
+        if 0 < placed.settings["scrub_every"] < 10**9:
+            yield "`scrub_every` below 1s reads the disk without a pause; the default is 7d, and 0s means never"
+
     async def on_start(self) -> None:
         """Learn what the disk holds. Raises `Corrupt` for chunks of which it does not say whose they are."""
         for name, expected in _wrong_settings(self.capacity, self.segment_size):
             raise ValueError(f"{name}: {expected}")
-        self._store = ChunkStore(self, min(self.segment_size, max(SEGMENT_SIZE_LEAST, self.capacity // SPARE_PARTS)))
+        self._store = ChunkStore(self, _segment_size(self.capacity, self.segment_size))
         setback = await read_setback(self)
         self._setback, self._is_surveyed = "" if setback is None else setback.cause, False
         self._lacking, self._is_short, self._other_volume = 0, False, ""
@@ -608,6 +620,10 @@ class FileServer(Actor):
             holdings = self._store.holdings
             scrubs = 1 + holdings.used // SCRUB_SIZE + holdings.count * BLOCK_SIZE // SCRUB_SIZE
             self.after(min(self.scrub_every / scrubs / 1e9, SCRUB_PAUSE_MAX_S), Scrub())
+
+
+def _segment_size(capacity: int, wanted: int) -> int:
+    return min(wanted, max(SEGMENT_SIZE_LEAST, capacity // SPARE_PARTS))
 
 
 def _wrong_settings(capacity: int, segment_size: int) -> Iterator[tuple[str, str]]:

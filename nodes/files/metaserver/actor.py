@@ -42,6 +42,13 @@ from .migrate import bring_over
 from .namespace import Namespace
 
 SECOND_NS = 10**9
+BALANCE_RATE = 32 << 20
+
+LEASE_LEAST_NS = 2 * SECOND_NS
+"""The interval at which clients renew their leases: `RENEW_S` of `clients.metadata`."""
+
+SURVEY_LEAST_NS = 10**7
+"""A survey of a few servers takes about a millisecond, so shorter intervals leave little time for other work."""
 
 
 class SurveyAll(Message[None]):
@@ -66,7 +73,7 @@ class Metadata(RaftPeer):
     survey_every: Duration = 2 * SECOND_NS
     repair_after: Duration = 30 * SECOND_NS
     repairs: int = 4
-    balance_rate: ByteSize = 32 << 20
+    balance_rate: ByteSize = BALANCE_RATE
     snapshot_bytes: ByteSize = 16 << 20
 
     _stores: dict[str, Ref[Any]]
@@ -87,6 +94,25 @@ class Metadata(RaftPeer):
         """Refuse settings beyond their limits."""
         yield from super().check_config(placed)
         yield from _wrong_settings(placed.settings)
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        """Yield a line for each setting that is allowed, but cannot do what it is meant to."""
+        settings, servers = placed.settings, len(placed.links["servers"])
+        if servers < settings["copies"]:
+            yield (
+                f"`copies: {settings['copies']}` needs as many file servers, and `servers` has {servers}, so nothing "
+                "can be put; add file servers, or lower `copies`"
+            )
+        elif servers == settings["copies"] and settings["balance_rate"] not in (0, BALANCE_RATE):
+            yield "`balance_rate` has no effect, since each file server has a copy of every file"
+        if settings["lease"] < LEASE_LEAST_NS:
+            yield (
+                f"`lease` is shorter than the {format_duration(LEASE_LEAST_NS)} after which clients renew it, so open "
+                "files and slow puts will fail; the default is 8s"
+            )
+        if settings["survey_every"] < SURVEY_LEAST_NS:
+            yield f"`survey_every` below {format_duration(SURVEY_LEAST_NS)} keeps the servers busy; the default is 2s"
 
     async def on_start(self) -> None:
         """Recover the namespace, and find the other replicas. Raises `Corrupt`, `UserError`."""

@@ -12,9 +12,10 @@ import pytest
 
 from nodes.files import cli_output
 from nodes.files.clients import fsck
+from nodes.files.clients.metadata import RENEW_S
 from nodes.files.clients.source import SourceReader
 from nodes.files.messages import LeaseExpired, NoRoom
-from nodes.files.metaserver.actor import Metadata
+from nodes.files.metaserver.actor import LEASE_LEAST_NS, Metadata
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.operations import Allocate, Begin, Configure, Create, Lead, Pin, Remove, Report, Stat, decode_outcomes
 from tests.docs.pages import ROOT
@@ -28,6 +29,7 @@ from zactor.replication.messages import Unavailable
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import Entry
 from zactor.storage.setbacks import Setback, marking
+from zactor.topology.costs import without_effect
 from zactor.topology.read import read
 
 SIZES = (1, 5_000, 60_000, 70_000, 300_000)
@@ -382,6 +384,30 @@ def test_a_text_is_refused_as_a_source(source: Any) -> None:
 def test_a_setting_beyond_its_limit_is_refused_with_its_line(node: str, setting: str) -> None:
     with pytest.raises(UserError, match=r"t\.yaml:2:.*expected"):
         read(f"include: s3.yaml\nnodes: {{{node}: {{settings: {{{setting}}}}}}}", ROOT / "configs" / "t.yaml")
+
+
+@pytest.mark.parametrize(
+    ("node", "setting", "words"),
+    [
+        ("metadata", "copies: 8", "nothing can be put"),
+        ("metadata", "copies: 3, balance_rate: 1MiB", "`balance_rate` has no effect"),
+        ("metadata", "lease: 1s", "after which clients renew"),
+        ("metadata", "survey_every: 1ms", "keeps the servers busy"),
+        ("store", "capacity: 10", "write it with a unit"),
+        ("store", "capacity: 64MiB, segment_size: 32MiB", "at most 1MiB"),
+        ("store", "scrub_every: 1ms", "without a pause"),
+    ],
+)
+def test_a_setting_without_effect_is_named(node: str, setting: str, words: str) -> None:
+    nodes = {"metadata": "files.metadata, links: {servers: store}", "store": "files.server, replicas: 3"}
+    nodes[node] += f", settings: {{{setting}}}"
+    text = "".join(f"  {name}: {{kind: {rest}}}\n" for name, rest in nodes.items())
+
+    (line,) = without_effect(read(f"name: t\nnodes:\n{text}", ROOT / "configs" / "t.yaml"))
+
+    assert line.startswith(f"{node}: ")
+    assert words in line
+    assert LEASE_LEAST_NS == RENEW_S * 1e9
 
 
 def test_du_asks_for_many_folders_at_once_and_has_no_limit_of_depth() -> None:
