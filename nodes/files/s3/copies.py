@@ -16,6 +16,7 @@ from .documents import fields, moment
 from .errors import S3Error, bad_argument
 from .head import check_new_key, check_version, is_wanted, path_of, place_of
 from .objects import (
+    ABSENT,
     SOURCE,
     STANDARD,
     STORAGE_CLASS,
@@ -109,11 +110,19 @@ async def copy_object(request: S3Request) -> None:
         elif is_itself and reader is not None:
             stat = await _redescribe(request, reader, attributes, wanted)
         else:
+            await _refuse_same_file(request, path, found)
             also, how = wanted or checksums_of(found), await conditions(request)
             stat = await store_copy(request, reader, (0, found.size), path, attributes, also, **how)
     await request.report(
         "CopyObjectResult", copy_result(stat), fields(ChecksumType=checksums.type_of(checksums_of(stat)))
     )
+
+
+async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
+    """Refuse a copy to another key of the same file. A client that moves would then delete the only content."""
+    with contextlib.suppress(*ABSENT):
+        if (await request.files.stat(path)).inode == found.inode:
+            raise S3Error("InvalidRequest", "the source and the target are the same file, by way of a link")
 
 
 def _is_replaced(headers: Mapping[str, str]) -> bool:

@@ -536,3 +536,12 @@ def test_origins_are_matched_as_browsers_write_them() -> None:
 def test_wrong_settings_of_a_door_are_refused(settings: str, says: str) -> None:
     with pytest.raises(UserError, match=says):
         read(f"include: s3.yaml\nnodes: {{s3: {{settings: {{{settings}}}}}}}", ROOT / "configs" / "t.yaml")
+
+
+def test_a_copy_to_another_key_of_the_same_file_is_refused(door: Door, bucket: str) -> None:
+    door.files.put(OLD, f"/{bucket}/real/x", parents=True)
+    door.files.symlink(f"/{bucket}/link", "real")
+
+    answer = door.ask("PUT", f"/{bucket}/link/x", x_amz_copy_source=f"/{bucket}/real/x")
+
+    assert (answer.status, answer.code) == (400, "InvalidRequest")
