@@ -1,0 +1,347 @@
+"""No copy, move or removal loses or skips a file without a word: at random beside GNU's tools, and case by case."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nodes.files import cli_transfers
+from nodes.files.cli_transfers import CopyOptions
+from nodes.files.clients import fsspec_transfers
+from nodes.files.clients.plans import TransferPlanner
+from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree, run_seed
+from zactor.errors import Refused
+from zactor.replication.messages import Query
+
+RECURSIVE = CopyOptions(recursive=True)
+
+needs_gnu = pytest.mark.skipif(sys.platform != "linux", reason="it compares with GNU's tools")
+
+
+@pytest.fixture
+def files() -> Iterator[MemoryFiles]:
+    with closing(MemoryFiles()) as found:
+        yield found
+
+
+@pytest.fixture
+def fs(files: MemoryFiles) -> Iterator[Any]:
+    with as_fsspec(files) as found:
+        yield found
+
+
+def leaves(tree: Tree) -> Tree:
+    return {path: what for path, what in tree.items() if what is not None}
+
+
+# --- at random
+@needs_gnu
+@pytest.mark.parametrize("first", [0, 40])
+def test_random_operations_do_what_gnu_does_or_are_refused(first: int) -> None:
+    verdicts = Counter(map(run_seed, range(first, first + 40)))
+
+    assert verdicts["equal"] >= 8
+    assert verdicts["both refuse"] >= 8
+
+
+@needs_gnu
+@pytest.mark.extra
+@pytest.mark.parametrize("check", ["_check_others", "_replaces_source"])
+def test_random_operations_find_a_planner_without_one_of_its_checks(
+    monkeypatch: pytest.MonkeyPatch, check: str
+) -> None:
+    monkeypatch.setattr(TransferPlanner, check, lambda *_: None)
+
+    with pytest.raises(AssertionError):
+        list(map(run_seed, range(2_000)))
+
+
+# --- commands
+@pytest.mark.parametrize("verb", ["copy", "move"])
+@pytest.mark.parametrize(
+    ("sources", "words"),
+    [
+        (["/jan/log", "/feb/log"], "have the same target"),
+        (["/jan/log", "/all/log"], "is a source itself"),
+        (["/jan/log", "/also/log"], "is a source itself"),
+    ],
+)
+def test_a_source_replaces_no_other_one(
+    files: MemoryFiles, capsys: pytest.CaptureFixture[str], verb: str, sources: list[str], words: str
+) -> None:
+    files.fill({"/jan/log": b"/jan/log", "/feb/log": b"/feb/log", "/all/log": b"/all/log", "/also": "all"})
+    contents = {files.read(source) for source in sources}
+    how = [RECURSIVE] if verb == "copy" else []
+
+    code = files.run(lambda client: getattr(cli_transfers, verb)(client, sources, "/all", *how))
+
+    assert code == 1
+    assert words in capsys.readouterr().err
+    assert contents <= set(files.tree().values())
+
+
+def test_files_of_two_folders_that_merge_do_not_replace_each_other(files: MemoryFiles) -> None:
+    files.fill({"/a/d/x": b"1", "/b/d/x": b"2", "/b/d/y": b"3", "/to": None})
+
+    assert files.run(lambda client: cli_transfers.copy(client, ["/a/d", "/b/d"], "/to", RECURSIVE)) == 1
+    assert (files.read("/to/d/x"), files.read("/to/d/y")) == (b"1", b"3")
+
+
+def test_a_link_is_not_moved_onto_its_own_file(files: MemoryFiles, fs: Any) -> None:
+    files.fill({"/file": b"1", "/link": "file"})
+
+    assert files.run(lambda client: cli_transfers.move(client, ["/link"], "/file")) == 1
+    with pytest.raises(FileExistsError, match="the file that it leads to"):
+        fs.mv("/link", "/file")
+    assert files.read("/file") == b"1"
+
+
+def test_a_local_link_to_a_folder_is_put_as_a_link(files: MemoryFiles, tmp_path: Path) -> None:
+    fill_local(tmp_path, {"/build": None, "/build/report": b"local", "/latest": "build"})
+    files.fill({"/build/report": b"stored"})
+
+    assert files.put_tree(tmp_path / "latest", "/latest").problems == []
+    assert leaves(files.tree()) == {"/build/report": b"stored", "/latest": "build"}
+
+
+def test_a_tree_is_not_written_through_the_links_of_its_target(files: MemoryFiles, tmp_path: Path) -> None:
+    new: Tree = {"/new": None, "/new/folder": None, "/new/folder/x": b"new", "/new/file": b"new"}
+    old: Tree = {"/kept": None, "/kept/x": b"kept", "/to": None, "/to/folder": "../kept", "/to/file": "../kept/x"}
+    files.fill(new | old)
+    fill_local(tmp_path, new | old)
+
+    for report in (
+        files.put_tree(tmp_path / "new", "/to"),
+        files.get_tree("/new", tmp_path / "to"),
+        files.copy_tree("/new", "/to"),
+    ):
+        assert len(report.problems) == 2
+    assert files.tree() == local_tree(tmp_path) == new | old
+
+
+def test_a_folder_is_not_copied_into_itself_by_way_of_a_link(files: MemoryFiles) -> None:
+    files.fill({"/d/x": b"1", "/link": "d"})
+
+    with pytest.raises(Refused, match="cannot lie below it"):
+        files.copy_tree("/d", "/link/copy")
+
+
+def test_resume_copies_the_file_behind_a_named_link(files: MemoryFiles, tmp_path: Path) -> None:
+    files.fill({"/file": b"1", "/link": "file"})
+
+    assert files.run(lambda client: cli_transfers.get(client, ["/link"], str(tmp_path), CopyOptions(resume=True))) == 0
+    assert local_tree(tmp_path) == {"/link": b"1"}
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A local folder in which `private` cannot be read, also by root."""
+    fill_local(tmp_path, {"/open": None, "/open/a": b"1", "/private": None, "/private/b": b"2"})
+
+    def refusing(real: Callable[[Any], Any], path: Any) -> Any:
+        if str(path).endswith("private"):
+            raise PermissionError(errno.EACCES, "Permission denied", path)
+        return real(path)
+
+    for name in ("listdir", "scandir"):
+        monkeypatch.setattr(os, name, partial(refusing, getattr(os, name)))
+    return tmp_path
+
+
+def test_a_folder_that_cannot_be_read_is_named(files: MemoryFiles, home: Path) -> None:
+    (problem,) = files.put_tree(home, "/home").problems
+
+    assert (problem.path, type(problem.error)) == ("/home/private", PermissionError)
+    assert leaves(files.tree()) == {"/home/open/a": b"1"}
+
+
+# --- fsspec
+@pytest.mark.parametrize("source", ["", "/*", "/*/?", "/**/b"])
+def test_fsspec_raises_for_a_folder_that_cannot_be_read(fs: Any, home: Path, source: str) -> None:
+    with pytest.raises(PermissionError, match="private"):
+        fs.put(f"{home}{source}", "/home/", recursive=True)
+
+    assert fs.find("/") == []
+
+
+def test_a_pattern_need_not_read_folders_that_it_cannot_match(fs: Any, home: Path) -> None:
+    fs.put(f"{home}/o*/?", "/home/")
+
+    assert fs.find("/") == ["/home/a"]
+
+
+def test_a_listing_that_fails_is_not_taken_for_an_empty_folder(files: MemoryFiles, fs: Any) -> None:
+    files.fill({"/d/sub/x": b"1"})
+
+    def before(_server: str, message: Any) -> None:
+        if isinstance(message, Query) and b"/d/sub" in message.body:
+            raise Refused("not now")
+
+    files.cluster.before = before
+    for call in (lambda: fs.find("/d"), lambda: fs.glob("/d/**"), lambda: fs.isdir("/d/sub")):
+        with pytest.raises(OSError, match="not now"):
+            call()
+
+
+D: Tree = {"/d/a.csv": b"a", "/d/b.csv": b"b", "/d/old/c.csv": b"c"}
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "how", "expected"),
+    [
+        ("/d/*", "/d/old/", {"recursive": True}, OSError),
+        ("/d/*", "/e/", {}, IsADirectoryError),
+        ("/d/*.txt", "/e/", {}, FileNotFoundError),
+        (["/d/a.csv", "/d/none"], "/e/", {"recursive": True}, FileNotFoundError),
+        (["/d/a.csv", "/d/b.csv"], ["/d/b.csv", "/d/a.csv"], {}, FileExistsError),
+        (["/d/a.csv", "/d/b.csv"], ["/x"], {}, ValueError),
+        ("/d/*.csv", "/d/", {}, D),
+        ("/d/*.csv", "/d/old/", {}, {"/d/old/a.csv": b"a", "/d/old/b.csv": b"b", "/d/old/c.csv": b"c"}),
+        ("/d/**/*.csv", "/d/old", {}, {"/d/old/a.csv": b"a", "/d/old/b.csv": b"b", "/d/old/old/c.csv": b"c"}),
+        (["/d/b.csv", "/d/a.csv"], ["/x", "/d/b.csv"], {}, {"/x": b"b", "/d/b.csv": b"a", "/d/old/c.csv": b"c"}),
+        ("/d", "/e", {"recursive": True, "maxdepth": 1}, {"/e/a.csv": b"a", "/e/b.csv": b"b", "/d/old/c.csv": b"c"}),
+        (["/d"], ["/e"], {"recursive": True}, {"/e/a.csv": b"a", "/e/b.csv": b"b", "/e/old/c.csv": b"c"}),
+    ],
+)
+def test_mv_moves_all_that_it_takes_away_or_changes_nothing(
+    files: MemoryFiles, fs: Any, source: Any, target: Any, how: dict[str, Any], expected: Any
+) -> None:
+    files.fill(D)
+
+    if isinstance(expected, dict):
+        fs.mv(source, target, **how)
+    else:
+        with pytest.raises(expected):
+            fs.mv(source, target, **how)
+
+    assert leaves(files.tree()) == (expected if isinstance(expected, dict) else D)
+
+
+def test_a_recursive_copy_keeps_links_to_folders_and_to_nowhere(files: MemoryFiles, fs: Any, tmp_path: Path) -> None:
+    files.fill({"/d/sub/x": b"1", "/d/folder": "sub", "/d/file": "sub/x", "/d/broken": "nowhere"})
+    expected = {"/sub/x": b"1", "/folder": "sub", "/file": b"1", "/broken": "nowhere"}
+
+    fs.cp("/d", "/copy", recursive=True)
+    fs.get("/d/", str(tmp_path), recursive=True)
+    fs.put(f"{tmp_path}/", "/back", recursive=True)
+
+    assert leaves(local_tree(tmp_path)) == expected
+    for top in ("/copy", "/back"):
+        assert {top + path: what for path, what in expected.items()}.items() <= files.tree().items()
+
+
+@pytest.mark.parametrize(("source", "target"), [("/d", "/e"), ("/d/*", "/e/"), (["/d"], "/e/"), (["/d"], ["/e"])])
+def test_a_copy_without_recursive_warns_of_folders(files: MemoryFiles, fs: Any, source: Any, target: Any) -> None:
+    files.fill(D)
+
+    with pytest.warns(UserWarning, match="recursive=True"):
+        fs.cp(source, target)
+
+
+def test_a_missing_source_is_passed_over_only_on_request(files: MemoryFiles, fs: Any) -> None:
+    files.fill(D)
+
+    fs.cp(["/d/a.csv", "/d/none"], "/e/", on_error="ignore")
+
+    assert fs.find("/e") == ["/e/a.csv"]
+
+
+def test_rm_with_a_depth_leaves_what_is_deeper_or_behind_a_link(files: MemoryFiles, fs: Any) -> None:
+    files.fill(D | {"/link": "d", "/d/empty": None})
+
+    fs.rm("/link", recursive=True, maxdepth=1)
+    assert leaves(files.tree()) == D
+    fs.rm("/d", recursive=True, maxdepth=1)
+    assert files.tree() == {"/d": None, "/d/old": None, "/d/old/c.csv": b"c"}
+
+
+def test_a_move_to_another_topology_removes_only_the_version_that_it_has_copied(
+    files: MemoryFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files.fill({"/d/a": b"1", "/d/link": "a", "/late": b"old"})
+    copy_file = fsspec_transfers.copy_file
+
+    def copy_and_replace(fs: Any, source: str, target: str) -> int:
+        version = copy_file(fs, source, target)
+        files.put(b"new", source)
+        return version
+
+    with closing(MemoryFiles("other")) as other, as_fsspec(files, other) as fs:
+        fs.mv("/d", "zactor://other/e", recursive=True)
+        monkeypatch.setattr(fsspec_transfers, "copy_file", copy_and_replace)
+        with pytest.raises(OSError, match="version"):
+            fs.mv("/late", "zactor://other/late")
+
+        assert leaves(other.tree()) == {"/e/a": b"1", "/e/link": "a", "/late": b"old"}
+    assert files.tree() == {"/late": b"new"}
+
+
+# --- transactions
+def _replace_folder(fs: Any) -> None:
+    fs.rm("/d", recursive=True)
+    fs.mkdir("/d")
+    fs.pipe("/d/new", b"new")
+
+
+def _write_and_rename(fs: Any) -> None:
+    fs.pipe("/part", b"new")
+    fs.mv("/part", "/d/a.csv")
+
+
+def _copy_and_remove(fs: Any) -> None:
+    fs.cp("/d/a.csv", "/d/b.csv")
+    fs.rm_file("/d/a.csv")
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda fs: fs.touch("/d/a.csv"), D | {"/d/a.csv": b""}),
+        (lambda fs: fs.cp_file("/d/a.csv", "/d/b.csv"), D | {"/d/b.csv": b"a"}),
+        (_replace_folder, {"/d/new": b"new"}),
+        (_write_and_rename, D | {"/d/a.csv": b"new"}),
+        (_copy_and_remove, {"/d/b.csv": b"a", "/d/old/c.csv": b"c"}),
+    ],
+)
+def test_a_transaction_changes_files_at_its_end_or_not_at_all(
+    files: MemoryFiles, fs: Any, change: Callable[[Any], None], expected: Tree
+) -> None:
+    files.fill(D)
+
+    with suppress(KeyError), fs.transaction:
+        change(fs)
+        raise KeyError
+    assert leaves(files.tree()) == D
+
+    with fs.transaction:
+        change(fs)
+    assert leaves(files.tree()) == expected
+
+
+def test_a_transaction_does_not_remove_what_it_has_just_written(files: MemoryFiles, fs: Any) -> None:
+    files.fill(D)
+
+    with fs.transaction:
+        fs.pipe("/d/new.csv", b"new")
+        with pytest.raises(OSError, match="the old or the new one"):
+            fs.rm("/d/*.csv")
+        with pytest.raises(FileNotFoundError):
+            fs.rm("/none")
+
+    assert leaves(files.tree()) == D | {"/d/new.csv": b"new"}
+
+
+def test_a_file_that_is_open_at_the_end_of_its_transaction_is_an_error(fs: Any) -> None:
+    with pytest.raises(OSError, match="still open"), fs.transaction:
+        fs.open("/a", "wb").write(b"1")
+
+    assert fs.find("/") == []
