@@ -24,6 +24,9 @@ UNWEIGHED_MAX = 16_384
 """The number of keys that may change before they are weighed for the digest, which takes some milliseconds. A key that
 changes often is weighed once: weighing was a third of what a put cost."""
 
+UNWEIGHED_SIZE_MAX = 16 << 20
+"""The bytes of values that may change before they are weighed. So large values make no digest take long."""
+
 
 def weight(item: object) -> int:
     """Return what one item adds to a digest, which is a sum. It is a squared checksum, so that two items that are
@@ -36,7 +39,7 @@ def weight(item: object) -> int:
 class Items:
     """All items by key. `size`: bytes of all keys and values."""
 
-    __slots__ = ("_frozen", "_keys", "_unweighed", "_weight", "by_key", "size")
+    __slots__ = ("_frozen", "_keys", "_unweighed", "_unweighed_size", "_weight", "by_key", "size")
 
     def __init__(self, items: Iterable[Item] = ()) -> None:
         self.by_key: dict[bytes, Item] = {item.key: item for item in items}
@@ -44,6 +47,7 @@ class Items:
         self.size = sum([len(item.key) + len(item.value) for item in self.by_key.values()])
         self._weight = sum([weight(item) for item in self.by_key.values()])
         self._unweighed: dict[bytes, Item | None] = {}  # as they were when last weighed
+        self._unweighed_size = 0
         self._frozen: Frozen[Item] | None = None
 
     # --- reading
@@ -68,6 +72,7 @@ class Items:
 
     def _weigh(self) -> None:
         unweighed, self._unweighed = self._unweighed, {}
+        self._unweighed_size = 0
         for key, was in unweighed.items():
             item = self.by_key.get(key)
             self._weight += (weight(item) if item is not None else 0) - (weight(was) if was is not None else 0)
@@ -78,14 +83,19 @@ class Items:
         key = item.key
         if self._frozen is not None:
             self._frozen.keep(key, was)
+        size = len(item.value)
         if was is None:
             self._keys.add(key)
-            self.size += len(key) + len(item.value)
+            old_size = 0
+            self.size += len(key)
         else:
-            self.size += len(item.value) - len(was.value)
+            old_size = len(was.value)
+        self.size += size - old_size
         self.by_key[key] = item
         if key not in self._unweighed:
-            self._changed(key, was)
+            self._changed(key, was, size + old_size)
+        else:
+            self._unweighed_size += size - old_size
 
     def remove(self, was: Item) -> None:
         """Remove an item."""
@@ -93,14 +103,16 @@ class Items:
         if self._frozen is not None:
             self._frozen.keep(key, was)
         self._keys.remove(key)
-        self.size -= len(key) + len(was.value)
+        size = len(was.value)
+        self.size -= len(key) + size
         del self.by_key[key]
         if key not in self._unweighed:
-            self._changed(key, was)
+            self._changed(key, was, size)
 
-    def _changed(self, key: bytes, was: Item | None) -> None:
+    def _changed(self, key: bytes, was: Item | None, size: int) -> None:
         self._unweighed[key] = was
-        if len(self._unweighed) > UNWEIGHED_MAX:
+        self._unweighed_size += size
+        if len(self._unweighed) > UNWEIGHED_MAX or self._unweighed_size > UNWEIGHED_SIZE_MAX:
             self._weigh()
 
     # --- snapshots

@@ -16,7 +16,7 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
-from zactor.replication.statemachine import Entry, WatchAnswer
+from zactor.replication.statemachine import Entry, WatchAnswer, frozen_snapshot
 
 from . import operations as op
 from .backlog import Backlog
@@ -97,6 +97,7 @@ class Store:
         """Return the answers to watches that follow from the entries applied since the last call."""
         return self._watches.told(self.revision)
 
+    @frozen_snapshot
     def snapshot(self) -> Generator[bytes]:
         """Yield the state as it is at this call, in parts. Only one may exist; `close` it to give it up."""
         return freeze(self.revision, self.time_ns, self.leases, self.backlog, self.items)

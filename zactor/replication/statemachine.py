@@ -1,16 +1,19 @@
 """The protocols of a replicated state machine.
 
 Replicas do not exchange their states. They agree on a log, and each applies the same entries in the same order. That
-works only if the machine is deterministic: a look at a clock, a random number or a file would make the replicas differ
-without any error. So the machine knows only its entries. Each entry has a time, which never goes back.
+works only if the machine is deterministic: a look at a clock, a random number or a file would make the replicas differ.
+So the machine knows only its entries. Each entry has a time, which never goes back. `machine_guard.py` says what a bug
+in each method leads to.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Protocol, runtime_checkable
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
+
+F = TypeVar("F", bound=Callable[..., Iterable[bytes]])
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
@@ -39,6 +42,7 @@ class StateMachine(Protocol):
         """Apply the entries in order, and return an answer for each. Report a refusal as an answer, and do not raise.
 
         All entries of one call have the same time. An empty body from session 0 only tells the machine that time.
+        An exception halts the peer, since the state may be half changed.
         """
         ...
 
@@ -55,9 +59,9 @@ class StateMachine(Protocol):
         ...
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state as of this call, in parts. `apply` goes on while the parts are read.
+        """Return or yield the state in parts, each below 16 MiB. Nothing is applied until all parts are read.
 
-        Only one snapshot is open at a time. The iterator is closed if the snapshot is given up.
+        `frozen_snapshot` avoids that pause. Only one snapshot is open at a time, and is closed if it is given up.
         """
         ...
 
@@ -66,8 +70,18 @@ class StateMachine(Protocol):
         ...
 
     def digest(self) -> int:
-        """Return 64 bits that are equal for equal states."""
+        """Return a number that is equal for equal states. Peers compare it about once a second, so keep it quick."""
         ...
+
+
+def frozen_snapshot(snapshot: F) -> F:
+    """Mark a machine's `snapshot` whose parts stay as they were at the call. `apply` goes on while they are read.
+
+    For large states: changes need not wait, and the parts are not all in memory. The method must copy or freeze the
+    state before it returns its iterator. So the mark has no effect on a method that has a `yield` itself.
+    """
+    snapshot.is_frozen_snapshot = True  # type: ignore[attr-defined]
+    return snapshot
 
 
 @runtime_checkable

@@ -11,7 +11,6 @@ decision here (`Freed`, `verdict`), never by age.
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from typing import Any, TypeAlias
@@ -20,7 +19,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Refused
 from zactor.message import UNDECODABLE, encode
-from zactor.replication.statemachine import Entry
+from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
 from ..chunks import file_checksum
@@ -124,6 +123,7 @@ class Namespace:
     # --- a state machine
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
         """Make the changes of these entries; for each the outcomes of its operations, encoded."""
+        self.tables.weigh_if_due()
         return [self._apply(entry) for entry in entries]
 
     def _apply(self, entry: Entry) -> bytes:
@@ -507,6 +507,7 @@ class Namespace:
         return self.servers.table[chosen[0]].name
 
     # --- snapshots
+    @frozen_snapshot
     def snapshot(self) -> Iterator[bytes]:
         """The state as it is at this call, in parts: a head, what sessions hold, then blocks of entries."""
         parts = self._parts(self._little(self._index), self.tables.freeze())
@@ -587,9 +588,9 @@ class Namespace:
                     self.byte_count += record.size
 
     def digest(self) -> int:
-        """64 bits of all of it: equal for equal states. It takes as long as a snapshot."""
-        digest = blake2b(digest_size=8)
-        for part in itertools.chain(self._little(0), self.tables.blocks()):
+        """64 bits of all of it: equal for equal states. Its time does not grow with the number of files."""
+        digest = blake2b(self.tables.weight.to_bytes(16, "big"), digest_size=8)
+        for part in self._little(0):
             digest.update(part)
         return int.from_bytes(digest.digest(), "big")
 

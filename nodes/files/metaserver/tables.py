@@ -6,15 +6,20 @@ Folders are few, and live objects.
 
 A snapshot does not copy: it walks the entries, and whoever changes something that it has not come to yet leaves the
 old value for it (`zactor.replication.frozen`). So freezing takes no time, and memory only for what changes meanwhile.
+
+The digest does not walk either. Each entry and each inode has a *weight*, a squared checksum, and each change keeps the
+sum of all weights up to date. A folder changes in place and often, so it is weighed again only when the sum is needed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
-from itertools import islice
+from itertools import islice, tee
+from operator import mul
 from typing import Annotated, TypeAlias
 
 import msgspec
+from crc32c import crc32c
 from sortedcontainers import SortedDict
 
 from zactor.errors import Corrupt
@@ -36,6 +41,9 @@ BLOCK_ENTRIES = 1_024
 
 PART_SIZE = 256 << 10
 """Bytes of what one part of a snapshot holds, unless a single thing in it is larger."""
+
+UNWEIGHED_MAX = 4_096
+"""The number of folders that may change before they are weighed, which takes some milliseconds."""
 
 
 Packed: TypeAlias = bytes | tuple[int, ...]
@@ -136,6 +144,19 @@ def key_of(parent: int, name: bytes) -> bytes:
     return parent.to_bytes(8, "big") + name
 
 
+def _weight_of(content: bytes, inode: int) -> int:
+    """Return the weight of a key or a record. The lower 32 bits of its inode begin the checksum."""
+    checksum: int = crc32c(content, inode)
+    return checksum * checksum
+
+
+def _sum_of_weights(contents: Iterable[bytes], inodes: Iterable[int]) -> int:
+    """Add up `_weight_of`, without a call of Python for each."""
+    one, other = tee(map(crc32c, contents, inodes))
+    total: int = sum(map(mul, one, other))
+    return total
+
+
 class _Frozen:
     """The data that a snapshot has still to read: the entries, and the records that were changed since."""
 
@@ -156,6 +177,8 @@ class Tables:
         self.folders: dict[int, FolderInode] = {ROOT: FolderInode(0o755, 0, ROOT, b"")}
         self.leaves: dict[int, bytes] = {}
         self._frozen: _Frozen | None = None
+        self._weight = 0  # of all but the root and the unweighed folders
+        self._unweighed = {ROOT}
 
     # --- reading
     def find(self, parent: int, name: bytes) -> int | None:
@@ -199,6 +222,9 @@ class Tables:
         folder.mtime_ns = time_ns
         if key not in self.entries:
             folder.count += 1
+        else:
+            self._weight -= _weight_of(key, self.entries[key])
+        self._weight += _weight_of(key, inode)
         self.entries[key] = inode
 
     def unlink(self, parent: int, name: bytes, time_ns: int) -> None:
@@ -209,6 +235,7 @@ class Tables:
         folder = self.changing(parent)
         folder.mtime_ns = time_ns
         folder.count -= 1
+        self._weight -= _weight_of(key, self.entries[key])
         del self.entries[key]
 
     def compose(self, inode: int, parts: Iterable[int]) -> None:
@@ -217,6 +244,7 @@ class Tables:
             key = key_of(PARTS | inode, index.to_bytes(4, "big"))
             if self._frozen is not None:
                 self._keep_entry(key)
+            self._weight += _weight_of(key, part)
             self.entries[key] = part
 
     def take_apart(self, inode: int) -> list[int]:
@@ -225,36 +253,63 @@ class Tables:
         for key in list(self._part_keys(inode)):
             if self._frozen is not None:
                 self._keep_entry(key)
-            parts.append(self.entries.pop(key))
+            part = self.entries.pop(key)
+            self._weight -= _weight_of(key, part)
+            parts.append(part)
         return parts
 
     def set_leaf(self, inode: int, record: File | SymlinkInode) -> None:
         """A file or link, new or changed."""
         if self._frozen is not None:
             self._keep_record(inode)
-        self.leaves[inode] = encode(record)
+        if inode in self.leaves:
+            self._weight -= _weight_of(self.leaves[inode], inode)
+        packed = encode(record)
+        self._weight += _weight_of(packed, inode)
+        self.leaves[inode] = packed
 
     def remove_leaf(self, inode: int) -> None:
         """The inode of a file or link goes away."""
         if self._frozen is not None:
             self._keep_record(inode)
-        del self.leaves[inode]
+        self._weight -= _weight_of(self.leaves.pop(inode), inode)
 
     def add_folder(self, inode: int, folder: FolderInode) -> None:
         """A new folder, whose entry follows."""
         self.folders[inode] = folder
+        self._unweighed.add(inode)
 
     def changing(self, inode: int) -> FolderInode:
         """A folder, to be changed."""
         if self._frozen is not None:
             self._keep_record(inode)
-        return self.folders[inode]
+        folder = self.folders[inode]
+        if inode not in self._unweighed:
+            self._weight -= _weight_of(encode(folder), inode)
+            self._unweighed.add(inode)
+        return folder
 
     def remove_folder(self, inode: int) -> None:
         """The inode of a folder goes away."""
-        if self._frozen is not None:
-            self._keep_record(inode)
+        self.changing(inode)
+        self._unweighed.remove(inode)
         del self.folders[inode]
+
+    # --- the digest
+    @property
+    def weight(self) -> int:
+        """The sum of the weights of all entries and inodes but the root. Read it only between two operations."""
+        self._weigh()
+        return self._weight
+
+    def weigh_if_due(self) -> None:
+        """Between two operations: weigh the changed folders if there are many, so that `weight` never takes long."""
+        if len(self._unweighed) > UNWEIGHED_MAX:
+            self._weigh()
+
+    def _weigh(self) -> None:
+        self._weight += sum([_weight_of(encode(self.folders[inode]), inode) for inode in self._unweighed - {ROOT}])
+        self._unweighed = {ROOT}
 
     # --- snapshots
     def freeze(self) -> Generator[bytes]:
@@ -271,10 +326,6 @@ class Tables:
             yield from self._blocks(frozen)
         finally:
             self._frozen = None
-
-    def blocks(self) -> Iterator[bytes]:
-        """Yield the blocks of a snapshot, valid as long as nothing changes."""
-        return self._blocks(_Frozen(self))
 
     def _blocks(self, frozen: _Frozen) -> Iterator[bytes]:
         while taken := frozen.entries.take(BLOCK_ENTRIES):
@@ -309,3 +360,6 @@ class Tables:
         self.entries = SortedDict(entries)
         for inode in [inode for inode, record in self.leaves.items() if record[1] == _FOLDER_TAG]:
             self.folders[inode] = decode_record(self.leaves.pop(inode))
+        self._weight = _sum_of_weights(entries, entries.values()) + _sum_of_weights(self.leaves.values(), self.leaves)
+        self._unweighed = set(self.folders)
+        self._weigh()
