@@ -12,7 +12,7 @@ import typer
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
 from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recover_peer, report_troubles, status_rows
+from zactor.replication.commands import recover_peer, repair_peer, report_troubles, status_rows
 
 from .admin import PaxosAdmin, why_nobody_leads
 from .core import shown
@@ -94,6 +94,27 @@ def reconfigure(
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
 
     _run(work, flags)
+
+
+@app.command()
+def repair(
+    peer: Annotated[str, typer.Argument(metavar="PEER", help="A peer, a proposer or a learner, such as kv/2.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    flags: PaxosFlags = ONLY,
+) -> None:
+    """Give a peer whose state differs the state of the leader.
+
+    The other peers must be a quorum meanwhile. A peer that leads hands over first.
+    """
+
+    async def work(client: TopologyClient) -> int:
+        own_group = peer.partition("/")[0] if peer in client.nodes("paxos.peer") else None
+        operator = _admin(client, flags._replace(node=flags.node or own_group))
+        return OK if await repair_peer(operator, peer, yes=yes) else FAILED
+
+    from zactor.cli.client import run  # not needed for help
+
+    run(work, flags.topology, flags.folder)
 
 
 @app.command()

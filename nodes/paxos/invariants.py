@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
-from zactor.replication.judging import EachLineage, groups
+from zactor.replication.judging import EachLineage, groups, machine_trouble
 
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos
@@ -100,7 +100,9 @@ class _Safety:
         return None
 
     def _machine(self, look: _Look, peer: PaxosMember) -> str | None:
-        """State machines that have applied equally many commands have equal states."""
+        """State machines that have applied equally many commands have equal states, and none has halted."""
+        if trouble := machine_trouble(peer):
+            return trouble
         if peer.applied == look.applied or not peer.is_replica:
             return None
         look.applied = peer.applied

@@ -55,6 +55,9 @@ from .storage import PaxosDiskState, PaxosStorage
 NO_LEASE_NS = 3600 * 10**9
 """Any long lease will do for an acceptor that is no replica, and so has no clients."""
 
+_HEARTBEATS = (Heartbeat, HeartbeatReply)
+"""The messages on which digests travel."""
+
 _decode_values = decoder(tuple[bytes, ...])
 
 Said: TypeAlias = (
@@ -236,6 +239,8 @@ class PaxosMember(member.Member[MultiPaxos]):
             and not self._member_parts.founding.may_help(envelope.sender.name)
         ):
             return
+        if message.__class__ in _HEARTBEATS and (reports := message.digests):
+            self._member_parts.digests.comparison.hear(reports)
         self._core.receive(envelope.sender.name, message, self.now_ns())
 
     @on
@@ -262,6 +267,8 @@ class PaxosMember(member.Member[MultiPaxos]):
         roster = self._member_parts.roster
         ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
         if ref is not None:  # else the node is no longer in this topology, which is as if it were down
+            if ref.name in self._member_parts.digests.untold and message.__class__ in _HEARTBEATS:
+                message = self._member_parts.digests.with_reports(message, ref.name)
             self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def on_synced(self, write_id: int) -> None:
@@ -319,9 +326,10 @@ class PaxosMember(member.Member[MultiPaxos]):
             first_slot=paxos.slots.collected + 1,
             last_slot=paxos.slots.last,
             applied=self.applied,
-            digest=self.sessions.digest(),
+            digest=self._member_parts.digests.for_status(),
             lineage=self.lineage,
             trouble=self._member_parts.group_health.trouble,
+            machine_state=self._member_parts.machine_health.state,
         )
 
     @on

@@ -7,11 +7,12 @@ is in neither paper: see `zactor.replication.lineage`.
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import msgspec
 
 from zactor.message import Bulk, Message
+from zactor.replication.comparing import DigestReport
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
 
@@ -107,6 +108,9 @@ class Heartbeat(Message[None], repeated=True):
     round: Round
     covered: Slot = 0
     lineage: Lineage = ()
+    digests: tuple[DigestReport, ...] = ()
+
+    _former_mark: ClassVar[str] = "#35805264"  # without `digests`, for recordings of 0.3.0
 
 
 class HeartbeatReply(Message[None], repeated=True):
@@ -124,6 +128,9 @@ class HeartbeatReply(Message[None], repeated=True):
     kept: Slot = 0
     is_replica: bool = True
     lineage: Lineage = ()
+    digests: tuple[DigestReport, ...] = ()
+
+    _former_mark: ClassVar[str] = "#687d8fe8"  # without `digests`, for recordings of 0.3.0
 
 
 class Resigned(Message[None], repeated=True):
@@ -161,7 +168,8 @@ class Hello(Message[PeerIdentity], repeated=True):
 class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
     """The status of a peer. `applied` counts commands, and `digest` stands for the state after them.
 
-    `trouble` says why the peer has no leader, or promises nothing.
+    `trouble` says why the peer has no leader, or promises nothing, and what is wrong with its state machine.
+    `machine_state` is "halted", "differs" or "".
     """
 
     name: str
@@ -175,10 +183,13 @@ class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
     digest: int
     lineage: Lineage = ()
     trouble: str = ""
+    machine_state: str = ""
 
 
 class Status(Message[PaxosStatus]):
     """Asks any peer for its status."""
+
+    _former_answer_mark: ClassVar[str] = "#37e3e7a8"  # without `machine_state`, for recordings of 0.3.0
 
 
 class Reconfigure(Message[tuple[str, ...]]):

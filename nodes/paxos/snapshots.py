@@ -59,7 +59,7 @@ class PaxosSnapshots:
         kept = 0
         if not self._actor.core.is_acceptor:
             index = min(index, self._actor.core.covered)
-        while index > slots.collected and kept <= self._actor.keep_bytes:
+        while index > slots.collected and kept <= self._parts.snapshotter.keep_bytes:
             kept += len(slots.get(index).value)
             index -= 1
         self._actor.core.collect(index)

@@ -60,6 +60,9 @@ from .snapshots import RaftSnapshots
 from .status import status_line, status_of, with_lost_entries
 from .storage import RaftDiskState, RaftStorage
 
+_HEARTBEATS = (Heartbeat, HeartbeatReply)
+"""The messages on which digests travel."""
+
 
 class RaftPeer(ServingMember[Raft]):
     """A Raft peer, in a group that replicates the state machine `machine`.
@@ -164,6 +167,10 @@ class RaftPeer(ServingMember[Raft]):
             and not self._joining.may_help(envelope.sender.name)
         ):
             return
+        if message.__class__ is TimeoutNow and self.sessions.guard.halt is not None:
+            return
+        if message.__class__ in _HEARTBEATS and (reports := message.digests):
+            self._member_parts.digests.comparison.hear(reports)
         self._core.receive(self._identity_of(envelope.sender.name), message, self.now_ns())
 
     @on
@@ -187,6 +194,8 @@ class RaftPeer(ServingMember[Raft]):
             self._explain(message, target)
         if isinstance(message, AppendEntries):
             message = to_bulk_if_large(message)
+        elif ref.name in self._member_parts.digests.untold and message.__class__ in _HEARTBEATS:
+            message = self._member_parts.digests.with_reports(message, ref.name)
         self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:

@@ -11,7 +11,7 @@ import typer
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
 from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recover_peer, report_troubles, status_rows
+from zactor.replication.commands import recover_peer, repair_peer, report_troubles, status_rows
 from zactor.replication.identity import node_of
 
 from .admin import RaftAdmin
@@ -136,6 +136,21 @@ def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
         typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
 
     _run(work, flags)
+
+
+@app.command()
+def repair(
+    peer: PeerArgument, yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False, flags: RaftFlags = ONLY
+) -> None:
+    """Give a peer whose state differs the state of the leader.
+
+    The other peers must be a quorum meanwhile. A peer that leads hands over first.
+    """
+
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
+        return OK if await repair_peer(operator, peer, yes=yes) else FAILED
+
+    _run(work, flags._replace(node=flags.node or peer.partition("/")[0]))
 
 
 @app.command()

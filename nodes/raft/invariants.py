@@ -11,7 +11,7 @@ from collections.abc import Mapping
 import msgspec
 
 from zactor.actor import Actor
-from zactor.replication.judging import EachLineage, groups, members
+from zactor.replication.judging import EachLineage, groups, machine_trouble, members
 
 from .actor import RaftPeer
 from .core import Raft
@@ -142,7 +142,9 @@ class _Safety:
         return None
 
     def _states(self, look: _Look, peer: RaftPeer) -> str | None:
-        """State machines that have applied equally many commands have equal states."""
+        """State machines that have applied equally many commands have equal states, and none has halted."""
+        if trouble := machine_trouble(peer):
+            return trouble
         if peer.applied == look.applied:
             return None
         look.applied = peer.applied

@@ -10,12 +10,13 @@ version, 2014), and *thesis* is Ongaro, "Consensus: Bridging Theory and Practice
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, TypeAlias
+from typing import Annotated, ClassVar, TypeAlias
 
 import msgspec
 
 from zactor.errors import Refused
 from zactor.message import Bulk, Message
+from zactor.replication.comparing import DigestReport
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
 from zactor.replication.messages import Survived as Survived
@@ -117,6 +118,9 @@ class Heartbeat(Message[None], repeated=True):
     commit_index: Index
     round: Round
     lineage: Lineage = ()
+    digests: tuple[DigestReport, ...] = ()
+
+    _former_mark: ClassVar[str] = "#104de9b1"  # without `digests`, for recordings of 0.3.0
 
 
 class HeartbeatReply(Message[None], repeated=True):
@@ -126,6 +130,9 @@ class HeartbeatReply(Message[None], repeated=True):
     round: Round
     has_lost: bool = False
     lineage: Lineage = ()
+    digests: tuple[DigestReport, ...] = ()
+
+    _former_mark: ClassVar[str] = "#384dd07b"  # without `digests`, for recordings of 0.3.0
 
 
 class TimeoutNow(Message[None], repeated=True):
@@ -219,7 +226,8 @@ class Progressed(msgspec.Struct, frozen=True, array_like=True):
 class RaftStatus(msgspec.Struct, frozen=True, array_like=True):
     """The status of a peer. `applied` counts commands, and `digest` stands for the state after them.
 
-    `trouble` says why the peer has no leader, or keeps out of elections. `nodes` has the node of each identity.
+    `trouble` says why the peer has no leader, or keeps out of elections, and what is wrong with its state machine.
+    `machine_state` is "halted", "differs" or "". `nodes` has the node of each identity.
     """
 
     name: str
@@ -236,10 +244,13 @@ class RaftStatus(msgspec.Struct, frozen=True, array_like=True):
     lineage: Lineage = ()
     trouble: str = ""
     nodes: dict[str, str] = {}
+    machine_state: str = ""
 
 
 class Status(Message[RaftStatus]):
     """Asks any peer for its status."""
+
+    _former_answer_mark: ClassVar[str] = "#968b20f8"  # without `machine_state`, for recordings of 0.3.0
 
 
 class Transfer(Message[str]):

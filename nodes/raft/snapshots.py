@@ -56,7 +56,7 @@ class RaftSnapshots:
         """Discard the entries up to `index`, but keep `keep_bytes` of them, to spare a slow follower the snapshot."""
         raft = self._raft
         kept = 0
-        while index >= raft.log.first_index and kept <= self._actor.keep_bytes:
+        while index >= raft.log.first_index and kept <= self._parts.snapshotter.keep_bytes:
             kept += len(raft.log.entry(index).body)
             index -= 1
         raft.compact(index)

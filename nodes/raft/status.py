@@ -60,10 +60,11 @@ def status_of(peer: Member[Raft]) -> RaftStatus:
         last_index=raft.log.last_index,
         first_index=raft.log.first_index,
         applied=peer.applied,
-        digest=peer.sessions.digest(),
+        digest=peer._member_parts.digests.for_status(),
         members=raft.members,
         peers=tuple(followers),
         lineage=peer.lineage,
         trouble=peer._member_parts.group_health.trouble,
         nodes={name: peer._member_parts.roster.node_of(name) for name in (*raft.members.all, raft.leader) if name},
+        machine_state=peer._member_parts.machine_health.state,
     )

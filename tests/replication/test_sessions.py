@@ -282,11 +282,9 @@ def test_a_snapshot_is_the_state_at_its_call(log: Log) -> None:
     digest = log.sessions.digest()
     parts = log.sessions.snapshot()
     log.apply(record(session, 2, acknowledged_below=2))
-    # The machine here streams as it is when it is read; its own tests say that it freezes. The sessions do.
-    sessions_alone = next(parts)
-    log.sessions.restore([sessions_alone, *list(parts)])
+    log.sessions.restore(list(parts))
 
-    assert log.sessions.digest() != digest
+    assert log.sessions.digest() == digest
     assert log.sessions.check(change(session, 1)) == (b"1:x",)
     assert log.sessions.check(change(session, 2)) is Standing.NEW
 

@@ -106,6 +106,8 @@ class InputDecoder:
             self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
         if kind is Opaque:
             return Opaque(name="", body=Raw(body), blobs=tuple(blobs), load=load), None
+        if mark == getattr(kind, "_former_answer_mark", None):
+            mark = ""  # the answer has only grown by a field with a default
         try:
             return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
         except Exception as problem:

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from zactor.replication.messages import (
         EndSession,
         Level,
+        MachineFailed,
         NotLeader,
         OpenSession,
         Query,
@@ -20,14 +21,24 @@ if TYPE_CHECKING:
         Watch,
     )
     from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
-    from zactor.replication.statemachine import Entry, Rewindable, StateMachine, Timed, WatchAnswer, Watched
+    from zactor.replication.statemachine import (
+        Entry,
+        Rewindable,
+        StateMachine,
+        Timed,
+        WatchAnswer,
+        Watched,
+        frozen_snapshot,
+    )
 
 moved.lend_names(
     __name__,
     {
-        "zactor.replication.statemachine": "Entry Rewindable StateMachine Timed WatchAnswer Watched",
+        "zactor.replication.statemachine": "Entry Rewindable StateMachine Timed WatchAnswer Watched frozen_snapshot",
         "zactor.replication.client": "SessionClient",
-        "zactor.replication.messages": "EndSession Level NotLeader OpenSession Query Renew Submit Unavailable Watch",
+        "zactor.replication.messages": (
+            "EndSession Level MachineFailed NotLeader OpenSession Query Renew Submit Unavailable Watch"
+        ),
         "zactor.replication.member": "Member ServingMember",
         "zactor.replication.logfiles": "LogFiles",
         "zactor.replication.resizing": "LetGo MayGo ResizeVerdict Welcome",
@@ -40,6 +51,7 @@ __all__ = [
     "LetGo",
     "Level",
     "LogFiles",
+    "MachineFailed",
     "MayGo",
     "Member",
     "NotLeader",
@@ -58,4 +70,5 @@ __all__ = [
     "WatchAnswer",
     "Watched",
     "Welcome",
+    "frozen_snapshot",
 ]

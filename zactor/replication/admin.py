@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from zactor.errors import Failure, Refused, UserError
 from zactor.message import Message, Ref
 from zactor.values.text import did_you_mean
 
-from .client import Caller, SessionClient
+from .client import Caller, RetryBudget, SessionClient
 from .messages import RECOVER_S, Recover, Survived, Unavailable
+from .repair import GiveUpState, PrepareRepair, RepairPrepared
+from .resizing import Welcome
 
 STATUS_S = 1.0
 CHANGE_S = 5.0
@@ -61,6 +64,41 @@ class GroupAdmin(Generic[S]):
     async def stand_alone(self, survivor: Ref[Any]) -> Survived:
         """Let a peer go on without the others, which are gone for good. Raises `Refused`."""
         return await self._caller.ask(survivor, self.recovery, RECOVER_S)
+
+    async def repair(self, node: str) -> str:
+        """Replace the state of `node` by the leader's, and wait until `node` takes part again. Return the leader.
+
+        Raises `Refused` if the peer needs no repair, or if the group cannot do without it for a while.
+        """
+        peer = self.member(node)
+        await self.check_answers(peer)
+        status: Any = await self._caller.ask(peer, self.status_query)
+        if not status.machine_state:
+            raise Refused(f"{node} needs no repair: its state is not known to differ")
+        await self.find_leader()
+        prepared = await self._client.ask(PrepareRepair(node=node), self._first, attempt_s=RECOVER_S)
+        await SessionClient(self._caller, peer, self._give_up_s).ask(GiveUpState(), attempt_s=CHANGE_S)
+        budget = RetryBudget(self._caller, RECOVER_S)
+        while lack := await self._lack_of_repaired(peer, prepared):
+            await budget.pause(Unavailable(f"{node} has given its log up, and {lack}"))
+        return prepared.leader
+
+    async def _lack_of_repaired(self, peer: Ref[Any], prepared: RepairPrepared) -> str:
+        """Return what a repaired peer still lacks, or "". Raises `Refused` if its machine has halted again."""
+        status: Any = dict(await self.status())[peer.name]
+        if isinstance(status, Failure):
+            return f"is not back: {status}"
+        if status.machine_state == "halted":
+            raise Refused(f"{peer.name}: {status.trouble}")
+        if status.applied < prepared.applied:
+            return "has not caught up"
+        if not prepared.is_voter:
+            return ""
+        words = set()
+        for each in self._peers:
+            with suppress(Failure):  # only the leader decides
+                words.add((await self._caller.ask(each, Welcome(coming=(peer.name,)), STATUS_S)).word)
+        return "" if words - {"pass"} == {"yes"} else "does not count in quorums yet"
 
     def member(self, name: str) -> Ref[Any]:
         """Return the member of that name. Raises `UserError`."""

@@ -38,6 +38,7 @@ from .identity import (
     write_down,
 )
 from .lineage import floor_of, next_lineage
+from .messages import Unavailable
 
 if TYPE_CHECKING:
     from .member import Member
@@ -269,15 +270,32 @@ class Founding(Generic[A, R]):
             self._parts.log_files.end_doubt()
             await clear_setback(self._actor)
 
+    async def start_over(self, because: str) -> None:
+        """Set the log aside, and join the same group as a newcomer. Raises `Refused` if no other peer leads."""
+        if self._is_inquiring or self._is_recovering:
+            raise Unavailable(f"{self._actor.ref.name} is asking its peers whether its log still counts")
+        self._is_inquiring = True
+        try:
+            heard = await self._ask_all()
+            leaders = [peer for peer in heard.values() if peer and peer.leads and peer.lineage == self._known.lineage]
+            if not leaders or self.here.leads:
+                raise Unavailable(f"no other peer leads, so {self._actor.ref.name} keeps its log")
+            await self._set_aside(leaders[0], because)
+        finally:
+            self._is_inquiring = False
+
     async def _give_up(self, name: str, peer: PeerIdentity) -> None:
-        """Set the log aside, and seek as a newcomer in the group of `peer`, which is the node `name`."""
+        because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
+        await self._set_aside(peer, because)
+
+    async def _set_aside(self, peer: PeerIdentity, because: str) -> None:
+        """Set the log aside, and seek as a newcomer in the group of `peer`."""
         actor = self._actor
         await self._parts.lineage_guard.leave()
         await self._lock_identity_file()
         old = self._known
         new = PeerMemory(draw_token(actor.rng), lineage=peer.lineage)
         aside = f"given-up.{old.token:08x}"
-        because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
         self._parts.lineage_guard.forget_log()
         self._known = new
@@ -326,6 +344,8 @@ class Founding(Generic[A, R]):
         cannot = f"{actor.ref.name} cannot go on alone"
         if not actor.has_group or self._is_recovering:
             raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
+        if actor.sessions.guard.halt is not None:
+            raise Refused(f"{cannot}: {self._parts.machine_health.trouble}")
         if me.leads and not actor.is_outdated:
             raise Refused(f"{cannot}: it leads, so its group needs no recovery")
         for name, peer in heard.items():

@@ -26,7 +26,11 @@ class GroupStatus(Protocol):
 
     @property
     def trouble(self) -> str:
-        """The reason why the peer has no leader, or ""."""
+        """The reason why the peer has no leader, and what is wrong with its state machine; or ""."""
+
+    @property
+    def machine_state(self) -> str:
+        """One of "halted", "differs" and ""."""
 
 
 S = TypeVar("S")
@@ -44,7 +48,7 @@ def status_rows(found: Statuses[S], width: int, row: Callable[[S], tuple[object,
 def report_troubles(
     found: Statuses[GroupStatus], say: Callable[[str], None], no_leader: str, *, is_part: bool = False
 ) -> bool:
-    """Report the trouble of each peer, and `no_leader` if none leads. Return whether one does.
+    """Report each peer's trouble, and `no_leader` if none leads. Return whether one leads and no state is wrong.
 
     `is_part`: only a part of the group was asked, so that a peer's word on a leader elsewhere counts.
     """
@@ -57,9 +61,21 @@ def report_troubles(
         peer.role == "leader" or (peer.leader not in asked and not peer.trouble and is_part)
         for peer in answered.values()
     )
+    machine_states = {peer.machine_state for peer in answered.values()}
     if not is_led:
-        say(f"nobody leads: {no_leader}")
-    return is_led
+        because = "a peer whose state machine has halted cannot lead" if "halted" in machine_states else no_leader
+        say(f"nobody leads: {because}")
+    return is_led and not any(machine_states)
+
+
+async def repair_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
+    """Give a peer the leader's state, and report that. Return False if the operator does not confirm."""
+    admin.member(peer)
+    if not yes and not typer.confirm(f"Replace the state of {peer} by the leader's?", err=True):
+        return False
+    leader = await admin.repair(peer)
+    typer.echo(f"{peer} has the state of {leader}, and keeps its old log in a folder given-up.N")
+    return True
 
 
 async def recover_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:

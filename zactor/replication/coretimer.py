@@ -129,9 +129,14 @@ class CoreTimer:
             core.tick(now_ns)
 
     def _may_tick(self, core: Core) -> bool:
-        """Return False for a follower that could not save a vote, doubts its own log, or waits for a slow disk."""
+        """Return False for a follower that could not save a vote, doubts its own log, or waits for a slow disk.
+
+        A follower whose state machine has halted never runs for leader either.
+        """
         if core.leadership is not None:
             return True
+        if self._parts.log_service.sessions.guard.halt is not None:
+            return False
         return not (self._member.saving.is_full or self._parts.founding.doubt or self._is_patient)
 
     def _delays_election(self, now_ns: int, *, was_late: bool) -> bool:  # noqa: ARG002 - copies of shards use it

@@ -46,6 +46,8 @@ class CoreDriver:
             member.save(ready)
             saving.send_after(ready.send_after)
             has_more = member.apply(ready)
+            if service.sessions.guard.halt is not None and self._parts.machine_health.keep_from_leading(core):
+                has_more = True
             for name in ready.snapshots:
                 self._parts.snapshotter.send(name)
             service.reads.answer(ready.reads)  # after `apply`: a read has to see those entries

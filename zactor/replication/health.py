@@ -58,6 +58,14 @@ class GroupHealth:
 
     @property
     def trouble(self) -> str:
+        """The trouble of the member's state machine, and the reason for a missing leader; else ""."""
+        of_machine = self._parts.machine_health.trouble
+        if self._member.sessions.guard.halt is not None:
+            return of_machine  # the halt also explains a missing leader
+        return "; ".join(filter(None, (self._trouble_of_elections, of_machine)))
+
+    @property
+    def _trouble_of_elections(self) -> str:
         """The reason why the member keeps out of elections, or has been without a leader for long; else ""."""
         doubt = self._parts.founding.doubt
         if doubt is not None and doubt.because:
@@ -81,12 +89,14 @@ class GroupHealth:
         if not member.has_group:
             return {"no_group": f"it {founding.lack}"} if founding.is_kept_waiting else {}
         found = member.regrouping.warnings() if member.is_serving else {}
+        found |= self._parts.machine_health.warnings()
         if founding.doubt and founding.doubt.because:
             found["state_outdated"] = founding.doubt.because
         if of_quorum := self._warning_of_quorum(down):
             return found | of_quorum  # the absent peers also explain a missing leader
-        if self.trouble and "state_outdated" not in found:
-            found["no_leader"] = self.trouble
+        trouble = self._trouble_of_elections if self._parts.machine_health.trouble else self.trouble
+        if trouble and found.keys().isdisjoint(("state_outdated", "machine_halted")):
+            found["no_leader"] = trouble
         return found
 
     def _warning_of_quorum(self, down: frozenset[str]) -> dict[str, str]:

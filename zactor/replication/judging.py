@@ -24,6 +24,12 @@ def group_of(member: Member[Core]) -> str:
     )
 
 
+def machine_trouble(member: Member[Core]) -> str | None:
+    """Describe a member whose state machine has halted, or whose state differs; or return None."""
+    trouble = member._member_parts.machine_health.trouble
+    return f"{member.own_name}: {trouble}" if trouble else None
+
+
 def members(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[tuple[str, M]]:
     """Yield the members of that kind with their names."""
     return ((name, actor) for name, actor in actors.items() if isinstance(actor, kind))

@@ -26,6 +26,7 @@ from zactor.moved.members import (
     keep_former_members,
     keep_former_properties,
 )
+from zactor.plugins import registry
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
@@ -34,11 +35,13 @@ from .bootstrap import Founding, Inquire, Seek
 from .coretimer import Tick
 from .health import wrong_settings
 from .lineage import Lineage, Superseded
+from .machine_guard import async_methods
 from .member_parts import MemberParts
 from .messages import EndSession, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
 from .protocols import Core, MemberFiles
 from .reads import FetchIndex
 from .regrouping import FollowNodes, Regrouping
+from .repair import GiveUpState, PrepareRepair, RepairPrepared, give_up_state, prepare_repair
 from .replica import Beat
 from .saving import Full, Retry, Saving
 from .service import Service
@@ -145,6 +148,8 @@ class Member(Actor, Generic[C]):
         if self._core is None:
             return NotLeader(f"{self.ref.name} {self._member_parts.founding.lack}", "")
         leader = self._member_parts.roster.node_of(self._core.leader)
+        if not leader and self.sessions.guard.halt is not None:
+            return NotLeader(f"{self.ref.name}: {self._member_parts.machine_health.trouble}", "")
         if leader == self.ref.name:
             return NotLeader(f"{leader} was just elected, and does not know yet what is committed", leader)
         return NotLeader(f"{self.ref.name} does not lead; {leader or 'nobody that it knows'} does", leader)
@@ -271,8 +276,9 @@ class Member(Actor, Generic[C]):
         """Finish the turn, after all actions of the core."""
 
     def look_at_the_group(self, now_ns: int) -> None:
-        """Twice a second: note whether the group has a leader, and let the members follow the topology."""
+        """Twice a second: note whether the group has a leader, compare states, and let members follow the topology."""
         self._member_parts.group_health.look_for_leader(now_ns)
+        self._member_parts.machine_health.look(now_ns)
         if self._member_parts.lineage_guard.current is not None:
             self.regrouping.look()
 
@@ -337,8 +343,18 @@ class ServingMember(Member[C]):
 
     lease: Duration = 30_000 * MS_NS
 
+    @classmethod
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+        """Also find a state machine with an `async` method."""
+        yield from super().check_config(placed)
+        with suppress(UserError):  # the check of the setting itself names a machine that cannot be loaded
+            if (name := placed.settings.get("machine")) and (refusal := async_methods(registry.machine(name))):
+                yield "machine", refusal
+
     def hosting(self, machine: StateMachine) -> Service:
-        """Return the service for a state machine."""
+        """Return the service for a state machine. Raises `UserError`."""
+        if refusal := async_methods(type(machine)):
+            raise UserError(f"machine: {refusal}")
         return Service(self, machine, lease_ns=self.lease)
 
     @on
@@ -382,3 +398,13 @@ class ServingMember(Member[C]):
     def watch_machine(self, message: Watch) -> Later[bytes]:
         """Answer a watch from the state here. Raises refusals of the machine."""
         return self._member_parts.log_service.reads.watch(message)
+
+    @on(interleave=True)
+    async def _prepare_repair_by_member_parts(self, message: PrepareRepair) -> RepairPrepared:
+        """At the leader: write the snapshot that a repaired peer will get. Raises `NotLeader`, `Refused`."""
+        return await prepare_repair(self, message.node)
+
+    @on(interleave=True)
+    async def _give_up_state_by_member_parts(self, message: GiveUpState) -> None:  # noqa: ARG002
+        """Set the log aside, and get everything from the leader. Raises `Refused`."""
+        await give_up_state(self)

@@ -14,10 +14,12 @@ from zactor.message import Ref
 
 from .bootstrap import Founding
 from .coretimer import CoreTimer
+from .digests import Digests
 from .diskspace import DiskSpace
 from .driver import CoreDriver
 from .health import GroupHealth
 from .lineage_guard import LineageGuard
+from .machine_health import MachineHealth
 from .protocols import Core, CoreActions, MemberFiles
 from .roster import Roster
 from .saving import Saving
@@ -49,6 +51,8 @@ class MemberParts:
     snapshotter: Snapshots[Any]  # takes, sends and installs snapshots
     lineage_guard: LineageGuard  # keeps out the peers of a replaced group
     group_health: GroupHealth  # tells operators what is wrong
+    machine_health: MachineHealth  # names the bugs of the state machine
+    digests: Digests  # compares the state with that of the peers, and with its snapshot
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
@@ -76,6 +80,8 @@ class MemberParts:
         self.snapshotter = self.snapshotter_class(member, self.log_files, self._cutting)
         self.lineage_guard = LineageGuard(member)
         self.group_health = GroupHealth(member)
+        self.machine_health = MachineHealth(member)
+        self.digests = Digests(member)
 
     def use_core(self, core: Core, actions: CoreActions) -> None:
         """Give the member its core. From now on the member has a group."""

@@ -106,6 +106,10 @@ class NoSpace(Refused):
     """No quorum has free space on its disks. Nothing was changed, and queries are still answered."""
 
 
+class MachineFailed(Refused):
+    """The state machine has a bug: it raised at this query, or returned the wrong thing. `detail` is the traceback."""
+
+
 class NotLeader(Refused):
     """Another replica leads: its name is in `detail`, or "" if none is known. Nothing was done here."""
 

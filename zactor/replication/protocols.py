@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from zactor.storage.length import EndDoubt
 
@@ -103,7 +103,9 @@ class CoreActions(Protocol):
 
 
 class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):
-    """The files of journals and snapshots."""
+    """The files of journals and snapshots. `writer` is "Raft" or "Paxos"."""
+
+    writer: ClassVar[str]
 
     @property
     def doubt(self) -> EndDoubt:

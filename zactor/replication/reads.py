@@ -24,6 +24,7 @@ from zactor.errors import Failure, Overloaded, Refused
 from zactor.message import Message, Ref
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
+from .machine_guard import MachineGuard
 from .messages import Query, Unavailable, Watch
 from .replica import AnswerReceiver
 
@@ -104,10 +105,11 @@ class _Waiting:
 class Reads:
     """The queries and watches that one member has not answered yet."""
 
-    def __init__(self, actor: Member[Core], machine: StateMachine) -> None:
+    def __init__(self, actor: Member[Core], machine: StateMachine, guard: MachineGuard | None = None) -> None:
         self._actor = actor
         self._parts: MemberParts = actor._member_parts
         self._machine = machine
+        self._guard = guard or MachineGuard(machine)
 
         # At the leader: the queries of this turn, and those whose round of heartbeats is in flight.
         self._turn: list[_Asked] = []
@@ -132,6 +134,8 @@ class Reads:
         """Answer a `Query` when its level allows. Raises `NotLeader` at a member without a group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
+        if self._guard.halt is not None:
+            raise self._guard.unavailable()
         if self._actor.applied < self._parts.lineage_guard.floor and message.level != "eventual":
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
@@ -170,7 +174,7 @@ class Reads:
 
     def _answer(self, message: Query, later: AnswerReceiver) -> None:
         try:
-            answer = self._machine.query(message.body)
+            answer = self._guard.query(message.body)
         except Refused as error:
             later.fail(error)
         else:
@@ -278,8 +282,7 @@ class Reads:
         for later in self._for_index.expire(now_ns, watches_ns) + self._for_commands.expire(now_ns, watches_ns):
             later.fail(Unavailable("this peer has not received what was asked for; ask another"))
         for token in [token for token, parked in self._watches.items() if parked.until_ns <= watches_ns]:
-            assert isinstance(self._machine, Watched), "it took the watch"
-            self._machine.unwatch(token)
+            self._guard.unwatch(token)
             self._watches.pop(token).later.reply(b"")
         waiting = (*self._for_index, *self._for_commands, *self._watches.values())
         self.due_ns = min([parked.until_ns for parked in waiting], default=NEVER_NS)
@@ -302,10 +305,9 @@ class Reads:
         return later
 
     def _watch(self, message: Watch, until_ns: int, later: Later[bytes]) -> None:
-        assert isinstance(self._machine, Watched), "it was looked at before"
         self._watch_token += 1
         try:
-            answer = self._machine.watch(self._watch_token, message.body)
+            answer = self._guard.watch(self._watch_token, message.body)
         except Refused as error:
             later.fail(error)
             return
@@ -317,8 +319,12 @@ class Reads:
     def on_events(self, events: Iterable[object]) -> None:
         """Pass the machine's answers to watches on to their clients."""
         for event in events:
-            if isinstance(event, WatchAnswer):
+            if not isinstance(event, WatchAnswer):
+                continue
+            if event.token in self._watches:
                 self._watches.pop(event.token).later.reply(event.answer)
+            else:
+                self._guard.note_stray_answer()
 
     def restart(self) -> None:
         """End all watches after a snapshot was loaded, since the machine has forgotten them. Clients ask again."""

@@ -11,6 +11,7 @@ from `apply`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from inspect import getattr_static
 from typing import TYPE_CHECKING
 
 from zactor.errors import Failure
@@ -20,6 +21,7 @@ from .batches import Proposed, decode_batch, encode_batch
 from .former_rules import replays_rules_of_0_3
 from .lineage import floor_above
 from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
+from .machine_guard import MachineBug
 from .messages import Deposed, NoSpace
 from .protocols import InstalledHead
 from .reads import NEVER_NS, Reads
@@ -50,13 +52,17 @@ class Service:
         self._actor = actor
         self._parts: MemberParts = actor._member_parts
         self.machine = machine
-        self._timed = machine if isinstance(machine, Timed) else None
         self.sessions = Sessions(machine)
+        self._guard = self.sessions.guard
+        # `isinstance` would call a property, which may raise.
+        self._timed: Timed | None = self._guard if getattr_static(machine, "due_ns", self) is not self else None
         self.replica = RequestHandler(actor, self.sessions, lease_ns=lease_ns)
-        self.reads = Reads(actor, machine)
+        self.reads = Reads(actor, machine, self._guard)
         self.applied = 0
         self.applied_index = 0
         self.time_ns = 0
+        self.digest_due_ns = NEVER_NS
+        """A digest is taken before the first entry with this time or a later one."""
         self.is_serving = False
         self.leadership: object | None = None
         """The leadership of the core under which the service last began."""
@@ -77,7 +83,7 @@ class Service:
         self.applied_index = index
         self.time_ns = time_ns
         self._clock = LogClock(time_ns)
-        self.machine.events()  # the events of loading are no news
+        self._guard.events()  # the events of loading are no news
 
     def restored(self, head: InstalledHead) -> None:
         """Go on from the leader's snapshot, which the state machine has just loaded."""
@@ -85,7 +91,7 @@ class Service:
         self.applied_index = head.index
         self.time_ns = head.time_ns
         self._clock.heard(head.time_ns, self._actor.now_ns())
-        self.machine.events()  # the events of loading are no news
+        self._guard.events()  # the events of loading are no news
         self.reads.restart()
 
     # --- proposing
@@ -172,24 +178,36 @@ class Service:
 
     # --- applying
     def apply(self, index: int, mark: object, body: bytes) -> None:
-        """Apply an entry to the machine, and answer the clients that wait for it."""
+        """Apply an entry to the machine, and answer the clients that wait for it. After a halt, do nothing."""
+        if self._guard.halt is not None:
+            return
         batch = decode_batch(body)
         changes = self._proposed.take(index, mark)
         if changes is None:  # an entry of this leader is older than this leader's clock
             self._clock.heard(batch.time_ns, self._actor.now_ns())
         time_ns = max(self.time_ns, batch.time_ns)
         self.time_ns = time_ns
-        answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records)
+        if time_ns >= self.digest_due_ns:
+            self.digest_due_ns = self._parts.digests.on_period(index, time_ns)
+        try:
+            answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records)
+        except MachineBug as bug:
+            self._parts.machine_health.on_halt(bug, index, batch.records)
+            # The entry is committed, and corrected code will apply it.
+            self.replica.refuse(changes or (), Deposed(f"{self._actor.own_name}: {self._parts.machine_health.trouble}"))
+            return
         self.applied = following - 1
         if changes is not None:
             self.replica.settle(changes, answers)
 
     def has_applied(self, index: int) -> None:
         """Answer the queries and watches that waited for the entries up to `index`."""
+        if self._guard.halt is not None:
+            return
         self.applied_index = index
         while self._rewinds and self.applied >= self.floor:
             self._rewinds.pop().reply(None)
-        events = self.machine.events()
+        events = self._guard.events()
         self.reads.on_events(events)
         self.reads.on_applied()
         self._actor.on_events(events)

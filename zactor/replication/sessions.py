@@ -25,6 +25,7 @@ from zactor.message import decoder, encode
 from zactor.replication.parts import decoded
 from zactor.replication.statemachine import Entry, Rewindable, StateMachine
 
+from .machine_guard import MachineGuard, Seal
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
 
 LEADER_SESSION = 0
@@ -107,6 +108,17 @@ def encode_skip(count: int = SKIPPED) -> bytes:
     return encode(Skipped(count, is_rewind=True))
 
 
+def count_commands(records: Iterable[bytes]) -> int:
+    """Return the number of indices that these records take."""
+    count = 0
+    for record in map(_decode_record, records):
+        if isinstance(record, Changed):
+            count += len(record.bodies)
+        else:
+            count += 1 + (record.count if isinstance(record, Skipped) else 0)
+    return count
+
+
 # --- parts of a snapshot
 class SessionPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """A session with some of its answers. A session with many answers takes several parts."""
@@ -120,8 +132,14 @@ class Rest(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The end of the sessions: the machine's parts follow."""
 
 
+class SealedRest(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """`Rest` with the seal of the machine's parts. Versions before 0.4.0 read it as `Rest`."""
+
+    seal: Seal | None = None
+
+
 _decode_record = decoder(Record)
-_decode_part = decoder(SessionPart | Rest)
+_decode_part = decoder(SessionPart | SealedRest)
 
 
 class Standing(enum.Enum):
@@ -187,10 +205,11 @@ class _Session:
 
 
 class Sessions:
-    """A state machine whose changes happen exactly once."""
+    """A state machine whose changes happen exactly once. All calls of the `machine` pass its `guard`."""
 
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
+        self.guard = MachineGuard(machine)
         self._sessions: dict[int, _Session] = {}
 
     def ids(self) -> tuple[int, ...]:
@@ -231,7 +250,7 @@ class Sessions:
         """Apply one batch of records. The first command gets `index`, and all commands get `time_ns`.
 
         Return an answer for each record, and the next free index. Consecutive changes reach the machine in one call.
-        Raises `Corrupt` for a record that cannot be decoded.
+        Raises `Corrupt` for a record that cannot be decoded, and `MachineBug`.
         """
         answers: list[Answer] = [None] * len(records)
         gathered: list[_Gathered] = []
@@ -260,7 +279,7 @@ class Sessions:
                 index += record.count
                 if record.is_rewind and isinstance(self.machine, Rewindable):
                     self._make(gathered, entries, answers)
-                    self.machine.rewound(index)
+                    self.guard.change("rewound", index)
             else:
                 self._make(gathered, entries, answers)
                 answers[place] = self._open_or_end(index, record)
@@ -284,7 +303,7 @@ class Sessions:
         """Apply the gathered `entries` in one call, put the machine's answers into `answers`, and gather anew."""
         if not gathered:
             return
-        made = self.machine.apply(entries)
+        made = self.guard.apply(entries)
         first = 0
         for record in gathered:
             if record.session is None:
@@ -294,7 +313,6 @@ class Sessions:
                 answers[record.place] = of_submit
                 record.session.keep(record.sequence, of_submit)
             first += record.count
-        assert first == len(made), "the machine answers each change"
         gathered.clear()
         entries.clear()
 
@@ -303,25 +321,30 @@ class Sessions:
             self._sessions[index] = _Session()
             return index
         if self._sessions.pop(record.session, None) is not None:
-            self.machine.end_session(record.session)
+            self.guard.change("end_session", record.session)
         return None
 
     # --- snapshots
-    def snapshot(self) -> Iterator[bytes]:
-        """Return the sessions and the machine as of this call, in parts. Close the iterator to give the snapshot up."""
+    def snapshot(self, seal: Seal | None = None, of_machine: Iterator[bytes] | None = None) -> Iterator[bytes]:
+        """Return the sessions and the machine as of this call, in parts. Close the iterator to give the snapshot up.
+
+        `of_machine` are the machine's parts, if the caller has read them since the last change. Raises `MachineBug`.
+        """
+        if of_machine is None:
+            of_machine = self.guard.snapshot() if self.guard.freezes else iter(list(self.guard.snapshot()))
         held = [
             SessionPart(number, known.acknowledged_below, dict(known.answers))
             for number, known in self._sessions.items()
         ]
-        parts = self._parts(held, self.machine.snapshot())
+        parts = self._parts(held, seal, of_machine)
         next(parts)  # a generator that has not begun would not run its `finally` when it is closed
         return parts
 
     @staticmethod
-    def _parts(held: list[SessionPart], rest: Iterator[bytes]) -> Generator[bytes]:
+    def _parts(held: list[SessionPart], seal: Seal | None, rest: Iterator[bytes]) -> Generator[bytes]:
         try:
             yield b""
-            yield from _encode_sessions(held)
+            yield from _encode_sessions(held, seal)
             yield from rest
         finally:
             close = getattr(rest, "close", None)
@@ -335,22 +358,22 @@ class Sessions:
         while isinstance(part := decoded(_decode_part, next(remaining, b"")), SessionPart):
             session = sessions.setdefault(part.session, _Session(part.acknowledged_below))
             session.answers.update(part.answers)
-        self.machine.restore(remaining)
+        self.guard.restore(remaining, part.seal)
         self._sessions = sessions
 
     def digest(self) -> int:
-        """Return 64 bits that are equal for equal states."""
+        """Return 64 bits that are equal for equal states. Raises `MachineBug`."""
         held = [
             SessionPart(number, known.acknowledged_below, dict(sorted(known.answers.items())))
             for number, known in self._sessions.items()
         ]
-        digest = blake2b(self.machine.digest().to_bytes(8, "big"), digest_size=8)
+        digest = blake2b(self.guard.digest().to_bytes(8, "big"), digest_size=8)
         for part in _encode_sessions(held):
             digest.update(part)
         return int.from_bytes(digest.digest(), "big")
 
 
-def _encode_sessions(held: list[SessionPart]) -> Iterator[bytes]:
+def _encode_sessions(held: list[SessionPart], seal: Seal | None = None) -> Iterator[bytes]:
     for whole in held:
         part: dict[int, Answers] = {}
         size = 0
@@ -362,4 +385,4 @@ def _encode_sessions(held: list[SessionPart]) -> Iterator[bytes]:
             part[sequence] = some
             size += sum(map(len, some)) + ANSWER_SIZE * len(some)
         yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
-    yield encode(Rest())
+    yield encode(Rest() if seal is None else SealedRest(seal))

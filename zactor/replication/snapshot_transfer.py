@@ -2,7 +2,8 @@
 
 A large state takes seconds to write, and a member that stopped for so long would cause an election. So the member holds
 still only while it freezes the state and switches to the next journal. Then the snapshot is written beside all other
-work.
+work. A machine that cannot freeze its state is read into memory during that hold, in slices between which heartbeats
+go on.
 
 A receiver, too, goes on as before until the last chunk has come. The receiver ignores the other peers only while
 checking the file and replacing the state. The parts that differ between Raft and Paxos are behind the protocol
@@ -12,12 +13,18 @@ checking the file and replacing the state. The parts that differ between Raft an
 from __future__ import annotations
 
 import contextlib
+from collections import deque
 from collections.abc import Generator, Iterator
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
+from zactor.context import ClusterClock
 from zactor.errors import DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
+
+from .former_rules import replays_rules_of_0_3
+from .machine_guard import MachineBug
 
 if TYPE_CHECKING:
     from .member import Member
@@ -37,6 +44,11 @@ Else a large state would be rewritten all the time.
 
 JOURNAL_SIZE_MAX = 512 << 20
 """Bytes of a journal after which a snapshot is taken in any case, since the log is in memory, too."""
+
+SLICE_NS = 5 * 10**6
+"""About the time for which a machine's parts are read without a pause."""
+
+SLICE_PARTS_MAX = 1_024
 
 
 class TakeSnapshot(Message[None]):
@@ -154,6 +166,8 @@ class Snapshots(Generic[H]):
         self._due = 0  # after a failure: the bytes of journals at which to try again
         self._storing = 0  # chunks that are in flight to the disk
         self._sending: dict[str, bool] = {}  # by peer: whether the core has asked again during the transfer
+        self._is_asked_for = False  # an operator wants the snapshot that is being taken
+        self._keeps_entries = True
         self.is_installing = False
 
     # --- taking
@@ -161,7 +175,7 @@ class Snapshots(Generic[H]):
         """Begin a snapshot if the journal is long. Wait while the last snapshot is being sent: its file would go."""
         usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // SHARE)
         due = max(self._due, min(usual, JOURNAL_SIZE_MAX))
-        if self._storage.grown > due and not self._is_busy:
+        if self._storage.grown > due and not self._is_busy and self._actor.sessions.guard.halt is None:
             self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())
 
@@ -179,22 +193,38 @@ class Snapshots(Generic[H]):
         try:
             await self._write()
             self._due = 0
-        except DiskFull as error:
+        except (DiskFull, MachineBug) as error:
             # Nothing is lost, since the journals stay. Try again when they have grown as much again.
             self._due = self._storage.grown + self._actor.snapshot_bytes
             self._actor.log.warning("snapshot_failed", because=str(error))
 
-    async def take_now(self) -> int:
-        """Take a snapshot on request. Return its index. Raises `Refused`, `DiskFull`."""
+    async def take_now(self, *, keeps_entries: bool = True) -> int:
+        """Take a snapshot on request. Return its index. Raises `Refused`, `DiskFull`.
+
+        Without `keeps_entries`, `keep_bytes` counts as 0. A new peer then gets the snapshot, and not the commands.
+        """
         if not self._actor.has_group or self._is_busy:
             raise Refused("a snapshot is being taken or sent here already, or there is no group, or the disk is full")
         self._is_taking = True
-        return await self._write()
+        self._is_asked_for = True
+        self._keeps_entries = keeps_entries
+        try:
+            return await self._write()
+        except MachineBug as bug:
+            raise Refused(f"no snapshot was taken: {bug}") from bug
+        finally:
+            self._is_asked_for = False
+            self._keeps_entries = True
+
+    @property
+    def keep_bytes(self) -> int:
+        """The bytes of entries that stay in the log behind the snapshot that is being taken."""
+        return self._actor.keep_bytes if self._keeps_entries else 0
 
     async def _write(self) -> int:
         try:
             return await self._write_now()
-        except DiskFull:
+        except (DiskFull, MachineBug):
             await self._storage.give_up_snapshot()
             raise
         finally:
@@ -206,8 +236,8 @@ class Snapshots(Generic[H]):
         grown = storage.grown
         await storage.prepare()
         async with actor.saving.hold():
+            parts = await self._freeze()
             head = self._log.head()
-            parts = cast("Generator[bytes]", actor.sessions.snapshot())
             try:
                 await self._log.switch(head)
             except DiskFull:
@@ -220,6 +250,32 @@ class Snapshots(Generic[H]):
         rule = self._log.rule
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
         return head.index
+
+    async def _freeze(self) -> Generator[bytes]:
+        """Return the parts of the present state. Nothing may be applied meanwhile. Raises `MachineBug`."""
+        sessions = self._actor.sessions
+        if sessions.guard.halt is not None:
+            raise sessions.guard.halt
+        seal = self._parts.digests.seal(is_asked_for=self._is_asked_for)
+        is_at_once = sessions.guard.freezes or replays_rules_of_0_3(self._actor.disk)
+        of_machine = None if is_at_once else await self._read_in_slices(sessions.guard.snapshot())
+        return cast("Generator[bytes]", sessions.snapshot(seal, of_machine))
+
+    async def _read_in_slices(self, source: Generator[bytes]) -> Iterator[bytes]:
+        """Read all parts, and let the member handle its mail about every `SLICE_NS`."""
+        clock = ClusterClock(self._actor._cell)
+        parts: deque[bytes] = deque()
+        count = 2
+        with contextlib.closing(source):
+            while True:
+                began_ns = clock.raw_ns()
+                some = list(islice(source, count))
+                parts += some
+                if len(some) < count:
+                    return (parts.popleft() for _ in range(len(parts)))  # frees each part when it is written
+                is_quick = clock.raw_ns() - began_ns < SLICE_NS
+                count = min(2 * count, SLICE_PARTS_MAX) if is_quick else max(1, count // 2)
+                await self._actor.sleep(0.0)
 
     # --- sending
     def send(self, name: str) -> None:
@@ -259,6 +315,8 @@ class Snapshots(Generic[H]):
     # --- installing
     def check(self) -> None:
         """Check whether a chunk can be stored now. Raises `Refused`."""
+        if self._actor.sessions.guard.halt is not None:
+            raise self._actor.sessions.guard.unavailable()
         if not self._actor.has_group or self._is_taking or self.is_installing:
             raise Refused(f"{self._actor.ref.name} has no group yet, or takes or takes over another snapshot")
 

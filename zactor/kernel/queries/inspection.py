@@ -36,7 +36,7 @@ SLOW_NS = 50_000_000
 SLOW_EVERY_NS = 60_000_000_000
 """The time between two log events about the same slow handler."""
 
-WITHOUT_STATE = ("state_lost", "state_outdated")
+WITHOUT_STATE = ("state_lost", "state_outdated", "state_differs", "machine_halted")
 """The early warnings of an actor without the right state. Such an actor is `degraded`, and still gets messages."""
 
 WITHOUT_SOURCE = "clock_without_source"

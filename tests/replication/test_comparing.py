@@ -1,0 +1,259 @@
+"""Replicas that differ are noticed and can be repaired, and equal replicas raise no alarm."""
+
+from __future__ import annotations
+
+import importlib
+import itertools
+import sys
+import threading
+from collections import deque
+from decimal import Decimal
+
+import pytest
+
+from tests.nodes.raft.peers import Peers
+from tests.replication import groups
+from tests.replication.machines import Group, Repair, Repairer, Tally, both
+from zactor import Refused
+from zactor.context import ClusterClock
+from zactor.kernel.queries.inspection import degrading_warnings
+from zactor.plugins import loaded_code
+from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
+from zactor.replication.fingerprints import code_mark, fingerprint
+from zactor.testing.faults import Simulated
+
+
+@pytest.fixture
+def stage():
+    with Simulated(1) as stage:
+        yield stage
+
+
+@pytest.fixture
+def group_of(stage, monkeypatch):
+    return lambda kind, machine, **settings: Group(stage, monkeypatch, kind, machine, **settings)
+
+
+def lucky_tally():
+    """Return a machine whose command `lucky` adds another number each time."""
+    luck = itertools.count(100)
+    return type(
+        "Lucky", (Tally,), {"add": lambda self, body: Tally.add(self, next(luck) if body == b"lucky" else body)}
+    )
+
+
+# --- the verdict
+def judged(own, *others, now_ns=0, comparison=None):
+    """Judge by one digest at the entries 10, 20, ... for each letter. A blank stands for none."""
+
+    def digests(letters):
+        return tuple(StateDigest(at, 10 * at, ord(each)) for at, each in enumerate(letters, 1) if each != " ")
+
+    comparison = comparison or Comparison("me", 1)
+    comparison.own = DigestReport("me", 1, digests(own))
+    comparison.hear([DigestReport(f"p{number}", 1, digests(each)) for number, each in enumerate(others)])
+    comparison.judge([f"p{number}" for number in range(len(others))], now_ns)
+    return comparison
+
+
+def test_the_minority_differs_and_knows_since_when():
+    assert judged("abXY", "abcd", "abcd").difference == Difference(21, 30, ("p0", "p1"), is_tie=False)
+    assert judged("abcd", "abXY", "abcd").difference is None
+
+
+def test_a_tie_waits_for_the_third_peer_and_then_counts_against_all():
+    comparison = judged("ab", "aX", "a")
+    assert comparison.difference is None
+
+    assert judged("ab", "aX", "a", now_ns=TIE_NS, comparison=comparison).difference == Difference(11, 20, ("p0",), True)
+    assert judged("ab", "aX", "ab", now_ns=TIE_NS, comparison=comparison).difference is None
+
+
+def test_a_difference_ends_when_the_states_are_equal_again():
+    comparison = judged("aX", "ab", "ab")
+
+    assert judged("aXc", "abc", "abc", comparison=comparison).difference is None
+    assert judged("aXc", "abc", "abc", comparison=comparison).difference is None
+
+
+# --- groups
+@both
+@pytest.mark.parametrize("is_busy", [False, True], ids=["quiet", "busy"])
+def test_a_peer_that_differs_is_degraded_and_goes_on(group_of, kind, is_busy):
+    group = group_of(kind, Tally)
+    group.do(b"1")
+    group.stage.run(3.0)
+    odd = group.followers()[0]
+    agreed = group.peers.peer(odd).applied_index
+    group.hosted(odd).sum += 1
+
+    for number in range(25):
+        if is_busy or not number:
+            group.do(b"1")
+        group.stage.run(0.2)
+
+    assert group.degraded() == [odd]
+    [event] = group.stage.logged("state_differs")
+    assert event["first_index"] == agreed + 1 <= event["last_index"] <= agreed + 7
+    assert f"repair {odd}" in group.status(odd).trouble
+    group.stage.kill(group.followers()[1], stay=True)
+    assert group.do(b"0"), "it still counts in quorums"
+
+
+@both
+def test_peers_that_all_differ_are_repaired_for_good(group_of, kind):
+    group = group_of(kind, lucky_tally())
+    group.do(b"lucky")
+    group.stage.run(7.0)
+    assert group.degraded() == group.names
+    leader = group.peers.leader()
+    kept = group.hosted(leader).sum
+
+    for name in group.followers():
+        assert group.repair(name) == leader
+    group.stage.run(3.0)
+
+    assert (group.sums(), group.degraded()) == ([kept] * 3, [])
+    group.restart()
+    assert group.sums() == [kept] * 3
+    group.stage.kill(leader, stay=True)
+    assert group.do(b"1") == b"%d" % (kept + 1)
+
+
+@both
+def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
+    group = group_of(kind, Tally)
+    group.do(b"1")
+    leader = group.peers.leader()
+    group.hosted(leader).sum += 7
+    group.do(b"1")
+    group.stage.run(4.0)
+
+    with pytest.raises(Refused, match="needs no repair"):
+        group.repair(group.followers()[0])
+    assert group.repair(leader) != leader
+    assert (group.sums(), group.degraded()) == ([2] * 3, [])
+
+
+@both
+def test_a_repair_that_would_end_the_quorum_is_refused(group_of, kind):
+    group = group_of(kind, lucky_tally(), count=2)
+    group.do(b"lucky")
+    group.stage.run(7.0)
+
+    with pytest.raises(Refused, match="there is no quorum"):
+        group.repair(group.followers()[0])
+
+
+@pytest.mark.parametrize("kind", ["raft", "paxos", "metadata"])
+def test_the_store_and_the_namespace_are_compared_and_repaired(stage, tmp_path, kind):
+    address = groups.group(stage, kind, tmp_path)
+    stage.add("repairer", Repairer, peers=groups.NAMES, is_raft=kind != "paxos")
+    odd = next(name for name in groups.NAMES if name != groups.leader_of(stage, kind))
+    stage.ask(address, groups.Add(count=1))
+    stage.run(1.0)
+    machine = stage.actor(odd).hosted
+    if kind == "metadata":
+        machine.tables.changing(max(machine.tables.folders)).mode = 0o700
+    else:
+        machine._write(b"stray", b"", 0, None)
+
+    def degraded():
+        stage.ask(address, groups.Add(count=1))
+        stage.run(4.0)
+        return [name for name in groups.NAMES if degrading_warnings(stage.actor(name)._cell)]
+
+    assert degraded() == [odd]
+    stage.ask("repairer", Repair(node=odd), 60.0)
+    assert degraded() == []
+
+
+# --- no false alarms
+@both
+def test_peers_with_other_code_are_not_compared(group_of, kind):
+    group = group_of(kind, Tally)
+    group.do(b"1")
+    group.machine = type("Next", (Tally,), {"add": lambda self, body: Tally.add(self, int(body) * 100)})
+
+    group.restart(group.followers()[0])
+    group.stage.run(6.0)
+
+    assert (sorted(group.sums()), group.degraded()) == ([1, 1, 100], [])
+
+
+@both
+def test_an_unstable_digest_is_no_difference_and_no_failed_restore(group_of, kind):
+    group = group_of(kind, type("Unstable", (Tally,), {"digest": lambda self: self.sum + id(self)}))
+    group.do(b"1")
+    group.stage.run(6.0)
+    assert group.stage.logged("digest_unstable")
+    group.snapshot("kv/0")
+
+    group.restart("kv/0")
+    group.stage.run(5.0)
+
+    assert (group.do(b"1"), group.degraded(), group.stage.logged("state_differs")) == (b"2", [], [])
+
+
+def holding(value):
+    machine = Tally()
+    machine.sum = value
+    return fingerprint(machine)
+
+
+def test_a_fingerprint_ignores_the_order_of_sets_and_dicts_and_nothing_else():
+    assert list({0, 8}) != list({8, 0})
+    assert holding([{0, 8}, {"a": [1], "b": {(0,), (8,)}}]) == holding([{8, 0}, {"b": {(8,), (0,)}, "a": [1]}])
+    values = [[1, 2], [2, 1], {1: 2}, {2: 1}, {1, 2}, deque([1, 2]), Decimal(1), Decimal(2), "1", b"1", 1, Tally()]
+    assert len({holding(value) for value in values} - {None}) == len(values)
+    assert holding(threading.Lock()) is holding(list(range(10**6))) is None
+
+
+def test_the_mark_of_code_follows_imports(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(loaded_code, "checksums", {})
+    (tmp_path / "marked.py").write_text("class Machine:\n    def apply(self):\n        from marked_rates import RATE\n")
+    marks = []
+    for name, text in (("marked_rates", "RATE = 1"), ("marked_other", "x = 1"), ("marked_rates", "RATE = 2")):
+        (tmp_path / f"{name}.py").write_text(text)
+        importlib.invalidate_caches()
+        marks.append(code_mark(importlib.import_module("marked").Machine))
+        del sys.modules["marked"]
+
+    assert marks[0] == marks[1] != marks[2]
+
+
+# --- the cost
+def costly_tally(monkeypatch, cost_ns):
+    """Return a machine whose digests take so long by the members' raw clock, and the list of their instances."""
+    calls = []
+    monkeypatch.setattr(ClusterClock, "raw_ns", lambda _clock: len(calls) * cost_ns)
+    return type("Costly", (Tally,), {"digest": lambda self: calls.append(self) or self.sum}), calls
+
+
+def test_digests_take_at_most_a_hundredth_of_the_time(group_of, monkeypatch):
+    machine, calls = costly_tally(monkeypatch, 30 * 10**6)
+    group = group_of(Peers, machine, snapshot_bytes=300, heartbeat="300ms", election_timeout="900ms")
+    group.do(b"1")
+    odd = group.followers()[0]
+    group.hosted(odd).sum += 1
+
+    for _ in range(40):
+        group.do(b"1")
+        group.stage.run(1.2)
+
+    at_first = 4  # at the start, and the first of each occasion
+    assert (calls.count(group.hosted(odd)) - at_first) * 0.030 <= 0.01 * 48
+    assert group.degraded() == [odd]
+
+
+def test_a_digest_that_could_begin_an_election_is_not_called_again(group_of, monkeypatch):
+    machine, calls = costly_tally(monkeypatch, 10**9)
+    group = group_of(Peers, machine)
+    group.do(b"1")
+    group.stage.run(3.0)
+    group.snapshot("kv/0")
+
+    assert group.status("kv/0").digest == 0
+    assert len(calls) == 3, "once at each start"
+    assert "Costly.digest took 1s" in group.warnings("kv/0")["digest_too_slow"]

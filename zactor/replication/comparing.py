@@ -1,0 +1,130 @@
+"""The comparison of replicas: each peer judges its own digests by those of the others. Pure.
+
+Peers that have applied equally many commands must have equal digests. Each peer reports its last digests to the leader,
+and the leader passes all reports on. The reports ride on heartbeats, so an older peer ignores them, and the log has no
+entry for them. A peer differs if most peers with the same code have another digest, or if no digest has the most.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+import msgspec
+
+DIGESTS_KEPT = 8
+"""The digests in a report. They are about a second apart, and reports travel twice a second."""
+
+TIE_NS = 3 * 10**9
+"""The time for which a tie waits for the report of a further peer."""
+
+
+class StateDigest(msgspec.Struct, frozen=True, array_like=True):
+    """The digest and the fingerprint after `applied` commands, which the entries up to `index` have brought."""
+
+    applied: int
+    index: int
+    digest: int
+    fingerprint: int | None = None
+
+
+class DigestReport(msgspec.Struct, frozen=True, array_like=True):
+    """The last digests of the peer `node`, the oldest first, and the mark of the `code` that computed them."""
+
+    node: str
+    code: int
+    digests: tuple[StateDigest, ...] = ()
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """A state differs from that of the peers `others`, since one of the entries from `first_index` to `last_index`.
+
+    `is_tie`: the others are no majority either.
+    """
+
+    first_index: int
+    last_index: int
+    others: tuple[str, ...]
+    is_tie: bool
+
+
+class Comparison:
+    """The reports that one peer knows, and its verdict on itself.
+
+    `is_unstable`: equal states were seen to have different digests, so the digests prove nothing.
+    """
+
+    def __init__(self, node: str, code: int) -> None:
+        self.own = DigestReport(node, code)
+        self.others: dict[str, DigestReport] = {}
+        self.difference: Difference | None = None
+        self.is_unstable = False
+        self._agreed_index = 0
+        self._judged: tuple[DigestReport, list[DigestReport]] = self.own, []
+        self._tied_ns: dict[int, int] = {}  # by count of commands: since when there is a tie
+
+    def add(self, digest: StateDigest) -> None:
+        """Note a digest of this peer."""
+        self.own = DigestReport(self.own.node, self.own.code, (*self.own.digests, digest)[-DIGESTS_KEPT:])
+
+    def hear(self, reports: Iterable[DigestReport]) -> None:
+        """Note the reports of other peers."""
+        self.others.update({report.node: report for report in reports if report.node != self.own.node})
+
+    def give_up(self) -> None:
+        """Stop comparing and reporting, since the digest is unstable."""
+        self.is_unstable = True
+        self.own = DigestReport(self.own.node, 0)
+        self.difference = None
+
+    def judge(self, nodes: Collection[str], now_ns: int) -> None:
+        """Update `difference`. The reports of other peers than `nodes` are dropped."""
+        self.others = {node: report for node, report in self.others.items() if node in nodes}
+        alike = [report for report in self.others.values() if report.code == self.own.code]
+        if not alike:
+            self.difference = None
+        if (self.own, alike) == self._judged and not self._tied_ns:
+            return
+        self._judged = self.own, alike
+        tied_ns = self._tied_ns
+        self._tied_ns = {}
+        for own in self.own.digests:
+            theirs = {report.node: each for report in alike for each in report.digests if each.applied == own.applied}
+            if any(_is_only_digest_other(own, each) for each in theirs.values()):
+                self.give_up()
+                return
+            against = {node: each.digest for node, each in theirs.items() if each.digest != own.digest}
+            own_count = 1 + len(theirs) - len(against)
+            rival_count = max(Counter(against.values()).values(), default=0)
+            is_decided = 2 * max(own_count, rival_count) > 1 + len(alike) and own_count != rival_count
+            if against and not is_decided:
+                self._tied_ns[own.applied] = tied_ns.get(own.applied, now_ns)
+                is_decided = now_ns - self._tied_ns[own.applied] >= TIE_NS
+            if not theirs or (against and not is_decided):
+                continue
+            if own_count > rival_count:
+                self._agree(own, is_majority=is_decided)
+            else:
+                self._differ(own, tuple(sorted(against)), is_tie=own_count == rival_count)
+
+    def _agree(self, own: StateDigest, *, is_majority: bool) -> None:
+        if not is_majority:
+            return  # two peers may be wrong in the same way
+        known = self.difference
+        if known is None or own.index >= known.last_index:
+            self.difference = None
+            self._agreed_index = max(self._agreed_index, own.index)
+
+    def _differ(self, own: StateDigest, others: tuple[str, ...], *, is_tie: bool) -> None:
+        if own.index < self._agreed_index:
+            return  # the states have become equal since
+        known = self.difference
+        if known is not None:
+            self.difference = Difference(known.first_index, min(known.last_index, own.index), others, is_tie)
+        else:
+            first_index = self._agreed_index + 1 if self._agreed_index < own.index else 1
+            self.difference = Difference(first_index, own.index, others, is_tie)
+
+
+def _is_only_digest_other(one: StateDigest, other: StateDigest) -> bool:
+    return one.digest != other.digest and one.fingerprint is not None and one.fingerprint == other.fingerprint

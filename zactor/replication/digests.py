@@ -1,0 +1,224 @@
+"""The digests of one member's state machine: when they are taken, and what they may cost.
+
+Peers must take digests after the same command, and nobody tells them which. So a peer takes one whenever the time of
+the log passes a multiple of its *period*, and one when no command has come for a while. Periods are powers of two, so
+a slow peer and a fast peer still share every digest of the slow one.
+
+A digest cannot be interrupted. So each is timed, and the next one waits until the cost is 1 % of the time that has
+passed: half of that for periods, a quarter for quiet moments, a quarter for snapshots. A digest that takes so long that
+an election might begin is not called again.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from zactor.context import ClusterClock
+from zactor.message import Message
+from zactor.units import format_duration
+
+from .comparing import Comparison, DigestReport, StateDigest
+from .fingerprints import code_mark, fingerprint, is_shipped
+from .former_rules import replays_rules_of_0_3
+from .machine_guard import ByteSum, MachineBug, Seal
+from .reads import NEVER_NS
+
+if TYPE_CHECKING:
+    from .member import Member
+    from .member_parts import MemberParts
+    from .protocols import Core
+
+PERIOD_NS_MIN = 1 << 30
+"""The shortest period, about a second."""
+
+PAUSES = {"period": 200, "quiet": 400, "snapshot": 400}
+"""By occasion: the pause after a digest, as a multiple of its cost. 1/200 + 1/400 + 1/400 = 1 %."""
+
+PERIOD_COSTS = 256
+"""A period is at least this multiple of the cost. So the pause is over when the next period begins."""
+
+SLOW_SHARE = 4
+"""Two digests in a row that take this part of the election timeout are too slow; so is one that takes all of it."""
+
+REPEAT_LOOKS = 8
+"""Reports that have not changed are sent again after so many looks at the group: a heartbeat may be lost."""
+
+
+class Digests:
+    """Takes, exchanges and judges the digests of one member.
+
+    `too_slow` says why no more digests are taken. `snapshot_doubt` says why a restored state may be incomplete.
+    `untold` has the peers whose next heartbeat or reply should carry the reports.
+    """
+
+    def __init__(self, member: Member[Core]) -> None:
+        self._member = member
+        self._parts: MemberParts = member._member_parts
+        self._service = self._parts.log_service
+        self._guard = self._service.sessions.guard
+        self._clock = ClusterClock(member._cell)
+        kind: type = type(self._guard.machine)
+        self._is_shipped = is_shipped(kind)
+        self._is_on = hasattr(kind, "snapshot") and not replays_rules_of_0_3(member.disk)  # a copy of a shard has none
+        self._cost_ns = 0
+        self._was_slow = False
+        self._paused_ns = dict.fromkeys(PAUSES, 0)  # by occasion: the end of the pause
+        self._looks = 0
+        self._looked_applied = 0
+        self._told: tuple[DigestReport, ...] = ()
+        self.too_slow = ""
+        self.snapshot_doubt = ""
+        self.untold: set[str] = set()
+        # Code, digests and times are recorded as readings: a replay runs in another process, perhaps with a fix.
+        self.comparison = Comparison(member.own_name, self._clock._told(code_mark(kind)) if self._is_on else 0)
+        self._code = self.comparison.own.code
+        if self._is_on:
+            self._time_empty_machine()
+            self._guard.on_restored = self._check_restored
+            self._service.digest_due_ns = 0
+
+    # --- taking digests
+    def _time_empty_machine(self) -> None:
+        """Find a digest that is always slow, before the member is in a group."""
+        began_ns = self._clock.raw_ns()
+        with suppress(Exception):  # some machines have no state before their first command
+            self._guard.machine.digest()
+        self._note_time(self._clock.raw_ns() - began_ns, is_sure=True)
+
+    def _measure(self) -> Seal | None:
+        """Return the digest and the fingerprint of the present state, or None if there can be none."""
+        if not self._is_on or self.too_slow or self._guard.halt is not None:
+            return None
+        clock = self._clock
+        began_ns = clock.raw_ns()
+        try:
+            digest = self._guard.digest()
+        except MachineBug:  # the guard has reported it
+            digest = None
+        self._note_time(clock.raw_ns() - began_ns)
+        mark = None if digest is None or self._is_shipped else fingerprint(self._guard.machine)
+        digest, mark = clock._told((digest, mark))
+        self._cost_ns = clock.raw_ns() - began_ns
+        return None if digest is None else Seal(self._code, digest, mark)
+
+    def _note_time(self, took_ns: int, *, is_sure: bool = False) -> None:
+        timeout_ns = self._member.election_timeout
+        is_slow = took_ns > timeout_ns // SLOW_SHARE and not self._is_shipped
+        if is_slow and (self._was_slow or took_ns > (timeout_ns // 2 if is_sure else timeout_ns)):
+            took = format_duration(took_ns // 10**6 * 10**6)
+            name = type(self._guard.machine).__name__
+            self.too_slow = (
+                f"{name}.digest took {took}, which may begin an election, so states are not compared; keep the digest "
+                "up to date in apply, or raise election_timeout"
+            )
+            self._member.log.warning("digest_too_slow", because=self.too_slow)
+        self._was_slow = is_slow
+
+    def _measure_for(self, occasion: str) -> Seal | None:
+        now_ns = self._member.now_ns()
+        if now_ns < self._paused_ns[occasion]:
+            return None
+        measured = self._measure()
+        self._paused_ns[occasion] = now_ns + PAUSES[occasion] * self._cost_ns
+        return measured
+
+    def _take(self, occasion: str, index: int) -> None:
+        applied = self._service.applied
+        known = self.comparison.own.digests
+        if not applied or (known and known[-1].applied == applied):
+            return
+        if self.comparison.is_unstable or not self._parts.roster.refs:
+            return
+        measured = self._measure_for(occasion)
+        if measured is not None:
+            self.comparison.add(StateDigest(applied, index, measured.digest, measured.fingerprint))
+
+    def on_period(self, index: int, time_ns: int) -> int:
+        """Take a digest before the entry `index`, whose time begins a period. Return the start of the next period."""
+        self._take("period", index - 1)
+        period_ns = max(PERIOD_NS_MIN, 1 << (PERIOD_COSTS * self._cost_ns).bit_length())
+        return NEVER_NS if self.too_slow else (time_ns // period_ns + 1) * period_ns
+
+    def for_status(self) -> int:
+        """Return the digest of the sessions and the machine, or 0 if the machine can give none."""
+        if self.too_slow or self._guard.halt is not None:
+            return 0
+        try:
+            return self._service.sessions.digest()
+        except MachineBug:
+            return 0
+
+    # --- comparing with the peers
+    def look(self, now_ns: int) -> None:
+        """Twice a second: take a digest if no command has come, judge this peer, and let new reports be sent."""
+        if not self._is_on:
+            return
+        service = self._service
+        if service.applied == self._looked_applied:
+            self._take("quiet", service.applied_index)
+        self._looked_applied = service.applied
+        comparison = self.comparison
+        was_unstable = comparison.is_unstable
+        comparison.judge(self._parts.roster.refs, now_ns)
+        if comparison.is_unstable and not was_unstable:
+            self._log_unstable("peers with equal attributes have different digests")
+        self._looks += 1
+        reports = self._reports()
+        if reports != self._told or self._looks % REPEAT_LOOKS == 0:
+            self._told = reports
+            self.untold = set(self._parts.roster.refs)
+
+    def _reports(self) -> tuple[DigestReport, ...]:
+        comparison = self.comparison
+        leads = self._member.core.leadership is not None
+        return (comparison.own, *comparison.others.values()) if leads else (comparison.own,)
+
+    def with_reports(self, heartbeat: Message[None], node: str) -> Message[None]:
+        """Return a heartbeat, or a reply to one, with the reports for an `untold` peer."""
+        self.untold.discard(node)
+        return replace(heartbeat, digests=self._reports())  # type: ignore[type-var]
+
+    def _log_unstable(self, finding: str) -> None:
+        name = type(self._guard.machine).__name__
+        fix = f"let {name}.digest depend on the state alone: not on hash(), nor on the order of a set"
+        self._member.log.info("digest_unstable", because=f"{finding}, so states are not compared", fix=fix)
+
+    # --- snapshots
+    def seal(self, *, is_asked_for: bool) -> Seal | None:
+        """Return the seal for a snapshot of the present state, or None if a digest would cost too much now."""
+        return self._measure() if is_asked_for or self._is_shipped else self._measure_for("snapshot")
+
+    def _check_restored(self, seal: Seal | None, read: ByteSum) -> None:
+        """Halt the machine if `restore` has not brought back what the snapshot has."""
+        self.snapshot_doubt = ""
+        restored = self._measure()
+        if seal is None or restored is None or seal.code != restored.code or seal.digest == restored.digest:
+            return
+        machine = self._guard.machine
+        are_known = seal.fingerprint is not None and restored.fingerprint is not None
+        if are_known and seal.fingerprint == restored.fingerprint:
+            self.comparison.give_up()
+            self._log_unstable("a restored state has the saved attributes, and another digest")
+        elif self._is_shipped or not self._gives_again(read):
+            finding = "did not bring back the state of the snapshot: the digest is not the saved one"
+            self._guard.halt_for(MachineBug(machine, "restore", finding))
+        elif are_known:
+            self.snapshot_doubt = (
+                f"its restored state has not the saved digest: {type(machine).__name__}.snapshot leaves out something "
+                "that digest counts; correct the code, and restart the peers"
+            )
+            self._member.log.error("snapshot_incomplete", because=self.snapshot_doubt)
+        else:
+            self.comparison.give_up()
+            because = "a restored state has not the saved digest: snapshot leaves something out, or digest is unstable"
+            self._member.log.warning("snapshot_unchecked", because=f"{because}; states are not compared")
+
+    def _gives_again(self, read: ByteSum) -> bool:
+        """Return whether a snapshot of the restored state has the bytes that were read, in any order."""
+        try:
+            return self._guard.byte_sum() == read
+        except MachineBug:
+            return False

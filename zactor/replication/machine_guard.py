@@ -1,0 +1,353 @@
+"""The guard around a user's state machine: it calls each method, checks the result, and names a bug. Pure.
+
+A method that changes the state (`apply`, `end_session`, `rewound`, `restore`) may fail halfway. The machine then
+*halts*: the guard calls none of its methods again. To skip the entry would make the replicas differ, and a restart
+would only meet the same entry. A bug in any other method has changed nothing, and fails only the caller.
+
+`machine_health.py` tells operators about both.
+"""
+
+from __future__ import annotations
+
+import inspect
+import traceback
+import zlib
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, TypeAlias, cast
+
+import msgspec
+
+from zactor.errors import Corrupt, Refused
+from zactor.storage.journal import RECORD_SIZE_MAX
+
+from .messages import MachineFailed, Unavailable
+from .statemachine import Entry, StateMachine, WatchAnswer
+
+METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "digest", "watch", "unwatch", "rewound")
+
+PART_SIZE_MAX = RECORD_SIZE_MAX - 1
+"""The largest part of a snapshot. Its record has one more byte."""
+
+ERROR_LENGTH_MAX = 300
+"""Characters of an exception's text in a status."""
+
+_BYTES = (bytes, bytearray, memoryview)
+_ONLY_BYTES = {bytes}
+_DIGESTS = 1 << 64
+_LARGEST_PRIME = _DIGESTS - 59
+
+ByteSum: TypeAlias = tuple[int, int]
+"""The count and the sum of the bytes in a snapshot. Neither depends on the order of the bytes."""
+
+
+class MachineBug(Exception):
+    """A `method` of a state machine has raised, or has returned the wrong thing. `trace` has the traceback, if any."""
+
+    def __init__(self, machine: object, method: str, finding: str, trace: str = "") -> None:
+        super().__init__(f"{type(machine).__name__}.{method} {finding}")
+        self.method = method
+        self.trace = trace
+
+
+class Seal(msgspec.Struct, frozen=True, array_like=True):
+    """The digest and the fingerprint of a state in a snapshot, with the mark of the `code` that computed them."""
+
+    code: int
+    digest: int
+    fingerprint: int | None = None
+
+
+class _WrongResult(Exception):
+    """A method has returned the wrong thing. The text follows the name of the method."""
+
+
+def async_methods(kind: object) -> str:
+    """Return the refusal of a machine's class that has an `async` method, or ""."""
+    for name in METHODS:
+        method = getattr(kind, name, None)
+        if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
+            title = getattr(kind, "__name__", kind)
+            return f"{title}.{name} is async, and a state machine must not wait for anything; write it with plain `def`"
+    return ""
+
+
+class MachineGuard:
+    """Calls the methods of one machine.
+
+    `halt` is the bug after which the state may be half changed. `bugs` has, by method, the bugs that no caller is told
+    of, each until that method succeeds again. The member that hosts the machine sets `on_bug` and `on_restored`.
+    """
+
+    def __init__(self, machine: StateMachine) -> None:
+        self.machine: Any = machine
+        self.halt: MachineBug | None = None
+        self.bugs: dict[str, MachineBug] = {}
+        self.on_bug: Callable[[MachineBug], None] | None = None
+        self.on_restored: Callable[[Seal | None, ByteSum], None] | None = None
+
+    # --- methods that change the state
+    def apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        """Return an answer for each entry. Raises `MachineBug`, and halts."""
+        count = len(entries)
+        try:
+            answers = self.machine.apply(entries)
+            if answers.__class__ is list and len(answers) == count and {*map(type, answers)} == _ONLY_BYTES:
+                return cast("list[bytes]", answers)
+            return _answers_to(entries, answers)
+        except Exception as error:
+            raise self.halt_for(self._bug("apply", error)) from error
+
+    def change(self, method: str, argument: object) -> None:
+        """Call `end_session` or `rewound`. Raises `MachineBug`, and halts."""
+        try:
+            _finish(getattr(self.machine, method)(argument))
+        except Exception as error:
+            raise self.halt_for(self._bug(method, error)) from error
+
+    def restore(self, parts: Iterable[bytes], seal: Seal | None) -> None:
+        """Replace the state. Raises `Corrupt`. A bug halts the machine, and is raised only if nobody set `on_bug`."""
+        read = _SummedParts(parts)
+        try:
+            _finish(self.machine.restore(read))
+        except Corrupt:
+            raise
+        except Exception as error:
+            bug = self.halt_for(self._bug("restore", error))
+            if self.on_bug is None:
+                raise bug from error
+            return
+        if self.on_restored is not None:
+            self.on_restored(seal, read.total())
+
+    def halt_for(self, bug: MachineBug) -> MachineBug:
+        """Call no method of the machine any more. Return `bug`."""
+        self.halt = bug
+        self._report(bug)
+        return bug
+
+    # --- methods that have a caller
+    def query(self, body: bytes) -> bytes:
+        """Answer a query. Raises the machine's refusals, `MachineFailed`, and `Unavailable` after a halt."""
+        if self.halt is not None:
+            raise self.unavailable()
+        try:
+            answer = self.machine.query(body)
+            return answer if answer.__class__ is bytes else _bytes_of(answer, "returned")
+        except Refused:
+            raise
+        except Exception as error:
+            raise self._failure("query", error) from error
+
+    def watch(self, token: int, body: bytes) -> bytes | None:
+        """Answer a watch now, or return None. Raises as `query` does."""
+        if self.halt is not None:
+            raise self.unavailable()
+        try:
+            answer = self.machine.watch(token, body)
+            return None if answer is None else _bytes_of(answer, "returned")
+        except Refused:
+            raise
+        except Exception as error:
+            raise self._failure("watch", error) from error
+
+    def unavailable(self) -> Unavailable:
+        """Return the error that sends a reader on to another peer, after a halt."""
+        return Unavailable(f"the state machine has halted here: {self.halt}")
+
+    def _failure(self, method: str, error: Exception) -> MachineFailed:
+        bug = self._bug(method, error)
+        self._report(bug)
+        return MachineFailed(str(bug), bug.trace)
+
+    # --- methods that only the member calls
+    def events(self) -> list[Any]:
+        """Return the machine's events; none after a bug."""
+        if self.halt is not None:
+            return []
+        try:
+            events = self.machine.events()
+            if events.__class__ is not list or events:
+                events = [_checked_event(event) for event in _items_of(events, "a list of events")]
+        except Exception as error:
+            self._note(self._bug("events", error))
+            return []
+        if self.bugs:
+            self.bugs.pop("events", None)
+        return events
+
+    def note_stray_answer(self) -> None:
+        """Report that `events` has answered a watch for which nobody waits."""
+        finding = "answered a watch that has ended; forget a watch when it is answered, in unwatch and in restore"
+        self._report(MachineBug(self.machine, "events", finding))
+
+    def unwatch(self, token: int) -> None:
+        """Let the machine forget a watch."""
+        if self.halt is not None:
+            return
+        try:
+            _finish(self.machine.unwatch(token))
+        except Exception as error:
+            self._note(self._bug("unwatch", error))
+        else:
+            self.bugs.pop("unwatch", None)
+
+    @property
+    def due_ns(self) -> int:
+        """The time of the machine's next expiry; 0 if there is none, or after a bug."""
+        if self.halt is not None:
+            return 0
+        try:
+            due_ns = self.machine.due_ns
+            if due_ns.__class__ is not int:
+                due_ns = _time_of(due_ns)
+        except Exception as error:
+            self._note(self._bug("due_ns", error))
+            return 0
+        if self.bugs:
+            self.bugs.pop("due_ns", None)
+        return due_ns
+
+    def digest(self) -> int:
+        """Return the machine's digest as 64 bits without a sign. Raises `MachineBug`."""
+        with self._noting("digest"):
+            digest = self.machine.digest()
+            if not isinstance(digest, int):
+                raise _wrong("returned", digest, "an int")
+        self.bugs.pop("digest", None)
+        return digest if 0 <= digest < _DIGESTS else digest % _LARGEST_PRIME
+
+    @property
+    def freezes(self) -> bool:
+        """Whether `snapshot` is marked by `frozen_snapshot`. A generator cannot freeze anything at its call."""
+        method = self.machine.snapshot
+        return getattr(method, "is_frozen_snapshot", False) and not inspect.isgeneratorfunction(method)
+
+    def snapshot(self) -> Generator[bytes]:
+        """Call `snapshot`, and return its parts. Unless the machine `freezes`, read all before the next change.
+
+        The call and the iterator raise `MachineBug`. Close the iterator to give the snapshot up.
+        """
+        with self._noting("snapshot"):
+            result = self.machine.snapshot()
+            source = iter([result] if isinstance(result, _BYTES) else _items_of(result, "parts that are bytes"))
+        parts = self._checked_parts(source)
+        next(parts)  # a generator that has not begun would not run its `finally` when it is closed
+        return parts
+
+    def _checked_parts(self, source: Iterator[object]) -> Generator[bytes]:
+        with self._noting("snapshot"):
+            try:
+                yield b""
+                for each in source:
+                    part = _bytes_of(each, "gave the part")
+                    if len(part) > PART_SIZE_MAX:
+                        raise _WrongResult(f"gave a part of {len(part)} bytes; cut it into parts below 16 MiB")
+                    yield part
+            finally:
+                close = getattr(source, "close", None)
+                if close is not None:
+                    close()
+        self.bugs.pop("snapshot", None)
+
+    def byte_sum(self) -> ByteSum:
+        """Return the `ByteSum` of a snapshot of the present state. Raises `MachineBug`."""
+        return _SummedParts(self.snapshot()).total()
+
+    # --- naming a bug
+    @contextmanager
+    def _noting(self, method: str) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            raise self._note(self._bug(method, error)) from error
+
+    def _note(self, bug: MachineBug) -> MachineBug:
+        self.bugs[bug.method] = bug
+        self._report(bug)
+        return bug
+
+    def _report(self, bug: MachineBug) -> None:
+        if self.on_bug is not None:
+            self.on_bug(bug)
+
+    def _bug(self, method: str, error: Exception) -> MachineBug:
+        if isinstance(error, _WrongResult):
+            return MachineBug(self.machine, method, str(error))
+        text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
+        return MachineBug(self.machine, method, f"raised {text}", "".join(traceback.format_exception(error)))
+
+
+class _SummedParts:
+    """An iterator over the parts of a snapshot that adds up their bytes."""
+
+    def __init__(self, parts: Iterable[bytes]) -> None:
+        self._parts = iter(parts)
+        self._size = 0
+        self._adler = 1
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self
+
+    def __next__(self) -> bytes:
+        part = next(self._parts)
+        self._size += len(part)
+        self._adler = zlib.adler32(part, self._adler)
+        return part
+
+    def total(self) -> ByteSum:
+        """Read the remaining parts, and return the sum of all."""
+        for _ in self:
+            pass
+        return self._size, self._adler & 0xFFFF  # RFC 1950: the lower half is the plain sum
+
+
+def _wrong(verb: str, value: object, expected: str) -> _WrongResult:
+    if inspect.iscoroutine(value):
+        value.close()  # else Python warns that it was never awaited
+    found = "None" if value is None else f"a value of type {type(value).__name__}"
+    return _WrongResult(f"{verb} {found}; expected {expected}")
+
+
+def _bytes_of(value: object, verb: str) -> bytes:
+    if not isinstance(value, _BYTES):
+        raise _wrong(verb, value, "bytes")
+    return bytes(value)
+
+
+def _items_of(result: object, expected: str) -> Iterable[Any]:
+    if not isinstance(result, Iterable) or isinstance(result, (str, dict, *_BYTES)):
+        raise _wrong("returned", result, expected)
+    return result
+
+
+def _answers_to(entries: Sequence[Entry], result: object) -> list[bytes]:
+    answers = list(_items_of(result, "a list with an answer for each entry"))
+    if len(answers) != len(entries):
+        raise _WrongResult(f"gave {len(answers)} answers to {len(entries)} entries; expected one for each")
+    # Nobody reads the answer to an entry that only tells the time.
+    return [
+        _bytes_of(answer, "answered with") if entry.session or entry.body else b""
+        for entry, answer in zip(entries, answers, strict=True)
+    ]
+
+
+def _checked_event(event: object) -> object:
+    if isinstance(event, WatchAnswer) and event.answer.__class__ is not bytes:
+        return WatchAnswer(event.token, _bytes_of(event.answer, "answered a watch with"))
+    return event
+
+
+def _time_of(due_ns: object) -> int:
+    if due_ns is not None and not isinstance(due_ns, int | float):
+        raise _wrong("is", due_ns, "an int: make it a property or an attribute")
+    return int(due_ns or 0)
+
+
+def _finish(result: object) -> None:
+    """Run the body of a method that has a `yield`: the call alone has done nothing."""
+    if inspect.isawaitable(result) or inspect.isasyncgen(result):
+        raise _wrong("returned", result, "a plain method that does not wait")
+    if inspect.isgenerator(result):
+        for _ in result:
+            pass
