@@ -1,0 +1,46 @@
+"""Seeds of the trials of users' bugs: harmless slips pass, and a bug that halts or splits the peers is named."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from nodes.kv.store import Store
+from zactor.replication.machine_guard import MachineGuard
+from zactor.sim.runner import plan_of, run
+from zactor.topology.read import load
+
+both = pytest.mark.parametrize("system", ["raft", "paxos"])
+
+
+def result_of(system: str, seed: int = 1):
+    topology = load(Path(__file__).with_name("users_bugs") / f"{system}-users-bugs-trial.yaml")
+    return run(topology, plan_of(topology, seed))
+
+
+@both
+@pytest.mark.extra
+def test_the_slips_of_users_lose_nothing_under_faults(system):
+    result = result_of(system)
+
+    assert (result.verdict, result.because) == ("ok", "")
+
+
+@both
+def test_a_command_that_raises_is_a_violation_that_names_its_entry(system, monkeypatch):
+    monkeypatch.setattr(Store, "_check_put", lambda *_: 1 / 0)
+
+    result = result_of(system)
+
+    assert result.verdict == "violation"
+    assert "has halted at entry" in result.because
+    assert "CarelessStore.apply raised ZeroDivisionError" in result.because
+
+
+@both
+@pytest.mark.extra
+def test_the_trial_finds_a_snapshot_that_is_read_while_the_state_changes(system, monkeypatch):
+    monkeypatch.setattr(MachineGuard, "freezes", True)
+
+    assert any(result_of(system, seed).verdict == "violation" for seed in range(1, 20))
