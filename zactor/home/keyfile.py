@@ -60,7 +60,7 @@ class KeyHome(Home):
         except msgspec.MsgspecError as problem:
             raise UserError(f"{path}: this is no key file: {problem}") from None
         if not self._key.addresses:
-            raise UserError(f"{path}: {self._key.topology} has no hosts, so this key is only for its gateway.zeromq")
+            raise UserError(f"{path}: {self._key.topology} has no hosts, so this key is only for plain ZeroMQ")
         self.name = self._key.topology
         self._book: Book | None = None
 

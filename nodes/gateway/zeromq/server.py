@@ -127,7 +127,7 @@ class ZeroMQServer:
         if not client.key:
             return None
         rights = self._service.keys.get(client.key)
-        if rights is None or not rights.may:
+        if rights is None or not rights.granted:
             raise GatewayError(401, "Unauthorized", "this key was revoked")
         if not rights.allow("ask", node):
             raise GatewayError(403, "Forbidden", rights.refusal("ask", node[:100]))

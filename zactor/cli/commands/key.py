@@ -50,7 +50,7 @@ def new(
     name: NameArgument,
     may: Annotated[
         str,
-        typer.Option("--may", metavar="RIGHT,...", help="The key's rights: any of ask, tell, watch, erase and query."),
+        typer.Option("--may", metavar="RIGHT,...", help="Its rights: any of ask, tell, watch, erase, query and work."),
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,
@@ -65,7 +65,8 @@ def new(
     """Make a key file for a client on another computer, or a token for HTTP gateways.
 
     A key file takes the place of the topology's name: `zactor ask -t report.key`, or `Client("report.key")`. It also
-    has the keys for `gateway.zeromq`. The holder of a key or token has its rights until it is revoked.
+    has the keys for `gateway.zeromq`, and for the `listen` of a balancer, whose workers need the right `work`. The
+    holder of a key or token has its rights until it is revoked.
     """
     from zactor.home.keyfile import KeyFile
 
@@ -78,9 +79,15 @@ def new(
         raise UserError(f"{file}: the name of a key file ends in {KEY_SUFFIX}, by which it is known")
     place = _find(*flags)
     rights = _rights(name, may, _nodes(place.topology, node or ["*"]))
-    if not place.topology.hosts and all(each.kind != "gateway.zeromq" for each in place.topology.nodes.values()):
+    nodes = place.topology.nodes.values()
+    balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
+    if rights.may_work and not any(map(rights.concern, balancers)):
+        there = f"write --node {balancers[0].partition('/')[0]}" if balancers else f"{place.home.name} has none"
+        raise UserError(f"the right work is for a balancer with the setting `listen`; {there}")
+    if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
-        raise UserError(f"{place.home.name} has neither hosts nor a gateway.zeromq, so no client needs a key; {hint}")
+        lacks = "neither hosts nor a gateway.zeromq nor a balancer that listens"
+        raise UserError(f"{place.home.name} has {lacks}, so no client needs a key; {hint}")
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
         raise UserError(
@@ -109,6 +116,8 @@ def _new_token(place: _Place, rights: Rights, file: Path | None) -> None:
         raise UserError("no gateway erases, so a token cannot have the right erase; leave it out, or make a key file")
     if rights.may_query:
         raise UserError("no gateway runs SQL, so a token cannot have the right query; leave it out, or make a key file")
+    if rights.may_work:
+        raise UserError("workers connect by ZeroMQ, so a token cannot have the right work; make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)
@@ -191,7 +200,7 @@ class _Place(NamedTuple):
                 self._check_newer_rights(request.rights)
 
     def _check_newer_rights(self, wanted: Rights) -> None:
-        """Take a new key back if an older launcher has admitted it without the right `erase` or `query`."""
+        """Take a new key back if an older launcher has admitted it without the right `erase`, `query` or `work`."""
         stored = [each for each in client_keys.read(self.home).values() if each.name == wanted.name]
         if stored and wanted not in stored:
             if any(each.granted for each in stored):
@@ -230,7 +239,14 @@ def _rights(name: str, written: str, nodes: tuple[str, ...]) -> Rights:
         if word not in get_args(Right):
             raise UserError(f"--may takes {', '.join(get_args(Right))}, not {word!r}")
     may = tuple(right for right in RIGHTS if right in words)
-    return Rights(_checked_name(name), may, nodes, may_erase="erase" in words, may_query="query" in words)
+    return Rights(
+        _checked_name(name),
+        may,
+        nodes,
+        may_erase="erase" in words,
+        may_query="query" in words,
+        may_work="work" in words,
+    )
 
 
 def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, REPEATED, ROUTE
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
-Right = Literal["ask", "tell", "watch", "erase", "query"]
+Right = Literal["ask", "tell", "watch", "erase", "query", "work"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 """The rights that a client key has unless they are named. Only these may stand in `Rights.may`."""
 
@@ -71,11 +71,13 @@ class Rights(msgspec.Struct, frozen=True):
     """The right `erase`. In `may` it would keep zactor 0.2.0 from reading the address book."""
     may_query: bool = False
     """The right `query`, which stands apart for the same reason."""
+    may_work: bool = False
+    """The right `work`: a program may be a worker of a balancer, and so reads the requests of others."""
 
     @property
     def granted(self) -> tuple[Right, ...]:
         """All rights. A client key that was revoked has none."""
-        named: dict[Right, bool] = {"erase": self.may_erase, "query": self.may_query}
+        named: dict[Right, bool] = {"erase": self.may_erase, "query": self.may_query, "work": self.may_work}
         return (*self.may, *(right for right, is_granted in named.items() if is_granted))
 
     def needed_for(self, wire: str, usual: Right) -> Right:
