@@ -13,7 +13,7 @@ from zactor.clocks.clock import Interval, Lease, Steering
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
 from zactor.values.event_names import renamed
-from zactor.world import Hear, Listen, ListenAs, Say
+from zactor.world import Hear, Listen, ListenAs, ListenWithKeys, Say
 
 if TYPE_CHECKING:
     from zactor.actor import Actor
@@ -152,6 +152,11 @@ class ZeroMQPort:
         if socket == "ROUTER":
             return self.open(address)
         operation = ListenAs(self._cell.folder, address, socket=socket)
+        return self._cell.kernel.waits.operate(self._cell, operation, None)
+
+    def _listen_with_keys(self, address: str) -> Awaitable[str]:
+        """Bind the socket for programs with keys, as `ListenWithKeys` says. The result is the bound address."""
+        operation = ListenWithKeys(self._cell.folder, address, node=self._cell.name)
         return self._cell.kernel.waits.operate(self._cell, operation, None)
 
     def open(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:

@@ -67,6 +67,10 @@ class Size(msgspec.Struct, frozen=True):
     file: str
 
 
+class Peek(Size, frozen=True):
+    """As `Size`, but it makes no folder: a node that has never written a file stays one without a state."""
+
+
 class Rename(msgspec.Struct, frozen=True):
     """Rename over whatever is there, atomically. Durable after `Sync` or `SyncFolder`. Completes with None."""
 
@@ -228,6 +232,15 @@ class ListenAs(Listen, frozen=True):
     socket: str = "SUB"
 
 
+class ListenWithKeys(Listen, frozen=True):
+    """Open a paced port for the programs, on any computer, whose keys have the right `ask` or `work` for a `node`.
+
+    The name of a connection is that of its key, a `/`, and its routing id.
+    """
+
+    node: str = ""
+
+
 class Hear(msgspec.Struct, frozen=True):
     """Wait until something has come by the port. Completes with all of it: the name of a connection, and the frames
     that it said. A name alone: that connection has ended. At `udp://…` each is an address, a datagram and its stamp."""
@@ -236,7 +249,7 @@ class Hear(msgspec.Struct, frozen=True):
 
 
 PORT_NOTICE = b""
-"""Stands in the place of a connection's name when a paced port tells of its readers. One of the next three follows."""
+"""Stands in the place of a connection's name in a notice of a paced port. One of the next six follows."""
 
 READERS_BEHIND = b"behind"
 """The further frames name all connections that should get no more answers for now."""
@@ -246,6 +259,15 @@ READERS_FULL = b"full"
 
 READER_TOO_SLOW = b"too slow"
 """The further frames are the name of a connection that the port has ended, and the reason."""
+
+NOT_CONNECTED = b"not connected"
+"""The further frame is a routing id that a program has chosen. It has no connection, so a message was not sent."""
+
+KEY_SHOWN = b"key"
+"""The further frames are the name of a connection, whose first message follows, and the rights of its key."""
+
+CONNECTION_REFUSED = b"refused"
+"""The further frames are the host of a program that a port with keys has shut out, the reason, and a count."""
 
 
 class Say(msgspec.Struct, frozen=True):

@@ -12,15 +12,33 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.live.running import PATIENCE_S
+from tests.live.running import PATIENCE_S, eventually_in_loop
 from zactor.errors import Refused
+from zactor.home.client_keys import revoked
 from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
+from zactor.kernel.connections.rights import Rights
 from zactor.live import ports
+from zactor.live.net.curve import KeyPair, new_secret, secure
+from zactor.live.port_connections import PortConnections
 from zactor.live.port_readers import PortReaders
 from zactor.live.ports import Ports
-from zactor.world import PORT_NOTICE, READER_TOO_SLOW, READERS_BEHIND, Hear, Listen, ListenAs, Say
+from zactor.world import (
+    CONNECTION_REFUSED,
+    KEY_SHOWN,
+    NOT_CONNECTED,
+    PORT_NOTICE,
+    READER_TOO_SLOW,
+    READERS_BEHIND,
+    Hear,
+    Listen,
+    ListenAs,
+    ListenWithKeys,
+    Say,
+)
 
 pytestmark = pytest.mark.live
+
+SERVER = KeyPair.of(new_secret())
 
 
 class Listener:
@@ -199,3 +217,102 @@ def test_a_subscriber_that_reads_nothing_is_logged_and_holds_up_no_other(runtime
         asyncio.run(main(deaf, other))
 
     assert "gets a gap of unknown size: 1 so far" in caplog.text
+
+
+def _dealer(context: zmq.Context[Any], address: str, routing_id: bytes, keys: KeyPair | None = None) -> Any:
+    made = context.socket(zmq.DEALER)
+    made.linger, made.rcvtimeo, made.routing_id = 0, int(PATIENCE_S * 1000), routing_id
+    if keys is not None:
+        secure(made, keys, is_bound=False, server=SERVER.public.decode())
+    made.connect(address)
+    return made
+
+
+async def _hear_until(listener: Listener, last: list[bytes]) -> list[list[bytes]]:
+    heard: list[list[bytes]] = []
+    while last not in heard:
+        heard += await listener.hear()
+    return heard
+
+
+def test_the_end_of_an_older_connection_comes_before_the_one_that_takes_its_name_and_never_after() -> None:
+    async def main(context: zmq.Context[Any]) -> None:
+        listener = Listener(is_paced=True)
+        address = await listener.listen("tcp://localhost:*")
+        with _dealer(context, address, b"w") as old:
+            old.send(b"old")
+            await _hear_until(listener, [b"w", b"old"])
+            new = _dealer(context, address, b"w")
+            new.send(b"new")
+            assert await _hear_until(listener, [b"w", b"new"]) == [[b"w"], [b"w", b"new"]]
+        await eventually_in_loop(lambda: len(listener.ports._ports["actor"]._connections) == 1)
+        new.send(b"still")
+        assert await listener.hear() == [[b"w", b"still"]]
+        listener.ports.begin(0, Say("actor", [[b"nobody", b"job"]]))
+        assert await listener.hear() == [[PORT_NOTICE, NOT_CONNECTED, b"nobody"]]
+        new.close()
+        assert await listener.hear() == [[b"w"]]
+        listener.ports.close()
+
+    with zmq.Context() as context:
+        asyncio.run(main(context))
+
+
+def test_a_name_that_comes_back_with_the_descriptor_of_its_ended_connection_is_a_new_one() -> None:
+    connections = PortConnections()
+    connections.accepted(7)
+    connections.meet(b"w", 7, is_unique=False)
+    connections.disconnected(7)
+    assert connections.meet(b"w", 7, is_unique=False) == "known"  # its last message
+
+    connections.accepted(7)
+
+    assert (connections.meet(b"w", 7, is_unique=False), connections.take_ended()) == ("replacing", [])
+
+
+def test_a_connection_that_ends_before_it_is_met_is_reported() -> None:
+    connections = PortConnections()
+    for descriptor in (7, 8):
+        connections.accepted(descriptor)
+    connections.disconnected(7)
+    connections.meet(b"spoke", 7, is_unique=False)
+    connections.written_to(b"silent")
+    connections.disconnected(8)
+
+    assert connections.take_ended() == [b"spoke", b"silent"]
+
+
+def test_only_a_key_with_the_right_work_takes_over_a_routing_id() -> None:
+    worker, client = KeyPair.of(new_secret()), KeyPair.of(new_secret())
+    programs = {worker.public.decode(): Rights("gpu", (), may_work=True), client.public.decode(): Rights("app")}
+
+    async def main(context: zmq.Context[Any]) -> None:
+        listener = Listener(is_paced=True)
+        listener.ports.begin(1, ListenWithKeys("actor", "tcp://127.0.0.1:*", node="actor"))
+        address = await listener._told.get()
+        listener.ports.use_keys(SERVER.secret.decode(), programs)  # the first key comes after the start
+        connections = listener.ports._ports["actor"]._connections
+        with _dealer(context, address, b"w", worker) as old:
+            old.send(b"old")
+            heard = await _hear_until(listener, [b"gpu/w", b"old"])
+            assert heard == [[PORT_NOTICE, KEY_SHOWN, b"gpu/w", b"work"], [b"gpu/w", b"old"]]
+            with _dealer(context, address, b"w", client) as twin:
+                with twin.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) as events:
+                    await eventually_in_loop(lambda: events.poll(0))
+                    twin.disable_monitor()
+                listener.ports.begin(0, Say("actor", [[b"gpu/w", b"job"]]))
+                assert (old.recv(), twin.poll(0)) == (b"job", 0)
+            new = _dealer(context, address, b"w", worker)
+            new.send(b"new")
+            assert (await _hear_until(listener, [b"gpu/w", b"new"]))[0] == [b"gpu/w"]
+        listener.ports.begin(0, Say("actor", [[b"gpu/w", b"next"]]))
+        assert new.recv() == b"next"
+        listener.ports.use_keys(SERVER.secret.decode(), revoked(programs, "gpu"))
+        refusal = [PORT_NOTICE, CONNECTION_REFUSED, b"127.0.0.1", b"key gpu was revoked", b"1"]
+        assert refusal in await _hear_until(listener, [b"gpu/w"])
+        assert not connections.descriptors
+        new.close()
+        listener.ports.close()
+
+    with zmq.Context() as context:
+        asyncio.run(main(context))

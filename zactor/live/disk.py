@@ -36,6 +36,7 @@ from zactor.world import (
     FreeBytes,
     List,
     Map,
+    Peek,
     Read,
     Remove,
     Rename,
@@ -113,6 +114,9 @@ class LiveDisk:
         folder = self._folders.get(operation.folder)
         if folder is None:
             path = self._root / operation.folder
+            if isinstance(operation, Peek) and not path.exists():
+                self._loop.call_soon(self._complete, token, None, None)
+                return
             folder = self._folders[operation.folder] = LiveFolder(path, partial(self._open, operation.folder, path))
             folder.snapshot = self._snapshot_of(path)
         is_quick = self._is_quick(operation, folder.unsynced_bytes)

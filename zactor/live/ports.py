@@ -1,8 +1,8 @@
 """Ports of actors: a ROUTER, PUB or SUB socket for clients that speak plain ZeroMQ, or one for datagrams.
 
-Clients connect from this machine only, and none of their messages is trusted. The first message of a connection has
-its descriptor, which the socket's monitor also reports at its end. So the end of a client is known within a
-millisecond.
+No message of a client is trusted. Clients connect from this machine only, unless the port has keys (`port_keys.py`).
+The first message of a connection has its descriptor, which the socket's monitor also reports at its end
+(`port_connections.py`). So the end of a client is known within a millisecond.
 
 The ROUTER of an actor that can wait for its readers, as a balancer can, is *paced*: it drops nothing.
 """
@@ -18,7 +18,7 @@ import socket
 import stat
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -26,15 +26,23 @@ from typing import Any
 import zmq
 
 from zactor.errors import Refused, UserError
+from zactor.kernel.connections.rights import Rights
 from zactor.live.datagrams import LiveUdpPort
+from zactor.live.net.curve import RUN, KeyPair, secure
+from zactor.live.net.handshakes import FAILED
 from zactor.live.net.openfiles import PLENTY, AcceptLimiter, is_full, listen, raise_limit
 from zactor.live.net.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
+from zactor.live.port_connections import PortConnections
+from zactor.live.port_keys import PortAdmission, why_handshake_failed
 from zactor.live.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.system.sockets import abstract_address
 from zactor.units import parse_address
 from zactor.world import (
+    CONNECTION_REFUSED,
+    KEY_SHOWN,
+    NOT_CONNECTED,
     PORT_NOTICE,
     READER_TOO_SLOW,
     READERS_BEHIND,
@@ -42,6 +50,7 @@ from zactor.world import (
     Hear,
     Listen,
     ListenAs,
+    ListenWithKeys,
     PortOperation,
     Say,
 )
@@ -61,7 +70,22 @@ COUNT_S = 0.01
 MENDS = {
     errno.EACCES: "; a port below 1024 takes root, or the right CAP_NET_BIND_SERVICE",
     errno.EADDRINUSE: "; somebody else listens there",
+    errno.EADDRNOTAVAIL: "; this computer does not have that address",
 }
+
+CONNECTIONS_MAX = 10_000
+"""Most connections of a port with keys, if the process may open twice as many files. A further one ends the oldest
+that has not spoken."""
+
+KEYED_OPTIONS = {
+    zmq.HANDSHAKE_IVL: 10_000,
+    zmq.TCP_KEEPALIVE: 1,
+    zmq.TCP_KEEPALIVE_IDLE: 30,
+    zmq.TCP_KEEPALIVE_INTVL: 10,
+    zmq.TCP_KEEPALIVE_CNT: 3,
+    zmq.TCP_MAXRT: 60_000,
+}
+"""A handshake has 10 s. A computer that has lost its power ends no connection, so TCP does that after a minute."""
 
 REBIND_S, REBINDS = 0.02, 50
 """Seconds between two attempts to bind an address, and their number: libzmq takes a moment to free the address of an
@@ -79,6 +103,15 @@ class Ports:
         self._context: zmq.Context[Socket] | None = None
         self._ports: dict[str, _Port | LiveUdpPort] = {}
         self._opening: dict[int, asyncio.TimerHandle] = {}
+        self._secret = ""
+        self._programs: Mapping[str, Rights] = {}
+
+    def use_keys(self, secret: str, programs: Mapping[str, Rights]) -> None:
+        """Use the topology's secret key, which is "" until a client has a key, and the keys of its clients."""
+        self._secret, self._programs = secret, programs
+        for port in self._ports.values():
+            if isinstance(port, _KeyedPort):
+                port.use_keys(secret, programs)
 
     def begin(self, token: int, operation: PortOperation) -> None:
         """Start an operation."""
@@ -117,6 +150,10 @@ class Ports:
     def _opened(self, token: int, operation: Listen) -> _Port | LiveUdpPort:
         if operation.address.startswith("udp://"):
             return LiveUdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
+        if isinstance(operation, ListenWithKeys):
+            keyed = _KeyedPort(operation.address, self._complete, operation.node)
+            keyed.use_keys(self._secret, self._programs)
+            return keyed
         self._context = self._context or zmq.Context(1)
         if isinstance(operation, ListenAs):
             kind = zmq.PUB if operation.socket == "PUB" else zmq.SUB
@@ -148,14 +185,13 @@ class _Port:
     """The ZeroMQ port of an actor. `hearing`: the token of the operation that waits for messages; 0: there is none."""
 
     _unsent_max = HIGH_WATER
+    _events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 
     def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete, kind: int = zmq.ROUTER) -> None:
         self._complete = complete
         self._loop = asyncio.get_running_loop()
         self.hearing = 0
-        self._ended: dict[bytes, int] = {}  # ended connections to report, with their descriptors
-        self._names: dict[int, bytes] = {}  # connections by their descriptors
-        self._known: set[bytes] = set()
+        self._connections = PortConnections()
         self._losses: Counter[str] = Counter()  # by their text for the log
         self._place = _Place(address.removeprefix("ipc://")) if address.startswith("ipc://") else None
         self._socket = router = context.socket(kind)
@@ -170,18 +206,24 @@ class _Port:
         router.set(zmq.RCVHWM, HIGH_WATER)
         router.set(zmq.MAXMSGSIZE, 2 * MESSAGE_SIZE_MAX)
         router.set(zmq.LINGER, 100)
-        if self._place is not None:
-            router.set(zmq.USE_FD, self._place.descriptor)
+        self._monitor = Monitor(router, self._events, self._on_event)
         try:
-            router.bind(address)
+            self.address = self._bind(address)
         except zmq.ZMQError:
+            self._monitor.close()
             router.close(0)
             if self._place is not None:
                 self._place.leave()
             raise
-        self.address = bytes(router.getsockopt(zmq.LAST_ENDPOINT)).rstrip(b"\0").decode()
-        self._monitor = Monitor(router, zmq.EVENT_DISCONNECTED, self._on_ended)
         self._loop.add_reader(int(router.get(zmq.FD)), self._look)
+
+    def _bind(self, address: str) -> str:
+        """Bind the socket. Return the address, with the number of its port."""
+        if self._place is not None:
+            self._socket.set(zmq.USE_FD, self._place.descriptor)
+        self._socket.set(zmq.IPV6, int(address.startswith("tcp://[")))
+        self._socket.bind(address.replace("tcp://localhost:", "tcp://127.0.0.1:"))  # libzmq resolves no name here
+        return bytes(self._socket.getsockopt(zmq.LAST_ENDPOINT)).rstrip(b"\0").decode()
 
     # --- in
     def hear(self, token: int) -> None:
@@ -191,7 +233,7 @@ class _Port:
 
     def _look_again(self) -> None:
         """Check the socket again: it does not announce messages that came since the last check."""
-        if self.hearing and (self._ended or Bare.get(self._socket, EVENTS) & POLLIN):
+        if self.hearing and (self._connections.ended or Bare.get(self._socket, EVENTS) & POLLIN):
             self._loop.call_soon(self._look)
 
     def _look(self) -> None:
@@ -199,24 +241,25 @@ class _Port:
             return  # it is checked again when the actor wants to receive
         self._monitor.drain()
         heard: list[list[bytes]] = []
-        if self._take(heard):
-            heard += [[name] for name in self._ended]
-            self._known.difference_update(self._ended)
-            self._ended.clear()
+        if self._take(heard) and self._connections.ended:
+            for name in self._connections.take_ended():
+                self._report_end(name, heard)
         if heard:
             token, self.hearing = self.hearing, 0
             self._complete(token, heard, None)
 
     def _take(self, heard: list[list[bytes]]) -> bool:
         """Read messages. Return whether there are no more: then all messages of ended connections were read, too."""
-        socket, known = self._socket, self._known - self._ended.keys() if self._ended else self._known
+        socket, settled = self._socket, self._connections.settled
         receive, get = partial(Bare.recv, socket), partial(Bare.get, socket, MORE)
         try:
             for _ in range(MESSAGES_MAX):
                 name = receive(NOBLOCK)
-                message = [name, receive() if name in known else self._meet(name, heard)]
+                message = [name, receive()] if name in settled else self._meet(name, heard)
                 while get():
                     message.append(receive())
+                if not message[0]:  # its key was revoked
+                    continue
                 if len(message) <= PARTS_MAX:
                     heard.append(message)
                 else:
@@ -225,25 +268,40 @@ class _Port:
                     return True  # asking costs less than an `Again` error
         except zmq.Again:
             return True
+        if not heard:
+            self._loop.call_soon(self._look)
         return False
 
-    def _meet(self, name: bytes, heard: list[list[bytes]]) -> bytes:
-        """Return the first frame of a connection, and note its descriptor. The connection may have ended since."""
+    def _meet(self, routing_id: bytes, heard: list[list[bytes]]) -> list[bytes]:
+        """Return the name and the first frame of a message whose connection may be a new one, or may have ended."""
         part = self._socket.recv(copy=False)
-        descriptor = int(part.get(zmq.SRCFD))
-        if self._ended.get(name) != descriptor:
-            if self._ended.pop(name, None) is not None:
-                heard.append([name])
-            self._names[descriptor] = name
-            self._known.add(name)
-        return part.bytes
+        descriptor, connections = int(part.get(zmq.SRCFD)), self._connections
+        if connections.descriptors.get(routing_id) != descriptor or routing_id in connections.ended:
+            self._arrive(routing_id, descriptor, heard, is_unique=routing_id[0] == 0)
+        return [routing_id, part.bytes]
 
-    def _on_ended(self, _event: int, descriptor: int, _address: bytes) -> None:
-        name = self._names.pop(descriptor, None)
-        if name is not None:
-            self._ended[name] = descriptor
-            if self.hearing:
-                self._loop.call_soon(self._look)
+    def _arrive(self, name: bytes, descriptor: int, heard: list[list[bytes]], *, is_unique: bool) -> bool:
+        """Note the connection of a message, and end an older one of its name. Return whether it is a new one."""
+        self._monitor.drain()
+        arrival = self._connections.meet(name, descriptor, is_unique=is_unique)
+        if arrival == "replacing":
+            self._report_end(name, heard)
+        return arrival != "known"
+
+    def _report_end(self, name: bytes, heard: list[list[bytes]]) -> None:
+        self._on_ended(name)
+        heard.append([name])
+
+    def _on_ended(self, name: bytes) -> None:
+        """Free what is kept for a connection. It may be called twice."""
+
+    def _on_event(self, event: int, descriptor: int, _address: bytes, /) -> None:
+        if event == zmq.EVENT_ACCEPTED:
+            self._connections.accepted(descriptor)
+            return
+        for name in self._connections.disconnected(descriptor):
+            self._on_ended(name)
+            self._loop.call_soon(self._look)
 
     # --- out
     def say(self, messages: Sequence[Sequence[bytes]]) -> None:
@@ -257,9 +315,14 @@ class _Port:
                 send(last, NOBLOCK, len(last) < BORROWED_BYTES)
             except zmq.Again:
                 self._on_no_room(message)
-            except zmq.ZMQError:  # it has gone
-                continue
+            except zmq.ZMQError:
+                self._on_unreachable(message[0])
         self._look_again()
+
+    def _on_unreachable(self, name: bytes) -> None:
+        """End a name that has lost its connection. The monitor is silent if another connection has taken it over."""
+        if name in self._connections.descriptors:
+            self._connections.end(name)
 
     def _on_no_room(self, _message: Sequence[bytes]) -> None:
         self._note_loss(f"has {self._unsent_max} messages to read, so further ones are dropped")
@@ -285,6 +348,7 @@ class _PacedPort(_Port):
     """A ROUTER that drops nothing. It tells its actor which readers are behind, and ends those that are too slow."""
 
     _unsent_max = 0  # no limit, for libzmq
+    _has_keys = False
 
     def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete) -> None:
         super().__init__(context, address, complete)
@@ -309,19 +373,20 @@ class _PacedPort(_Port):
             return False
         return super()._take(heard)
 
-    def _on_ended(self, _event: int, descriptor: int, _address: bytes) -> None:
-        name = self._names.get(descriptor, b"")
+    def _on_ended(self, name: bytes) -> None:
         self._readers.forget(name)
         self._unmarked_bytes.pop(name, None)
-        super()._on_ended(_event, descriptor, _address)
 
     def say(self, messages: Sequence[Sequence[bytes]]) -> None:
         send = partial(Bare.send, self._socket)
         unmarked_bytes = self._unmarked_bytes
+        descriptors = self._connections.descriptors
         has_marked = False
         for message in messages:
             *parts, last = message
             name = message[0]
+            if self._has_keys:
+                parts[0] = name.partition(b"/")[2]
             size_bytes = unmarked_bytes.pop(name, 0) + sum(map(len, message)) + MESSAGE_BYTES
             try:
                 for part in parts:
@@ -332,11 +397,23 @@ class _PacedPort(_Port):
                 else:
                     self._send_mark(name, last, size_bytes)
                     has_marked = True
-            except zmq.ZMQError:  # it has gone
+            except zmq.ZMQError:
+                self._on_unreachable(name)
                 continue
+            if name not in descriptors and name[0]:
+                self._connections.written_to(name)
         if has_marked:
             self._count()
         self._look_again()
+
+    def _on_unreachable(self, name: bytes) -> None:
+        if name not in self._connections.descriptors and name[0]:
+            self._notify(NOT_CONNECTED, name)
+        super()._on_unreachable(name)
+
+    def _notify(self, *frames: bytes) -> None:
+        self._notices.append([PORT_NOTICE, *frames])
+        self._loop.call_soon(self._look)
 
     def _send_mark(self, name: bytes, last: bytes, size_bytes: int) -> None:
         frame = zmq.Frame(last, track=True, copy=False)
@@ -369,9 +446,8 @@ class _PacedPort(_Port):
     def _shut(self, name: bytes) -> None:
         """End a connection. libzmq then notices that, and frees its messages."""
         self._monitor.drain()  # the descriptor of a connection that has ended may be another file now
-        for descriptor in [each for each, owner in self._names.items() if owner == name]:
-            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as connection:
-                connection.shutdown(socket.SHUT_RDWR)
+        if self._connections.is_open(name):
+            _shut_down(self._connections.descriptors[name])
 
     def close(self) -> None:
         if self._timer is not None:
@@ -381,6 +457,160 @@ class _PacedPort(_Port):
             text = "%s is closed, and programs there have not read %d bytes"
             logging.getLogger("zactor.port").warning(text, self.address, self._readers.waiting_bytes)
         super().close()
+
+
+class _KeyedPort(_PacedPort):
+    """A paced port for programs with keys, on any computer. See `ListenWithKeys`.
+
+    Its names begin with those of the keys. So a message for a connection that has ended never reaches another key
+    that has the same routing id now. It has a context of its own, since libzmq has one admission in each context.
+    """
+
+    _has_keys = True
+    _events = _Port._events | zmq.EVENT_HANDSHAKE_SUCCEEDED | FAILED
+
+    def __init__(self, address: str, complete: Complete, node: str) -> None:
+        self._listener = _tcp_listener(address) if address.startswith("tcp://") else None
+        self._node = node
+        self._admission: PortAdmission | None = None
+        self._users: dict[bytes, str] = {}  # the public key of each name
+        self._owners: dict[bytes, bytes] = {}  # the name of each routing id
+        self._refusals: Counter[str] = Counter()  # by reason
+        self._failure = ""  # why a handshake has failed; the end of its connection is the next event
+        self._hosts: dict[int, str] = {}  # by descriptor
+        self._context: zmq.Context[Socket] = zmq.Context(1)
+        try:
+            super().__init__(self._context, address, complete)
+        except OSError:
+            self._context.destroy(0)
+            raise
+
+    def _bind(self, address: str) -> str:
+        """Return the address. libzmq gets the socket when there is a key: connections wait until then."""
+        for option, value in KEYED_OPTIONS.items():
+            self._socket.set(option, value)
+        self._socket.set(zmq.ROUTER_HANDOVER, 0)
+        if self._listener is None:
+            return address
+        return f"{address.rpartition(':')[0]}:{self._listener.getsockname()[1]}"
+
+    def use_keys(self, secret: str, programs: Mapping[str, Rights]) -> None:
+        """Admit these keys from now on, and end the connections of those that were revoked."""
+        if self._admission is None:
+            if not secret:
+                return
+            self._admission = self._serve(KeyPair.of(secret))
+        self._admission.admit(programs)
+        for name, user in list(self._users.items()):
+            if self._connections.is_open(name) and not self._admission.rights_of(user)[1]:
+                self._refuse(_host_of(self._connections.descriptors[name]), self._admission.why_refused(user))
+                self._shut(name)
+                self._connections.end(name)
+        self._look_again()
+
+    def _serve(self, keys: KeyPair) -> PortAdmission:
+        admission = PortAdmission(self._context, keys, self._node, self._on_refused_key, self._set_handover)
+        secure(self._socket, keys, is_bound=True)
+        if self._listener is None:
+            super()._bind(self.address)
+        else:
+            self._socket.set(zmq.USE_FD, self._listener.detach())
+            self._socket.bind("tcp://127.0.0.1:1")  # with USE_FD, libzmq only checks the form of the address
+        return admission
+
+    def _set_handover(self, is_on: bool) -> None:
+        Bare.get(self._socket, EVENTS)  # the socket takes in its new connections, by the old option
+        self._socket.set(zmq.ROUTER_HANDOVER, int(is_on))
+        self._look_again()
+
+    def _on_refused_key(self, host: str, key: str) -> None:
+        assert self._admission is not None, "it has refused the key"
+        self._refuse(host, self._admission.why_refused(key))
+
+    def _refuse(self, host: str, because: str) -> None:
+        """Count a refusal, and report it whenever the number of its kind has doubled."""
+        self._refusals[because] += 1
+        count = self._refusals[because]
+        if not count & (count - 1):
+            self._notify(CONNECTION_REFUSED, host.encode(), because.encode(), b"%d" % count)
+
+    def _on_event(self, event: int, value: int, address: bytes, /) -> None:
+        if event == zmq.EVENT_HANDSHAKE_SUCCEEDED and self._admission is not None:
+            self._admission.handshake_succeeded()
+        elif event & FAILED:
+            self._failure = why_handshake_failed(event, value)
+        elif event == zmq.EVENT_ACCEPTED:
+            super()._on_event(event, value, address)
+            self._hosts[value] = _host_of(value)
+            self._keep_bound()
+        else:
+            super()._on_event(event, value, address)
+            host = self._hosts.pop(value, "")
+            if self._failure:
+                self._refuse(host, self._failure)
+                self._failure = ""
+
+    def _keep_bound(self) -> None:
+        """End the oldest connection that has not spoken, if there are too many."""
+        most = min(CONNECTIONS_MAX, raise_limit() // 2)
+        if len(self._connections) > most:
+            descriptor = next(self._connections.silent())
+            self._refuse(self._hosts.get(descriptor, ""), f"there are {most} connections already")
+            self._connections.disconnected(descriptor)
+            _shut_down(descriptor)
+
+    def _meet(self, routing_id: bytes, heard: list[list[bytes]]) -> list[bytes]:
+        assert self._admission is not None, "nobody connects before there are keys"
+        part = self._socket.recv(copy=False)
+        try:
+            user = str(part.get("User-Id"))
+        except zmq.ZMQError:  # libzmq has no property that is empty
+            user = RUN
+        descriptor = int(part.get(zmq.SRCFD))
+        owner = self._owners.get(routing_id, b"")
+        if self._users.get(owner) == user and self._is_current(owner, descriptor):
+            return [owner, part.bytes]
+        key_name, rights = self._admission.rights_of(user)
+        if not rights:  # it was idle when its key was revoked
+            self._refuse_revoked(user, descriptor)
+            return [b""]
+        name = b"%b/%b" % (key_name.encode(), routing_id)
+        if owner and owner != name:
+            self._connections.forget(owner)
+            self._report_end(owner, heard)
+        if self._arrive(name, descriptor, heard, is_unique=routing_id[0] == 0):
+            self._owners[routing_id], self._users[name] = name, user
+            heard.append([PORT_NOTICE, KEY_SHOWN, name, *(right.encode() for right in rights)])
+        return [name, part.bytes]
+
+    def _is_current(self, name: bytes, descriptor: int) -> bool:
+        return self._connections.descriptors.get(name) == descriptor and name not in self._connections.ended
+
+    def _refuse_revoked(self, user: str, descriptor: int) -> None:
+        assert self._admission is not None
+        self._monitor.drain()
+        if descriptor in self._connections.silent():
+            self._refuse(_host_of(descriptor), self._admission.why_refused(user))
+            _shut_down(descriptor)
+
+    def _report_end(self, name: bytes, heard: list[list[bytes]]) -> None:
+        self._users.pop(name, None)
+        self._owners.pop(name.partition(b"/")[2], None)
+        super()._report_end(name, heard)
+
+    def say(self, messages: Sequence[Sequence[bytes]]) -> None:
+        self._monitor.drain()  # another key may have the routing id of a connection that has just ended
+        super().say([message for message in messages if self._connections.is_open(message[0])])
+
+    def close(self) -> None:
+        super().close()
+        if self._admission is not None:
+            self._admission.close()
+        elif self._place is not None:
+            os.close(self._place.descriptor)
+        if self._listener is not None:
+            self._listener.close()
+        self._context.term()
 
 
 class _TopicPort(_Port):
@@ -432,6 +662,31 @@ class _Place:
             self._limiter.close()
         if self._file is not None and self._path.exists() and _identity(self._path) == self._file:
             self._path.unlink()
+
+
+def _shut_down(descriptor: int) -> None:
+    with contextlib.suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as connection:
+        connection.shutdown(socket.SHUT_RDWR)
+
+
+def _host_of(descriptor: int) -> str:
+    """Return the host at the other end of a connection; "" if it has ended, or is no TCP connection."""
+    with contextlib.suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as connection:
+        peer = connection.getpeername()
+        return peer[0] if isinstance(peer, tuple) else ""
+    return ""
+
+
+def _tcp_listener(address: str) -> socket.socket:
+    """Return a socket that listens at `tcp://HOST:PORT`, in which `*` is all addresses, or any port. Raises OSError."""
+    host, _, port = address.removeprefix("tcp://").rpartition(":")
+    if host.startswith("["):
+        place = (host.strip("[]"), int(port.replace("*", "0")))
+        listener = socket.create_server(place, family=socket.AF_INET6, dualstack_ipv6=host == "[::]")
+    else:
+        listener = socket.create_server((host.replace("*", ""), int(port.replace("*", "0"))))
+    listener.setblocking(False)
+    return listener
 
 
 def _identity(path: str | Path) -> tuple[int, int]:

@@ -165,6 +165,7 @@ class LiveWorld:
         }
         self.kernel.peers.on_book(book.nodes, entries, book.links)
         self.sockets.admit(book.programs)
+        self._ports.use_keys(book.curve or book.gateway_curve, book.programs)
         self._book_server.use(book)
         for reader in self.book_readers:
             reader.set()

@@ -110,6 +110,8 @@ class MemoryDisk:
         file = self.files.get((operation.folder, operation.file))
         return None if file is None else len(file)
 
+    _peek = _size
+
     def _rename(self, operation: Rename) -> None:
         file = self.files.pop((operation.folder, operation.file), None)
         if file is None:

@@ -11,6 +11,7 @@ from zactor.world import (
     Append,
     FreeBytes,
     List,
+    Peek,
     QuickNotes,
     Read,
     Remove,
@@ -64,6 +65,10 @@ class Disk:
         """Return the `QuickNotes.overwrite` for a file. In a replay it does nothing."""
         world = self._cell.kernel.world
         return partial(world.overwrite, self._cell.folder, file) if isinstance(world, QuickNotes) else lambda _: None
+
+    def _peek(self, file: str) -> Awaitable[int | None]:
+        """Return the size of a file, or None. Unlike all other operations, this gives the node no state folder."""
+        return self._begin(Peek(self._cell.folder, file))
 
     def append(self, file: str, data: bytes) -> Awaitable[int]:
         """Write at the end of a file. The result is the offset in bytes at which the data begins."""

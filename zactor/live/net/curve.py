@@ -112,7 +112,10 @@ class Admission:
             if user is None:
                 self._refused(address.decode(), z85.encode(key).decode())
             status = (b"400", b"its key is not known here", b"") if user is None else (b"200", b"", user.encode())
-            self._socket.send_multipart([asker, b"", b"1.0", request, *status, b""])
+            self._send_answer([asker, b"", b"1.0", request, *status, b""], user)
+
+    def _send_answer(self, answer: list[bytes], user: str | None) -> None:  # noqa: ARG002 - a subclass sorts by it
+        self._socket.send_multipart(answer)
 
     def close(self) -> None:
         """Stop admitting."""

@@ -1,0 +1,99 @@
+"""The connections of a ROUTER port: the name that each one has, and the names whose end the actor must hear of. Pure.
+
+libzmq reports the start and the end of a connection by its descriptor, and a message by its routing id. A program may
+choose that id, so a name can pass to a newer connection while the older one still exists, and the system reuses
+descriptors. So a name belongs to the connection that has spoken under it last. The actor hears of the end of the older
+connection before the first message of the newer one, and never again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+Arrival = Literal["known", "new", "replacing"]
+"""The connection of a message: one that has spoken before, a new one, or a new one with the name of an older one."""
+
+
+class PortConnections:
+    """The connections of one port.
+
+    `descriptors` has the connection of each name. `settled` has the names that no other connection can take, whose
+    messages need no `meet`. `ended` has the names whose end is not reported yet.
+    """
+
+    def __init__(self) -> None:
+        self.descriptors: dict[bytes, int] = {}
+        self.settled: set[bytes] = set()
+        self.ended: dict[bytes, None] = {}
+        self._names: dict[int, list[bytes]] = {}  # by descriptor; a late message of an earlier connection adds a name
+        self._unmet: dict[bytes, None] = {}  # names that got a message, and have not spoken
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    def is_open(self, name: bytes) -> bool:
+        """Return whether a connection has spoken under this name, and has not ended."""
+        return name in self.descriptors and name not in self.ended
+
+    def silent(self) -> Iterator[int]:
+        """Yield the descriptors of the connections without a name, the oldest first."""
+        return (descriptor for descriptor, names in self._names.items() if not names)
+
+    def accepted(self, descriptor: int) -> None:
+        """Note a new connection."""
+        self._names[descriptor] = []
+
+    def disconnected(self, descriptor: int) -> list[bytes]:
+        """Note the end of a connection. Return the names that end with it."""
+        names = self._names.pop(descriptor, None)
+        if names is None:
+            return []
+        if not names:  # it never spoke, so it may be any of those that were only written to
+            names = list(self._unmet)
+            self._unmet.clear()
+        for name in names:
+            self.end(name)
+        return names
+
+    def written_to(self, name: bytes) -> None:
+        """Note that a message went to a name under which no connection has spoken."""
+        self._unmet[name] = None
+
+    def end(self, name: bytes) -> None:
+        """Have the end of a name reported, when all its messages were read."""
+        self.ended[name] = None
+        self.settled.discard(name)
+
+    def meet(self, name: bytes, descriptor: int, *, is_unique: bool) -> Arrival:
+        """Note the connection by which a message came. `is_unique`: libzmq has made the name, and never repeats it."""
+        before = self.descriptors.get(name)
+        is_reused = self._names.get(descriptor) == []
+        if before == descriptor and (name not in self.ended or is_unique or not is_reused):
+            return "known"
+        is_replacing = before is not None or name in self.ended
+        self.forget(name)
+        self.descriptors[name] = descriptor
+        if descriptor not in self._names:  # it has ended before its first message was read
+            self.end(name)
+        else:
+            self._names[descriptor].append(name)
+            if name[0] == 0:
+                self.settled.add(name)
+        return "replacing" if is_replacing else "new"
+
+    def take_ended(self) -> list[bytes]:
+        """Forget and return the names that have ended."""
+        names = list(self.ended)
+        for name in names:
+            self.forget(name)
+        return names
+
+    def forget(self, name: bytes) -> None:
+        """Forget a name whose end is reported now."""
+        self.ended.pop(name, None)
+        self._unmet.pop(name, None)
+        self.settled.discard(name)
+        names = self._names.get(self.descriptors.pop(name, -1), [])
+        if name in names:
+            names.remove(name)
