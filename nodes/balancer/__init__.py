@@ -31,4 +31,5 @@ INVARIANTS = {
     "balancer.places_kept": "nodes.balancer.invariants:PlacesAreKept",
     "balancer.orders_begin_once": "nodes.balancer.invariants:OrdersBeginOnce",
     "balancer.requests_add_up": "nodes.balancer.invariants:RequestsAddUp",
+    "balancer.slips_are_harmless": "nodes.balancer.invariants:SlipsAreHarmless",
 }

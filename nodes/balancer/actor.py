@@ -7,26 +7,33 @@ Messages pass undecoded. Clients link to the balancer as they would to a worker,
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Annotated, Any
 
 from msgspec import Meta, Raw
+from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, LinkChanged, NodeConfig, Up, link, on
 from zactor.context import Later
-from zactor.errors import Failure, Overloaded, Refused
+from zactor.declarations import describe
+from zactor.errors import ActorFailed, Failure, Overloaded, Refused
 from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Refs, decoder
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.supervision import Supervision
-from zactor.units import ByteSize, Duration, LocalAddress
+from zactor.units import ByteSize, Duration
 
-from .core import LARGE_BYTES, SECOND_NS, TICK_NS, Balancer, BalancerSettings
-from .gateway import BalancerGateway, Beat
+from .core import LARGE_BYTES, SECOND_NS, TICK_NS, Balancer, BalancerSettings, WorkerEvent
+from .drains import Drains, StoredDrain
+from .gateway import BalancerGateway, Beat, CheckPlainWorkers, is_loud
 from .linked import LinkedWorker, LinkedWorkers, QueryAgain, ReadersBehind, StuckTooLong, ThreadsLeft
 from .linked import opaque as opaque
 from .messages import BalancerReport, Drain, NoService, Status, WorkerStatus
-from .policies import PolicyName, policy
+from .policies import BY_NAME, PolicyName, policy
+from .policies.checked import CheckedPolicy
 from .policies.consistent_hashing import hash_of
+from .settings import FOR_LINKED, FOR_OUTSIDE, ListenAddress, errors, is_open, weight_of, without_effect
 from .status import shown as shown
 from .status import status_of
 from .workers import PoolWorker, Request
@@ -40,6 +47,9 @@ SERVICES_MAX = 1_000
 RUN_MAX = 128
 """The most requests that are admitted by one call of the handler: those of one frame."""
 
+POLICY_WARNED_NS = 60 * SECOND_NS
+"""The time for which a bug of the policy stays among the early warnings."""
+
 _fields = decoder(list[Raw])
 
 
@@ -47,17 +57,23 @@ class Tick(Message[None]):
     """A timer message: time has passed, so the balancer decides again."""
 
 
+class PolicyBugIsOld(Message[None]):
+    """A timer message: the early warning of a policy's bug may end."""
+
+
 class Broker(Actor):
     """Forwards each message that it has no handler for to one of `workers`, which `policy` picks.
 
     `concurrency`: how many requests of one handler a linked worker holds; 0: as the handler declares. `weights`: how
-    much a node can do beside others, by its name. `priorities`: which messages go first, by their names (`kv.Get`);
-    others have 0. `idempotent`: services whose requests may be done twice though no message class says so. `queue`,
+    much a node can do beside others, by its name; with 0 it gets no requests. `priorities`: which messages go first, by
+    their names (`kv.Get`); others have 0.
+    `idempotent`: services whose requests may be done twice though no message class says so. `queue`,
     `queue_bytes`: how many requests may wait, and their bytes. When requests have waited for `patience` without a
     break, those that waited for longer than `target` are dropped. `listen`: the address for clients and workers that
     speak Majordomo or plain ZeroMQ; `plain`: the service that the latter mean; `expiry`: how long a request of theirs
     waits for a worker that offers its service. `stuck_timeout`: how long threads that outlive their requests may keep
-    all places of a worker before its process is restarted; 0: for ever.
+    all places of a worker before its process is restarted; 0: for ever. `keys`: whether programs at `listen` need
+    CURVE and a key; beyond loopback they always do.
     """
 
     workers: Refs[Opaque] = link(follow=True)
@@ -70,20 +86,34 @@ class Broker(Actor):
     queue_bytes: ByteSize = 256 << 20
     target: Duration = SECOND_NS // 2
     patience: Duration = SECOND_NS
-    listen: LocalAddress = ""
+    listen: ListenAddress = ""
     plain: str = "plain"
     expiry: Duration = 60 * SECOND_NS
     stuck_timeout: Duration = 60 * SECOND_NS
+    keys: bool | None = None
 
     turn_messages = 2 * RUN_MAX
     supervision = Supervision(directives=((Exception, "restart"),))  # batch handlers would resume, with half a change
     only_drains = True  # so a pod that stops asks by `LetGo` first
+    inherits_state = True  # its drains
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Find a balancer that has neither workers nor an address where they could come."""
-        if not placed.links.get("workers") and "listen" not in placed.settings:
-            yield "workers", "there is nobody to do anything: expected workers, or `listen` for those outside"
+        """Refuse settings with which a balancer cannot work."""
+        yield from errors(cls._own_settings(placed))
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        defaults = describe(cls).settings
+        names = [name for name in (*FOR_OUTSIDE, *FOR_LINKED) if name in defaults]
+        whole = replace(placed, settings=cls._own_settings(placed))
+        return without_effect(whole, {name: defaults[name].default for name in names})
+
+    @classmethod
+    def _own_settings(cls, placed: NodeConfig) -> dict[str, Any]:
+        """Return the settings of a node. A subclass may have a `keys` of its own, which means something else."""
+        is_ours = placed.settings.get("keys").__class__ is bool
+        return placed.settings | {"keys": placed.settings["keys"] if is_ours else None}
 
     async def on_start(self) -> None:
         """Ask the linked workers for their capacity. Raises `Refused` if the balancer cannot listen."""
@@ -93,18 +123,32 @@ class Broker(Actor):
         self.asked = self.answered = self.refused = self.given_up = 0
         self.jobs_accepted = 0
         self.jobs_done = 0  # those that a worker has answered or refused
-        self._drained: list[tuple[str, Later[None]]] = []
+        self._drained: list[tuple[Drain, Later[None]]] = []
         self._is_ticking = False
         self._is_receiving = True
         self._senders_behind: frozenset[str] = frozenset()
         self._heavy_messages: tuple[str, ...] = ()  # those whose answers pile up
-        self._gate = BalancerGateway(self)
+        self._has_former_rules = replays_rules_of_0_3(self.disk)
+        self._event_counts: Counter[str] = Counter()
+        self._policy_bug = ("", 0)  # the last one, and its time
+        self._drains = Drains(self, is_stored=not self._has_former_rules)
+        await self._drains.load()
+        has_keys = self.keys is True or is_open(self.listen)
+        self._gate = BalancerGateway(self, has_keys=has_keys)
         self.linked_workers = LinkedWorkers(self, self.new_queue(expiry_ns=0))
         self._follow()
         if self.listen:
-            address = await self.zeromq.listen(self.listen)
-            self.log.info("listening", address=address)
+            await self._gate.open()
             self._is_receiving = False
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Name requests that wait without a worker, a recent bug of the policy, and drains that are not saved."""
+        found = {
+            "no_worker": next((each.unattended for each in self.all_queues if each.unattended and each.waiting), ""),
+            "policy_failed": self._policy_bug[0],
+            "drains_not_saved": self._drains.error,
+        }
+        return {name: text for name, text in found.items() if text}
 
     def status(self) -> str:
         """Show how many requests there are, then each worker."""
@@ -121,17 +165,40 @@ class Broker(Actor):
             if len(self.services) >= SERVICES_MAX:
                 raise NoService(f"nobody here does {name!r}, and there are {SERVICES_MAX} services already")
             found = self.services[name] = self.new_queue(self.expiry)
+            if name == self.plain:
+                found.hint = self._gate.hint
         return found
 
     def new_queue(self, expiry_ns: int) -> Balancer:
         """Create a queue with this balancer's settings. `expiry_ns`: how long requests wait without any worker."""
         settings = BalancerSettings(self.queue, self.queue_bytes, self.target, self.patience, expiry_ns)
-        self.all_queues.append(Balancer(policy(self.policy)(), settings, self.rng, self.now_ns()))
+        chosen = policy(self.policy)()
+        if self.policy not in BY_NAME and not self._has_former_rules:
+            chosen = CheckedPolicy(chosen, self._on_policy_bug)
+        self.all_queues.append(Balancer(chosen, settings, self.rng, self.now_ns()))
         return self.all_queues[-1]
+
+    def _on_policy_bug(self, method: str, error: ActorFailed) -> None:
+        if not self._policy_bug[0]:
+            self.after(POLICY_WARNED_NS / 1e9, PolicyBugIsOld())
+        self._policy_bug = str(error), self.now_ns()
+        self._event_counts[method] += 1
+        count = self._event_counts[method]
+        if is_loud(count):
+            self.log.error("policy_failed", because=str(error), traceback=error.detail, count=count)
+
+    @on
+    def _policy_bug_is_old(self, message: PolicyBugIsOld) -> None:  # noqa: ARG002
+        """End the early warning of a policy that has not failed for a while."""
+        left_ns = self._policy_bug[1] + POLICY_WARNED_NS - self.now_ns()
+        if left_ns > 0:
+            self.after(left_ns / 1e9, PolicyBugIsOld())
+        else:
+            self._policy_bug = ("", 0)
 
     def weight(self, name: str) -> float:
         """Return the weight of a worker, by its name or by its node's."""
-        return self.weights.get(name, self.weights.get(name.partition("/")[0], 1.0))
+        return weight_of(self.weights, name)
 
     def offers(self, service: str) -> bool:
         """Return whether a worker offers that service, as far as the balancer knows."""
@@ -332,10 +399,20 @@ class Broker(Actor):
         for request, error in ready.ended:
             self.fail_request(request, error)
         for note in ready.noted:
-            self.log.info(note.event, worker=note.worker, because=note.because)
+            self._log_note(service, note)
         for request, worker in ready.wanted_back:
             if worker.host.__class__ is LinkedWorker:
                 self.linked_workers.take_back(request, worker)
+
+    def _log_note(self, service: Balancer, note: WorkerEvent) -> None:
+        if note.worker:
+            self.log.info(note.event, worker=note.worker, because=note.because)
+            return
+        self._event_counts[note.event] += 1
+        count = self._event_counts[note.event]
+        if is_loud(count) and not self._has_former_rules:
+            name = next((name for name, each in self.services.items() if each is service), LINKED)
+            self.log.warning(note.event, service=name or "linked workers", because=note.because, count=count)
 
     def on_turn_end(self) -> None:
         """Carry out the decisions of the cores, send the messages of the gateway, and receive more."""
@@ -371,6 +448,11 @@ class Broker(Actor):
         """Send heartbeats to Majordomo's workers."""
         self._gate.beat()
 
+    @on
+    def _check_plain_workers(self, message: CheckPlainWorkers) -> None:  # noqa: ARG002
+        """Note the plain workers that are idle, and try those again that have not reconnected."""
+        self._gate.check_plain_workers()
+
     # --- changes of replicas
     @on
     def may_go(self, message: MayGo) -> ResizeVerdict:  # noqa: ARG002
@@ -380,7 +462,8 @@ class Broker(Actor):
     @on
     def let_go(self, message: LetGo) -> ResizeVerdict:
         """Drain workers. They can be stopped when they hold no request and no stream."""
-        self._set_draining(message.going, is_draining=True)
+        for name in message.going:
+            self.linked_workers.let_go(name)
         busy = [f"{name} holds {count}" for name in message.going if (count := self.linked_workers.held_by(name))]
         if busy:
             return ResizeVerdict("wait", f"requests and streams have to end first: {', '.join(busy)}")
@@ -389,14 +472,9 @@ class Broker(Actor):
     @on
     def welcome(self, message: Welcome) -> ResizeVerdict:
         """End the drain of workers that stay after all. New workers come with the link."""
-        self._set_draining(message.coming, is_draining=False)
+        for name in message.coming:
+            self.linked_workers.welcome(name)
         return ResizeVerdict("yes")
-
-    def _set_draining(self, names: tuple[str, ...], *, is_draining: bool) -> None:
-        for name in names:
-            if name in self.linked_workers.all and self.linked_workers.all[name].is_draining != is_draining:
-                self.linked_workers.drain(name, is_draining=is_draining)
-                self.log.info("worker_drained" if is_draining else "worker_undrained", worker=name)
 
     # --- operators
     @on
@@ -417,32 +495,60 @@ class Broker(Actor):
         ]
         for name, service in self.services.items():
             if name != LINKED:
-                found += [status_of([worker], name) for worker in service.workers.all.values()]
-        return found
+                found += [self._gate.status_of(worker, name) for worker in service.workers.all.values()]
+        names = {each.name for each in found}
+        return found + [WorkerStatus(name, "gone") for name in self._drains.all if name not in names]
 
     @on
     def drain(self, message: Drain) -> Later[None]:
-        """Send a worker nothing more, and answer when it holds nothing. Raises `Refused` for an unknown worker."""
+        """Send a worker nothing more, and answer when it holds nothing. Raises `Refused` if it is unknown or away."""
         name, is_draining = message.worker, message.is_draining
-        there = [each.name for each in self._report() if each.state != "gone"]
-        if name not in there:
-            raise Refused(f"{name} is no worker that is there; there are: {', '.join(there) or 'nobody'}")
-        if name in self.linked_workers.all:
+        states = {each.name: each.state for each in self._report()}
+        if states.get(name, "gone") == "gone" and (is_draining or name not in self._drains.all):
+            there = [each for each, state in states.items() if state != "gone"]
+            away = ": it is away, and nothing was changed" if name in states and not self._has_former_rules else ""
+            raise Refused(f"{name} is no worker that is there{away}; there are: {', '.join(there) or 'nobody'}")
+        linked = self.linked_workers.all.get(name)
+        if linked is not None:
             self.linked_workers.drain(name, is_draining=is_draining)
+        for service in self.all_queues if linked is None else ():
+            if name in service.workers.all:
+                service.drain(name, is_draining=is_draining)
+        if not is_draining:
+            self._drains.remove(name)
+        elif linked is None or linked.capacity is None:
+            self._drains.add(name, StoredDrain(is_outside=linked is None))
         else:
-            next(each for each in self.all_queues if name in each.workers.all).drain(name, is_draining=is_draining)
+            self._drains.add(name, StoredDrain(linked.capacity.run, max(0, linked.incarnation)))
         self.log.info("worker_drained" if is_draining else "worker_undrained", worker=name)
         later: Later[None] = self.later()
-        self._drained.append((name if is_draining else "", later))
+        self._drained.append((message, later))
         return later
 
     def _answer_drains(self) -> None:
+        if self._drains.is_saving:
+            return
         drained, self._drained = self._drained, []
-        for name, later in drained:
-            if any(service.held_by(name) for service in self.all_queues):
-                self._drained.append((name, later))
+        for message, later in drained:
+            if not self._has_former_rules and (because := self._why_drain_failed(message)):
+                later.fail(Refused(f"{message.worker} {because}"))
+            elif message.is_draining and any(service.held_by(message.worker) for service in self.all_queues):
+                self._drained.append((message, later))
             else:
                 later.reply(None)
+
+    def _why_drain_failed(self, message: Drain) -> str:
+        if self._drains.error:
+            done = "drained" if message.is_draining else "undrained"
+            return f"is {done} only until the balancer restarts: {self._drains.error}; fix that, and repeat the command"
+        if not message.is_draining:
+            return ""
+        linked = self.linked_workers.all.get(message.worker)
+        if message.worker not in self._drains.all:
+            return "is not drained: it has stopped, or was restarted or undrained, before it had answered all requests"
+        if linked is not None and linked.is_down:
+            return "went away before it had answered all requests; its drain ends if its process is restarted"
+        return ""
 
 
 def _is_message(service: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -11,9 +12,11 @@ import typer
 from zactor.cli import terminal
 from zactor.cli.common import JsonOption, TimeoutOption, print_json, print_table, seconds
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.errors import AskTimeout, Refused
 from zactor.units import format_duration
 
 from .messages import BalancerReport, Drain, Status, WorkerStatus
+from .status import has_routing_id
 from .workers import latency_text, state_text
 
 if TYPE_CHECKING:
@@ -38,8 +41,8 @@ def status(node: BrokerOption = None, flags: TopologyFlags = ONLY, json: JsonOpt
     LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it.
     """
 
-    async def work(client: AsyncClient, broker: Ref[Any]) -> None:
-        report: BalancerReport = await client.ask(broker, Status())
+    async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:
+        report: BalancerReport = await client.ask(brokers[0], Status())
         if json:
             print_json(msgspec.structs.asdict(report))
             return
@@ -60,7 +63,7 @@ def drain(
 ) -> None:
     """Send a worker no new requests, and wait until it has answered those that it holds. Then stop or restart it.
 
-    A worker that was restarted gets requests again.
+    The drain outlives restarts of the balancer. A worker that was restarted gets requests again.
     """
     _drain(worker, node, timeout, flags, is_draining=True)
 
@@ -76,11 +79,49 @@ def undrain(
 def _drain(worker: str, node: str | None, timeout: str, flags: TopologyFlags, *, is_draining: bool) -> None:
     timeout_s = seconds(timeout)
 
-    async def work(client: AsyncClient, broker: Ref[Any]) -> None:
-        await client.ask(broker, Drain(worker=worker, is_draining=is_draining), timeout_s)
-        typer.echo(f"{worker}: {'it has nothing to do, and gets nothing' if is_draining else 'it gets requests again'}")
+    async def at(client: AsyncClient, broker: Ref[Any]) -> str:
+        """Return what the worker does now, as one replica of the balancer sees it."""
+        try:
+            await client.ask(broker, Drain(worker=worker, is_draining=is_draining), timeout_s)
+        except AskTimeout:
+            status = await _status_of(client, broker, worker)
+            if status.state != "draining":
+                raise
+            raise AskTimeout(f"{worker} stays drained, and still holds {status.held} after {timeout}") from None
+        return _outcome(await _status_of(client, broker, worker), is_draining=is_draining)
+
+    async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:
+        outcomes = await asyncio.gather(*(at(client, broker) for broker in brokers), return_exceptions=True)
+        errors = [each for each in outcomes if isinstance(each, BaseException)]
+        if errors or len(set(outcomes)) > 1:
+            for broker, outcome in zip(brokers, outcomes, strict=True):
+                if len(brokers) > 1:
+                    typer.echo(f"{worker} at {broker.name}: {outcome}")
+        else:
+            typer.echo(f"{worker}: {outcomes[0]}")
+        if errors:
+            raise errors[0]
 
     _run(work, node, flags)
+
+
+async def _status_of(client: AsyncClient, broker: Ref[Any], worker: str) -> WorkerStatus:
+    report: BalancerReport = await client.ask(broker, Status())
+    return next((each for each in report.workers if each.name == worker), WorkerStatus(worker, "gone"))
+
+
+def _outcome(worker: WorkerStatus, *, is_draining: bool) -> str:
+    """Describe a worker after its command. Raises `Refused` if it has gone away during a drain."""
+    if not is_draining:
+        if worker.state in ("well", "expected"):
+            return "it gets requests again"
+        reasons = {"gone": "it is away", "unused": "its weight is 0"}
+        return f"it is not drained, but gets no requests now: {reasons.get(worker.state, f'it is {worker.state}')}"
+    if worker.state not in ("draining", "starting"):
+        raise Refused(f"{worker.name} went away during its drain, which ends when it is restarted")
+    if not has_routing_id(worker.name):
+        return "it has nothing to do, and gets nothing until it or the balancer restarts: it has no routing id"
+    return "it has nothing to do, and gets nothing"
 
 
 def _row(worker: WorkerStatus) -> tuple[object, ...]:
@@ -106,14 +147,13 @@ def histogram(latencies: tuple[int, ...]) -> str:
 
 
 def _run(
-    work: Callable[[AsyncClient, Ref[Any]], Coroutine[Any, Any, None]], node: str | None, flags: TopologyFlags
+    work: Callable[[AsyncClient, list[Ref[Any]]], Coroutine[Any, Any, None]], node: str | None, flags: TopologyFlags
 ) -> None:
-    """Join the topology, and call `work` with its balancer."""
+    """Join the topology, and call `work` with the replicas of its balancer."""
     from zactor.cli.client import run  # not needed for help
 
     async def joined(client: TopologyClient) -> None:
         kind = "balancer.broker"
-        (broker, *_) = client.replicas("balancer", f"of kind {kind}", lambda each: each.kind == kind, node)
-        await work(client, broker)
+        await work(client, client.replicas("balancer", f"of kind {kind}", lambda each: each.kind == kind, node))
 
     run(joined, *flags)

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from zactor.backoff import Backoff
-from zactor.errors import ActorStopped, Failure, Overloaded
+from zactor.errors import ActorFailed, ActorStopped, Failure, Overloaded
 from zactor.message import Load
 
 from .messages import DeadlineExceeded, NoService
@@ -68,6 +68,13 @@ NEVER_NS = 1 << 63
 TICK_NS = 20_000_000
 """Time between two checks of deadlines and of workers that may hang."""
 
+UNATTENDED_NS = SECOND_NS
+"""The time for which requests wait without a worker before the log says so."""
+
+DECLINED_NS, PASSING_MAX = 100_000_000, 256
+"""The time for which a user's policy may keep a request from idle workers before others pass it, and the number of
+those that the policy is then asked for in one decision."""
+
 
 class BalancerSettings(msgspec.Struct, frozen=True):
     """`target_ns`, `interval_ns`: see `queue`. `expiry_ns`: how long requests wait without any worker; 0: for ever."""
@@ -80,7 +87,7 @@ class BalancerSettings(msgspec.Struct, frozen=True):
 
 
 class WorkerEvent(NamedTuple):
-    """An event for the log about a worker."""
+    """An event for the log about a worker, or without one about its queue."""
 
     event: str
     worker: str
@@ -111,6 +118,7 @@ class Balancer:
     """The queue of one service, and the workers that take requests from it.
 
     `tasks` is the queue of requests from `map`. `hopeless`: the reason why no worker can come back, or "".
+    `hint`: what a worker has to do to be known here. `unattended`: why requests have waited without a worker, or "".
     """
 
     def __init__(self, policy: Policy, settings: BalancerSettings, rng: Random, now_ns: int) -> None:
@@ -118,8 +126,9 @@ class Balancer:
         self.queue = RequestQueue(settings.count_max, settings.size_max, settings.target_ns, settings.interval_ns)
         self.queue.look(now_ns)
         self.tasks = RequestQueue(max(TASKS_MAX, settings.count_max), settings.size_max, NEVER_NS, NEVER_NS)
-        self.hopeless = ""
+        self.hopeless = self.hint = self.unattended = ""
         self._policy = policy
+        self._declined_text: str = getattr(policy, "_declined_text", "")  # only a `CheckedPolicy` has one
         self._rng = rng
         self._retries = RETRIES_MAX
         self._again: dict[int, Request] = {}  # retries: they go first, to other workers
@@ -176,7 +185,8 @@ class Balancer:
         worker.says_credit, worker.is_parallel = bool(wants), places is not None
         _, worker.batch, worker.waits_for_batch = places or Places(0)
         self.workers.all[name] = worker
-        self._policy.on_joined(worker)
+        if worker.weight:
+            self._policy.on_joined(worker)
         self._health_changed(worker)
         return worker
 
@@ -190,7 +200,8 @@ class Balancer:
         worker = self.workers.all.pop(name, None)
         if worker is None:
             return []
-        self._policy.on_gone(worker)
+        if worker.weight:
+            self._policy.on_gone(worker)
         self._health_changed(worker)
         self._leaving = [each for each in (*self._leaving, worker) if each.held]
         return [(request, worker) for request, _ in worker.held.values()]
@@ -410,7 +421,8 @@ class Balancer:
 
     def _has_nobody_left(self, request: Request) -> bool:
         """Return whether all workers have failed at a request. Without any worker the request waits for one."""
-        return bool(self.workers.all) and all(name in request.tried for name in self.workers.all)
+        names = self.workers.weighted()
+        return bool(names) and all(name in request.tried for name in names)
 
     def _end(self, request: Request, error: Failure) -> None:
         self.withdraw(request)
@@ -419,7 +431,7 @@ class Balancer:
     # --- health
     def _eject(self, worker: PoolWorker, now_ns: int) -> None:
         """Eject a worker: it gets no requests for a while. Not if most were ejected then: the cause is elsewhere."""
-        if worker.ejected_until_ns or 2 * (self.workers.well_count - 1) < len(self.workers.all):
+        if worker.ejected_until_ns or 2 * (self.workers.well_count - 1) < len(self.workers.weighted()):
             return
         for_ns = Backoff(EJECTED_NS, EJECTED_NS_MAX).at(worker.ejections)
         worker.ejected_until_ns = now_ns + for_ns
@@ -462,18 +474,31 @@ class Balancer:
 
     def _expire(self, now_ns: int) -> None:
         """End waiting requests whose deadline has passed, and those for which no worker has come in time."""
-        if self.workers.all or not self._expiry_ns:
+        unused = self.workers.why_all_unused()
+        is_attended = self.workers.all and not unused
+        first = None if is_attended else self.queue.first() or self.tasks.first()
+        if first is None:
+            self.unattended = ""
+        elif not self.unattended and now_ns - first.arrived_ns > UNATTENDED_NS:
+            self.unattended = unused or self.hint or "no worker is ready"
+            self._noted.append(WorkerEvent("no_worker", "", self.unattended))
+        if is_attended or not self._expiry_ns:
             self._attended_ns = now_ns
         if now_ns < self._due_ns and now_ns - self._attended_ns <= self._expiry_ns:
             return
         self._due_ns = NEVER_NS
         for request in self._all_waiting():
             if _is_late(request, now_ns):
-                self._end(request, DeadlineExceeded("no worker had time for it"))
+                self._end_late(request)
             elif now_ns - max(request.arrived_ns, self._attended_ns) > self._expiry_ns:
-                self._end(request, NoService(f"no worker has offered it for {self._expiry_ns / SECOND_NS:g} s"))
+                waited = f"no worker has offered it for {self._expiry_ns / SECOND_NS:g} s"
+                self._end(request, NoService(f"{waited}; {unused or self.hint}".removesuffix("; ")))
             else:
                 self._watch_deadline(request)
+
+    def _end_late(self, request: Request) -> None:
+        because = self._why_declined(request) or self.workers.why_all_unused() or "no worker had time for it"
+        self._end(request, DeadlineExceeded(because))
 
     def _stall(self, worker: PoolWorker) -> None:
         """Mark a worker as hanging: others may do the idempotent requests that it holds, and those it has not begun."""
@@ -539,14 +564,20 @@ class Balancer:
         workers, policy = self.workers, self._policy
         while len(workers) and (request := queue.first()) is not None:
             if _is_late(request, now_ns):
-                self._end(request, DeadlineExceeded("no worker had time for it"))
+                self._end_late(request)
                 continue
             if queue.has_waited_too_long(request, now_ns):
                 self._shed(request)
                 continue
             workers.waiting = queue.count
-            worker = policy.pick(workers, request, now_ns, self._rng)
+            try:
+                worker = policy.pick(workers, request, now_ns, self._rng)
+            except ActorFailed as bug:
+                self._end(request, request.error or bug)
+                continue
             if worker is None:
+                if self._declined_text and self._is_declined(request, now_ns):
+                    self._pass_declined(queue, sent, now_ns)
                 return
             more = policy.run_length(worker, workers) - 1 if queue.count > 1 and policy.has_runs else 0
             queue.take(request)
@@ -555,14 +586,43 @@ class Balancer:
             if more > 0:
                 sent += self._send_run(queue.take_run(request.priority, min(more, worker.free), now_ns), worker, now_ns)
 
+    def _is_declined(self, request: Request, now_ns: int) -> bool:
+        """Note that the policy has picked no worker for a request. Return whether busy workers do not explain that."""
+        if not request.is_declined and not self._held and now_ns - request.arrived_ns > DECLINED_NS:
+            request.is_declined = True
+            self._noted.append(WorkerEvent("request_declined", "", self._why_declined(request)))
+        return request.is_declined
+
+    def _why_declined(self, request: Request) -> str:
+        return self._declined_text if request.is_declined else ""
+
+    def _pass_declined(self, queue: RequestQueue, sent: list[Request], now_ns: int) -> None:
+        """Send the requests behind a declined one. None may mean "not now" or be a bug, so that one waits on."""
+        for request in list(islice(queue, 1, PASSING_MAX)):
+            if not len(self.workers) or _is_late(request, now_ns):
+                return
+            try:
+                worker = self._policy.pick(self.workers, request, now_ns, self._rng)
+            except ActorFailed as bug:
+                self._end(request, request.error or bug)
+                continue
+            if worker is not None:
+                queue.take(request)
+                self._send(request, worker, now_ns)
+                sent.append(request)
+            elif not self._is_declined(request, now_ns):
+                return
+
     def _shed(self, request: Request) -> None:
-        self._end(request, request.error or Overloaded("all workers are busy, and the request has waited for long"))
+        because = self._why_declined(request) or "all workers are busy, and the request has waited for long"
+        self._end(request, request.error or Overloaded(because))
 
     def _send(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
         worker.held[request.number] = request, now_ns
         request.holders += 1
         self._held += 1
         request.worker = worker
+        request.is_declined = False
         self._policy.on_sent(worker, request, now_ns)
         self.workers.look(worker)
 

@@ -25,6 +25,9 @@ Source: the ZeroMQ guide, chapter 3."""
 ERROR = b"!error"
 """The first frame of an answer that is an error, from the balancer or from a worker. Its name and its text follow."""
 
+MMI = "mmi."
+"""The prefix of services that the balancer offers itself (8/MMI)."""
+
 
 Request = tuple[str, Frames]
 """The service that a client asks for, and the body."""

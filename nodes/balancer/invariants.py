@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 from zactor.actor import Actor
 
@@ -142,6 +143,45 @@ class PlacesAreKept:
         return None if before is None or held <= before else "got a request while it was draining"
 
 
+class SlipsAreHarmless:
+    """A worker holds nothing while its weight is 0, or from a confirmed drain until the log has the end of that drain.
+
+    No handler of the balancer fails, whatever its policy does.
+    """
+
+    is_local = True
+
+    def __init__(self) -> None:
+        self._undrained: set[str] = set()  # since the operator's last command
+        self._drained: set[str] = set()
+        self._failed: set[str] = set()
+
+    def hear(self, log: tuple[int, str, str, str, Mapping[str, Any]]) -> None:
+        """Follow the commands of the operator, and the balancer's own events."""
+        _, _, node, event, fields = log
+        if event == "drain_asked":
+            self._undrained.discard(fields["worker"])
+        elif event == "worker_undrained":
+            self._undrained.add(fields["worker"])
+            self._drained.discard(fields["worker"])
+        elif event == "drain_confirmed" and fields["worker"] not in self._undrained:
+            self._drained.add(fields["worker"])
+        elif event == "handler_failed" and "policies/checked.py" in str(fields):
+            self._failed.add(node)
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Name a worker that holds a request in spite of its operator, or a balancer that its policy has failed."""
+        if self._failed:
+            return f"{min(self._failed)} has failed for a bug of its policy"
+        for actor in actors.values():
+            for name, linked in actor.linked_workers.all.items() if isinstance(actor, Broker) else ():
+                if linked.asks and name in self._drained:
+                    return f"{name} holds a request, and its drain has not ended"
+                if linked.asks and isinstance(actor, Broker) and not actor.weight(name):
+                    return f"{name} holds a request, and its weight is 0"
+        return None
+
+
 class HandlersEndWithCallers:
     """No handler outlives its caller. Callers cancel each `Hold` within a second, and lost ones are soon noticed."""
 
@@ -166,7 +206,8 @@ def pool_is_at_rest(actors: Mapping[str, Actor]) -> str | None:
             continue
         if actor.open_requests or any(next(service.under_way(), None) for service in actor.all_queues):
             return f"{name} still has requests"
-        expected = {ref.name for ref in actor.workers} & actors.keys()
+        used = {ref.name for ref in actor.workers if actor.weight(ref.name)} - actor._drains.all.keys()
+        expected = used & actors.keys()
         for service in actor.linked_workers.queues.values():
             well = {each.name for each in service.workers.all.values() if each.is_well}
             if well != expected:

@@ -18,9 +18,10 @@ from zactor.backoff import Backoff
 from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, NotBegun, Overloaded, Refused, Unhandled
 from zactor.kernel.actors.left_threads import ThreadsLeft as ThreadsLeft
+from zactor.kernel.connections.rights import FOR_OPERATORS
 from zactor.kernel.delivery.deferring import ReadersBehind as ReadersBehind
 from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
-from zactor.message import Message, Opaque, Ref
+from zactor.message import BUILT_IN, Message, Opaque, Ref
 from zactor.units import format_duration
 
 from .core import Balancer, Places
@@ -64,7 +65,8 @@ class LinkedWorker:
 
     `capacity`: None until it has joined. `epoch` changes when it goes down or comes up, so that older queries do not
     count. `given_up`: the reason why it does not come back, or "". `threads`: the last notice of its left threads.
-    `stuck_epoch`: a new number each time that it gets stuck, and 0 while it is not.
+    `stuck_epoch`: a new number each time that it gets stuck, and 0 while it is not. `let_go_epoch`: its `epoch` when
+    `up` or `restart` drained it, or 0.
     """
 
     __slots__ = (
@@ -76,6 +78,7 @@ class LinkedWorker:
         "incarnation",
         "is_down",
         "is_draining",
+        "let_go_epoch",
         "ref",
         "stuck_epoch",
         "threads",
@@ -85,7 +88,7 @@ class LinkedWorker:
         self.ref = ref
         self.asks: dict[int, Any] = {}
         self.capacity: Capacity | None = None
-        self.epoch = self.incarnation = 0
+        self.epoch = self.incarnation = self.let_go_epoch = 0
         self.is_down = self.is_draining = False
         self.given_up = ""
         self.threads: ThreadsLeft | None = None
@@ -101,6 +104,7 @@ class LinkedWorkers:
 
     def __init__(self, broker: Broker, rest: Balancer) -> None:
         self._broker = broker
+        self._drains = broker._drains
         self.all: dict[str, LinkedWorker] = {}
         self.rest = rest
         self.routes: dict[str, Balancer] = {}
@@ -121,6 +125,9 @@ class LinkedWorkers:
             self._broker.unwatch(linked.ref)
             self._leave(linked)
             self._broker.log.info("worker_removed", worker=name)
+        for name, drain in list(self._drains.all.items()):
+            if name not in self.all and not drain.is_outside:
+                self._drains.end(name, "the link no longer has it")
         self._check_hope()
 
     def down(self, notice: Down) -> None:
@@ -134,6 +141,8 @@ class LinkedWorkers:
         self._leave(linked)
         self._check_hope()
         self._broker.log.info("worker_gone", worker=notice.ref.name, because=notice.reason)
+        if notice.final:
+            self._drains.end(notice.ref.name, "it has stopped")
 
     def up(self, name: str) -> None:
         """Ask a worker that is back for its capacity: it may run new code."""
@@ -151,6 +160,28 @@ class LinkedWorkers:
         if linked.capacity is not None:
             for queue in self.queues.values():
                 queue.drain(name, is_draining=is_draining)
+
+    def let_go(self, name: str) -> None:
+        """Drain a worker for `up` or `restart`."""
+        linked = self.all.get(name)
+        if linked is not None:
+            linked.let_go_epoch = linked.let_go_epoch or linked.epoch
+            self._set_draining(name, is_draining=True)
+
+    def welcome(self, name: str) -> None:
+        """End the drain of `up` or `restart`. That of an operator goes on, unless the worker was restarted."""
+        linked = self.all.get(name)
+        if linked is None:
+            return
+        if linked.let_go_epoch not in (0, linked.epoch):
+            self._drains.end(name, "it was restarted")
+        linked.let_go_epoch = 0
+        self._set_draining(name, is_draining=name in self._drains.all)
+
+    def _set_draining(self, name: str, *, is_draining: bool) -> None:
+        if self.all[name].is_draining != is_draining:
+            self.drain(name, is_draining=is_draining)
+            self._broker.log.info("worker_drained" if is_draining else "worker_undrained", worker=name)
 
     def held_by(self, name: str) -> int:
         """Return how many requests a worker holds, also one that the link no longer has."""
@@ -171,8 +202,9 @@ class LinkedWorkers:
             self._broker.take_back(ask)
 
     def _check_hope(self) -> None:
-        reasons = [f"{name}: {each.given_up}" for name, each in self.all.items() if each.given_up]
-        is_hopeless = reasons and len(reasons) == len(self.all)
+        weight = self._broker.weight
+        reasons = [f"{name}: {each.given_up}" for name, each in self.all.items() if each.given_up and weight(name)]
+        is_hopeless = reasons and all(each.given_up or not weight(name) for name, each in self.all.items())
         node = next(iter(self.all), "").partition("/")[0]
         for queue in self.queues.values():
             queue.hopeless = f"{reasons[-1]}; fix that, and call: zactor start {node}" if is_hopeless else ""
@@ -203,6 +235,9 @@ class LinkedWorkers:
     def _join(self, linked: LinkedWorker, capacity: Capacity) -> None:
         if linked.incarnation and linked.incarnation != capacity.incarnation:
             linked.is_draining = False
+        self._drains.reported(linked.ref.name, capacity.run, capacity.incarnation)
+        if linked.ref.name in self._drains.all:
+            linked.is_draining = True
         if not capacity.is_stuck:  # else the time runs on: a restart of the actor alone frees no thread
             linked.stuck_epoch = 0
         for handler in capacity.handlers:
@@ -287,6 +322,10 @@ class LinkedWorkers:
         broker.after(broker.stuck_timeout / 1e9, timer)  # in case that the query is lost
 
     # --- requests
+    def is_for_operators(self, service: str) -> bool:
+        """Return whether a service is a message of zactor's own, which reads or changes what a worker keeps."""
+        return service.startswith((BUILT_IN, "$")) or service.partition("#")[0] in FOR_OPERATORS
+
     def ask(self, request: Request, worker: PoolWorker) -> None:
         """Send a request to a worker."""
         broker, linked, message, later = self._broker, worker.host, request.message, request.asker

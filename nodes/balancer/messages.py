@@ -69,7 +69,8 @@ class Status(Message[BalancerReport], idempotent=True):
 class Drain(Message[None], idempotent=True):
     """Stop sending requests to a worker; with `is_draining=False`, resume. Answered when the worker holds none.
 
-    Raises `Refused` for an unknown worker.
+    A drain outlives restarts of the balancer, and ends when the worker is restarted. Raises `Refused` for a worker
+    that is unknown or away, and if the drain ends before the worker holds no request.
     """
 
     worker: str

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from .messages import WorkerStatus
 from .policies.policy import PUSHED
 from .workers import PoolWorker, latency_text, state_text
+
+_GENERATED_ID = re.compile(r"[^:]*:(?:[^/]*/)?00[0-9a-f]{8}(?:/.*)?")
+
+
+def has_routing_id(name: str) -> bool:
+    """Return whether a worker keeps its name when it connects again. ZeroMQ's own ids are 5 bytes, the first one 0."""
+    return _GENERATED_ID.fullmatch(name) is None
 
 
 def status_of(records: Sequence[PoolWorker], service: str = "") -> WorkerStatus:
@@ -34,6 +42,8 @@ def status_of(records: Sequence[PoolWorker], service: str = "") -> WorkerStatus:
 def _state(records: Sequence[PoolWorker]) -> str:
     if any(each.is_draining for each in records):
         return "draining"
+    if not records[0].weight:
+        return "unused"
     if any(each.is_stuck for each in records):
         return "stuck"
     if any(each.ejected_until_ns for each in records):

@@ -36,6 +36,8 @@ SCANNED_MAX = 32
 """The number of workers that are compared for one request. Of more, a random sample is compared, whose best one is
 about as good."""
 
+NAMED_MAX = 5
+"""The number of workers that an error names."""
 
 BUCKETS = 32
 """The length of a histogram of latencies. Each bucket is for twice the time of the one before."""
@@ -74,7 +76,8 @@ class Request(msgspec.Struct, eq=False):
     `is_patient`: it is never dropped for waiting too long. `is_task`: it comes from `map`, so it is patient, goes after
     all other requests, and its client retries it. `tried`: workers that have failed at it, the last one with `error`.
     `worker`: the one that got it last; `holders`: how many workers have it now. `asker`, `message` and `service`
-    belong to the actor. `is_job`: this balancer has accepted it, and its sender does not wait.
+    belong to the actor. `is_job`: this balancer has accepted it, and its sender does not wait. `is_declined`: a
+    user's policy has picked no worker for it while all were idle.
     """
 
     number: int
@@ -96,6 +99,7 @@ class Request(msgspec.Struct, eq=False):
     error: Failure | None = None
     service: Any = None
     is_job: bool = False
+    is_declined: bool = False
 
 
 class PoolWorker:
@@ -181,7 +185,7 @@ class PoolWorker:
     @property
     def is_well(self) -> bool:
         """Whether the worker is sent any requests at all. One long request does not hold up a parallel worker."""
-        if self.ejected_until_ns or self.is_draining or self.is_stuck:
+        if self.ejected_until_ns or self.is_draining or self.is_stuck or not self.weight:
             return False
         return self.is_parallel or not self.is_stalled
 
@@ -289,6 +293,18 @@ class Workers:
     def well(self, rng: Random) -> Sequence[PoolWorker]:
         """Workers that are well, with or without a free place; of many, a random sample."""
         return self._well if len(self._well) <= SCANNED_MAX else rng.sample(self._well, SCANNED_MAX)
+
+    def weighted(self) -> list[str]:
+        """Return the names of the workers whose weight is not 0."""
+        return [name for name, worker in self.all.items() if worker.weight]
+
+    def why_all_unused(self) -> str:
+        """Name the workers if each one is drained or has the weight 0. Else, and without workers, return ""."""
+        if self._well or not all(each.is_draining or not each.weight for each in self.all.values()):
+            return ""
+        named = list(self.all.values())[:NAMED_MAX]
+        reasons = [f"{each.name} is drained" if each.weight else f"{each.name} has the weight 0" for each in named]
+        return f"no worker may get requests: {', '.join(reasons)}" if reasons else ""
 
     @property
     def well_count(self) -> int:

@@ -11,7 +11,7 @@ from zactor.judges.workload import Workload
 from zactor.message import Ref
 
 from .demo_worker import BATCH, Hold, Job, Lookup, Order, Picture, Score
-from .messages import DeadlineExceeded, NoService
+from .messages import DeadlineExceeded, Drain, NoService
 
 CERTAIN = (Overloaded, DeadlineExceeded, NoService)
 """Failures that prove that no worker has done the request."""
@@ -31,13 +31,15 @@ class BalancerWorkload(Workload):
     """One user, who makes a request up to `rest_ms` after the last one ended.
 
     With `parallel` the user also makes requests for concurrent and batch handlers, and cancels some. With `bursts` it
-    also tells jobs, and the first user asks for one burst of large answers.
+    also tells jobs, and the first user asks for one burst of large answers. The first user is also an
+    operator who drains and undrains the workers that `drains` names, whether they are there or not.
     """
 
     target: Ref[Job | Order]
     rest_ms: int = 20
     parallel: bool = False
     bursts: bool = False
+    drains: tuple[str, ...] = ()
 
     _count = 0
 
@@ -51,6 +53,8 @@ class BalancerWorkload(Workload):
                 await self._pictures()
             if self.bursts and self.rng.random() < 0.1:
                 await self._tell_jobs()
+            if self.drains and not self.number and self.rng.random() < 0.3:
+                await self._drain()
             await self.rng.choice(steps if self.parallel else steps[:2])()
             await self.sleep(self.rng.randrange(self.rest_ms) / 1000)
 
@@ -94,6 +98,19 @@ class BalancerWorkload(Workload):
     async def _scores(self) -> None:
         count = self.rng.randint(1, BATCH + 1)
         await self._burst([Score(number=self._next() * self.rng.choice((1, 1, -1))) for _ in range(count)])
+
+    async def _drain(self) -> None:
+        """Drain a worker, or less often undrain it. The events are for `balancer.slips_are_harmless`."""
+        worker, is_draining = self.rng.choice(self.drains), self.rng.random() < 0.7
+        drain: Any = Drain(worker=worker, is_draining=is_draining)
+        self.log.info("drain_asked", worker=worker)
+        try:
+            await self.ask(self.target, drain, 1.0)
+        except Failure as error:
+            self.log.info("drain_refused", worker=worker, because=str(error))
+            return
+        if is_draining:
+            self.log.info("drain_confirmed", worker=worker)
 
     async def _tell_jobs(self) -> None:
         """Send orders whose ends nobody waits for."""

@@ -12,6 +12,7 @@ from zactor.errors import UserError
 from zactor.plugins import registry
 from zactor.units import Unit
 
+from .checked import objection
 from .consistent_hashing import Maglev, Ring
 from .late_binding import LateBinding
 from .least_recently_used import LeastRecentlyUsed
@@ -39,6 +40,9 @@ BY_NAME: dict[str, type[Policy]] = {
     "least_recently_used": LeastRecentlyUsed,
 }
 
+WEIGHTED = ("weighted_round_robin", "weighted_random", "least_request")
+"""The shipped policies that use `weights`. Under all others only a weight of 0 has an effect."""
+
 
 def policy(name: str) -> type[Policy]:
     """Return the class of that name. Raises `UserError`."""
@@ -61,9 +65,11 @@ def _is_policy(value: object) -> bool:
 
 
 def _checked(name: object) -> str:
-    policy(str(name))
+    kind = policy(str(name))
+    if kind not in BY_NAME.values() and (because := objection(kind)):
+        raise UserError(because)
     return str(name)
 
 
 PolicyName: TypeAlias = Annotated[str, Unit("the name of a policy, ./file.py:Class or module:Class", _checked, str)]
-"""The type of a setting that names a policy. A topology that names an unknown one is refused."""
+"""The type of a setting that names a policy. A topology that names an unknown or unusable one is refused."""

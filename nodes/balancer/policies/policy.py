@@ -17,7 +17,10 @@ class Policy:
     """Picks a worker. Subclass it, and override what you need.
 
     `workers` has those that may be picked now, at least one. Return None (`HOLD`) to keep the request until something
-    has changed. `credit`: how many requests a worker may hold.
+    has changed. `credit`: how many requests a worker may hold. No method is called for a worker whose weight is 0.
+
+    All methods are plain functions. If `pick` raises or returns anything else, its request fails with `ActorFailed`.
+    A bug in any method is logged as `policy_failed`, and the balancer goes on.
     """
 
     credit = PUSHED

@@ -15,6 +15,9 @@ from .policy import Policy
 if TYPE_CHECKING:
     from random import Random
 
+TURNS_MAX = 1_000
+"""The turns that are lost one by one. A heavy worker that may not be picked can have any number before a light one."""
+
 
 class WeightedRoundRobin(Policy):
     """Uses the weights of the topology."""
@@ -43,7 +46,7 @@ class WeightedRoundRobin(Policy):
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the worker whose turn is first. Those that may not be picked now lose their turn."""
-        while True:
+        for _ in range(TURNS_MAX):
             due, _, worker = heappop(self._due)
             if worker.cost is not self:
                 continue  # removed
@@ -51,6 +54,18 @@ class WeightedRoundRobin(Policy):
             self._wait(worker, due)
             if worker.place >= 0:
                 return worker
+        return self._skip_turns()
+
+    def _skip_turns(self) -> PoolWorker:
+        """Go on to the first turn of a worker that may be picked. All earlier turns are lost at once."""
+        turns = [each for each in sorted(self._due) if each[2].cost is self]
+        now, _, picked = next(each for each in turns if each[2].place >= 0)
+        self._due = [(due - now, turn, worker) for due, turn, worker in turns if due > now]
+        self._now = 0.0  # after such a leap, the steps of a heavy worker would be lost in rounding
+        for due, _, worker in turns:
+            if due <= now:
+                self._wait(worker, self._now)
+        return picked
 
 
 class RoundRobin(WeightedRoundRobin):

@@ -10,6 +10,9 @@ from .policy import Policy
 if TYPE_CHECKING:
     from random import Random
 
+DRAWS_MAX = 1_000
+"""The draws after which all weights are compared: while only light workers may be picked, few draws are accepted."""
+
 
 class WeightedRandom(Policy):
     """Draws a worker and accepts it in proportion to its weight, or else draws again. So it needs no table."""
@@ -23,7 +26,8 @@ class WeightedRandom(Policy):
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick a random worker, a heavier one more often."""
-        while True:
+        for _ in range(DRAWS_MAX):
             worker = workers[rng.randrange(len(workers))]
             if rng.random() * self._heaviest < worker.weight:
                 return worker
+        return rng.choices(list(workers), [each.weight for each in workers])[0]

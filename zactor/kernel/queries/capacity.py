@@ -49,6 +49,7 @@ class Capacity(msgspec.Struct, frozen=True):
     incarnation: int = 0  # of the worker's process
     blocking: tuple[str, ...] | None = None  # the messages with a `def` handler; None from an older release
     is_stuck: bool = False  # left threads hold all places of a handler
+    run: str = ""  # the run of the topology, in which `incarnation` counts; "" from an older release
 
 
 class GetCapacity(Message[Capacity], wire="$capacity", idempotent=True):
@@ -95,7 +96,8 @@ def _answer(kernel: Kernel, query: type, name: str, asker: str) -> tuple[Capacit
     wires = cell.kind._wires.items()
     blocking = tuple(wire for wire, each in wires if MARK not in wire and each.mode & ~WITH_ENVELOPE == SYNC)
     is_stuck = bool(kernel.left_threads.stuck(cell))
-    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, is_stuck), None
+    run = kernel.peers.us.topology_run
+    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, is_stuck, run), None
 
 
 def answered_locally(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:

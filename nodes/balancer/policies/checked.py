@@ -1,0 +1,193 @@
+"""Checks of a user's policy: of its class when a topology is read, and of each call while the balancer runs.
+
+A bug in a policy is named with its method and line. It fails at most the request for which `pick` was called: the
+balancer's own records never depend on a policy, so nothing has to restart. The shipped policies run unchecked.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import textwrap
+import traceback
+from collections.abc import Callable
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import TYPE_CHECKING, Any
+
+from zactor.errors import ActorFailed
+from zactor.plugins.registry import place_of
+
+from ..workers import PoolWorker, Request, Workers
+from .policy import Policy
+
+if TYPE_CHECKING:
+    from random import Random
+
+METHODS = ("pick", "run_length", "on_joined", "on_sent", "on_reply", "on_error", "on_gone", "why")
+
+_UNRUN = (GeneratorType, CoroutineType, AsyncGeneratorType)
+"""The results of functions whose bodies a call does not run."""
+
+_FAILED = object()
+
+
+def objection(kind: type[Policy]) -> str:
+    """Return the first bug that shows without a request, or ""."""
+    name = kind.__name__
+    try:
+        policy = kind()
+    except Exception as error:
+        return f"{place_of(error)}{name}() has raised {type(error).__name__}: {error}"
+    if kind.pick is Policy.pick:
+        return f"{name} has no method pick{_parameters('pick')}"
+    for method in METHODS:
+        if because := _objection_to(method, getattr(policy, method)):
+            return f"{name}.{method} {because}"
+    if _never_returns(kind.pick):
+        return f"{name}.pick has no `return`, so no request would reach a worker; return one of `workers`"
+    credit: object = policy.credit
+    if not isinstance(credit, int | float) or not credit >= 1:
+        return f"{name}.credit is {credit!r:.40}; expected a number of requests from 1 on"
+    return ""
+
+
+def _objection_to(method: str, function: Any) -> str:
+    if not callable(function):
+        return f"is {function!r:.40}; expected a method"
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        return "is async, and a policy cannot wait; write `def`"
+    if inspect.isgeneratorfunction(function):
+        return "is a generator, so its body would never run; write `return` for `yield`"
+    count = len(inspect.signature(getattr(Policy, method)).parameters) - 1
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*[None] * count)
+    except TypeError:
+        return f"has other parameters than {_parameters(method)}"
+    except ValueError:  # a built-in function has no signature; its calls are checked
+        return ""
+    return ""
+
+
+def _parameters(method: str) -> str:
+    return f"({', '.join(inspect.signature(getattr(Policy, method)).parameters)})"
+
+
+def _never_returns(function: Any) -> bool:
+    """Return whether a function has neither `return` nor `raise`. Without its source, that is not known."""
+    if not inspect.isfunction(function) or function.__name__ == "<lambda>":
+        return False
+    try:
+        tree = ast.parse(textwrap.dedent(inspect.getsource(function.__code__)))
+    except (OSError, SyntaxError):
+        return False
+    return not any(isinstance(node, ast.Return | ast.Raise) for node in ast.walk(tree))
+
+
+class CheckedPolicy(Policy):
+    """Calls a user's policy. `report` gets the method and the error of each bug; `pick` also raises that error."""
+
+    def __init__(self, policy: Policy, report: Callable[[str, ActorFailed], None]) -> None:
+        self.name = type(policy).__name__
+        self._declined_text = (
+            f"the policy {self.name}.pick has returned None while all workers were idle; is a `return` missing?"
+        )
+        self._policy = policy
+        self._report = report
+        self._copy_attributes()
+        for method in ("on_sent", "on_reply"):  # they run for each request, and most policies have neither
+            if getattr(getattr(policy, method), "__func__", None) is getattr(Policy, method):
+                setattr(self, method, getattr(policy, method))
+
+    def _copy_attributes(self) -> None:
+        self.credit = self._policy.credit
+        self.has_keys = self._policy.has_keys
+        self.has_runs = self._policy.has_runs
+
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
+        """Return the policy's worker. Raises `ActorFailed` if the policy has a bug."""
+        try:
+            worker: Any = self._policy.pick(workers, request, now_ns, rng)
+        except Exception as error:
+            raise self._raised("pick", error) from None
+        if worker is None:
+            return None
+        if worker.__class__ is not PoolWorker:
+            raise self._returned("pick", worker, "one of `workers`, or None")
+        picked: PoolWorker = worker
+        if picked.place >= 0 and picked.name in workers.all and workers.all[picked.name] is picked:
+            return picked
+        is_there = workers.all.get(picked.name) is picked
+        if not is_there or picked.is_draining or not picked.weight:
+            state = "gets no requests" if is_there else "is gone"
+            raise self._bug("pick", f"has returned {picked.name}, which {state}; expected one of `workers`, or None")
+        if picked.says_credit and not picked.has_room:  # a policy may insist on a worker, which then needs a place
+            return None
+        return picked
+
+    def run_length(self, worker: PoolWorker, workers: Workers) -> int:
+        """Return the policy's number, or 1 after a bug."""
+        length = self._call("run_length", worker, workers)
+        if isinstance(length, int):
+            return length
+        if length is not _FAILED:
+            self._returned("run_length", length, "a whole number")
+        return 1
+
+    def why(self, worker: PoolWorker, now_ns: int) -> str:
+        """Return the policy's text, or a note of its bug."""
+        text = self._call("why", worker, now_ns)
+        if isinstance(text, str):
+            return text
+        if text is not _FAILED:
+            self._returned("why", text, "a text")
+        return f"{self.name}.why has failed"
+
+    def on_joined(self, worker: PoolWorker) -> None:
+        """Call the policy, which may change its attributes here."""
+        self._call("on_joined", worker)
+        self._copy_attributes()
+
+    def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
+        """Call the policy."""
+        self._call("on_sent", worker, request, now_ns)
+
+    def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
+        """Call the policy."""
+        self._call("on_reply", worker, request, now_ns, took_ns)
+
+    def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
+        """Call the policy."""
+        self._call("on_error", worker, request, now_ns)
+
+    def on_gone(self, worker: PoolWorker) -> None:
+        """Call the policy."""
+        self._call("on_gone", worker)
+
+    def _call(self, method: str, *values: object) -> object:
+        """Return the result of a method, or `_FAILED` after its bug was reported."""
+        try:
+            result = getattr(self._policy, method)(*values)
+        except Exception as error:
+            self._raised(method, error)
+            return _FAILED
+        if result.__class__ in _UNRUN:
+            self._returned(method, result, "")
+            return _FAILED
+        return result
+
+    def _raised(self, method: str, error: Exception) -> ActorFailed:
+        place = place_of(error).removesuffix(": ")
+        text = f"has raised {type(error).__name__}: {error}" + (f" ({place})" if place else "")
+        return self._bug(method, text, "".join(traceback.format_exception(error)))
+
+    def _returned(self, method: str, result: object, expected: str) -> ActorFailed:
+        if not isinstance(result, _UNRUN):
+            return self._bug(method, f"has returned {result!r:.60}; expected {expected}")
+        if not isinstance(result, AsyncGeneratorType):
+            result.close()  # else Python warns that nobody has awaited it
+        return self._bug(method, f"has returned a {type(result).__name__}, which never runs; write a plain `def`")
+
+    def _bug(self, method: str, text: str, detail: str = "") -> ActorFailed:
+        error = ActorFailed(f"the policy {self.name}.{method} {text}", detail)
+        self._report(method, error)
+        return error

@@ -1,0 +1,102 @@
+"""Checks of a balancer's settings: those that are errors, and those that have no effect. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, TypeAlias
+
+from zactor.actor import NodeConfig
+from zactor.errors import UserError
+from zactor.units import Unit, is_loopback, parse_address
+from zactor.values.text import did_you_mean
+
+from .dialects import MMI
+from .policies import BY_NAME, WEIGHTED
+
+FORMS = "an address such as tcp://127.0.0.1:5555 (* chooses a port), tcp://0.0.0.0:5555 or ipc:///tmp/name"
+
+WEIGHT_MIN, WEIGHT_MAX = 1e-9, 1e9
+"""The range of weights besides 0. Beyond it, the turns of round robin would be lost in rounding."""
+
+FOR_OUTSIDE, FOR_LINKED = ("plain", "expiry", "keys"), ("concurrency", "stuck_timeout")
+"""The settings that concern only programs outside, and only linked workers."""
+
+_TCP = re.compile(r"tcp://(?:\[([0-9a-fA-F:.]+)\]|([\w.-]+|\*)):([0-9]{1,5}|\*)")
+
+
+def _parse_listen(written: object) -> str:
+    text = str(written)
+    matched = _TCP.fullmatch(text)
+    if matched is not None and int(matched[3].replace("*", "0")) <= 65_535:
+        return text
+    if text.startswith("ipc://"):
+        return parse_address(text)
+    raise UserError(f"expected {FORMS}, found {text[:200]!r}")
+
+
+ListenAddress: TypeAlias = Annotated[str, Unit(FORMS, _parse_listen, str)]
+"""The type of the setting `listen`."""
+
+
+def is_open(listen: str) -> bool:
+    """Return whether other computers can reach an address."""
+    matched = _TCP.fullmatch(listen)
+    return matched is not None and not is_loopback(matched[1] or matched[2])
+
+
+def weight_of(weights: Mapping[str, float], name: str) -> float:
+    """Return the weight of a worker, by its name or by its node's."""
+    return weights.get(name, weights.get(name.partition("/")[0], 1.0))
+
+
+def errors(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the settings with which a balancer cannot work, each with what is expected."""
+    for name, weight in settings["weights"].items():
+        if weight != 0 and not WEIGHT_MIN <= weight <= WEIGHT_MAX:
+            expected = f"0 for no requests, or a number from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}"
+            yield "weights", f"the weight of {name} is {weight:g}; expected {expected}"
+    if settings["queue"] < 0:
+        yield "queue", f"expected the number of requests that may wait, found {settings['queue']}"
+    if settings["queue_bytes"] < 1:
+        yield "queue_bytes", "each request would be refused; expected a size such as 256MiB"
+    if settings["plain"].startswith(MMI):
+        yield "plain", f"services that begin with {MMI!r} are the balancer's own; choose another name"
+    if settings.get("keys") is False and is_open(settings["listen"]):
+        yield "keys", f"other computers can reach {settings['listen']}, so programs need keys: remove this setting"
+
+
+def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a sentence for each setting that has no effect, or none that anybody can want."""
+    settings = placed.settings
+    has_linked = bool(placed.links.get("workers"))
+    if not has_linked and not settings["listen"]:
+        yield "there is nobody to do anything: link it to `workers`, or write `listen` for those outside"
+    for name, default in defaults.items():
+        if name in FOR_OUTSIDE and settings.get(name, default) != default and not settings["listen"]:
+            yield f"its {name} has no effect without `listen`"
+        if name in FOR_LINKED and settings[name] != default and not has_linked:
+            yield f"its {name} has no effect without linked workers"
+    if not settings["queue"]:
+        yield "its queue is 0, so it refuses each request but those for free places of concurrent and batch handlers"
+    if not settings["target"] and not settings["patience"]:
+        yield "its target and patience are 0s, so it drops each request that has to wait at all"
+    if settings["listen"] and not settings["plain"]:
+        yield "its plain is empty, so plain programs share the queue of linked workers; give their service a name"
+    yield from _idle_weights(placed)
+
+
+def _idle_weights(placed: NodeConfig) -> Iterator[str]:
+    weights, policy = placed.settings["weights"], placed.settings["policy"]
+    linked = placed.links.get("workers", ())
+    known = [*linked, *(name.partition("/")[0] for name in linked)]
+    for name, weight in weights.items():
+        idle = f"its weight for {name} has no effect"
+        if name not in known and not placed.settings["listen"]:
+            yield f"{idle}: no worker has that name.{did_you_mean(name, known)}"
+        elif weight and policy in BY_NAME and policy not in WEIGHTED:
+            yield f"{idle} under the policy {policy}; these use weights: {', '.join(WEIGHTED)}"
+        elif weight and policy in BY_NAME and name not in known:
+            yield f"{idle}: no linked worker has that name, and all workers of a service have the same weight"
+    if linked and not any(weight_of(weights, name) for name in linked):
+        yield "all its linked workers have the weight 0, so none gets a request"
