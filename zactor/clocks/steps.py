@@ -40,7 +40,7 @@ class Step(NamedTuple):
         if abs(self.by_ns) <= step_ns_max:
             return ""
         moved = f"the time of {source} has moved by {signed(self.by_ns)}"
-        return f"{moved}, and step_max is {format_duration(step_ns_max)}; restart this node if that time is right"
+        return f"{moved}, and step_max is {step_ns_max / 1e9:g}s; restart this node if that time is right"
 
     def panic_fields(self, refusal: str) -> dict[str, Any]:
         """Return the fields of the event `clock_panic`."""
