@@ -185,10 +185,16 @@ class LaunchedProcess:
         others = ", ".join(each for each, node in self.nodes.items() if each != name and node.runs)
         return f"killed, and with it {others} in process {self.process.name}" if others else "killed"
 
-    def not_killed(self) -> str:
+    def is_without(self, name: str) -> bool:
+        """Return whether it goes on without a node that has stopped. A kill of that node would only hit others."""
+        return self._stays_stopped(self.nodes[name]) and self.at_rest()
+
+    def not_killed(self, name: str = "") -> str:
         """Explain why there is nothing to kill."""
         if self.gone is not None:
             return f"it does not run: {self.gone}"
+        if name and self.is_without(name):
+            return f"it does not run: {self.nodes[name].because}"
         return "it does not run: its process is about to be started again"
 
     def stopped(self) -> dict[str, str]:

@@ -139,9 +139,10 @@ class Run(Processes):
         """Kill the processes of nodes, and wait until they have ended. Their policies decide about restarts."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             homes = self._homes(names)
-            killed = {member: member.handle for member in homes.values() if member.handle is not None}
+            running = [member for name, member in homes.items() if not member.is_without(name)]
+            killed = {member: member.handle for member in running if member.handle is not None}
             words = {name: member.killed(name) for name, member in homes.items() if member in killed}
-            outcome = RequestOutcome(failed={name: homes[name].not_killed() for name in names if name not in words})
+            outcome = RequestOutcome(failed={name: homes[name].not_killed(name) for name in names if name not in words})
             for member, handle in killed.items():
                 member.because = because
                 handle.kill()

@@ -133,6 +133,7 @@ def test_imports_and_the_ends_of_nodes_are_the_same_everywhere(
         ended = ConnectionLost if placement == "apart" else ActorStopped
         assert (tax("done"), tax("broken")) == (ended, ended)
         if not placement.startswith("simulated"):
+            assert "it does not run" in command("kill", "done", folder=project, code=1).stderr
             command("start", "done", folder=project)
             run.until(lambda: tax("done") == 25)
 
