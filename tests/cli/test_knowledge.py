@@ -120,10 +120,13 @@ def test_a_process_that_was_stopped_in_order_has_not_died(place: Place) -> None:
     assert done.err == ""
 
 
-def test_lost_says_that_handlers_have_failed(place: Place) -> None:
-    write(place, FAILURE, FAILURE, FAILURE | {"where": "on_turn_end"})
+def test_lost_says_that_handlers_have_failed_or_were_cut_off(place: Place) -> None:
+    write(place, FAILURE, FAILURE, FAILURE | {"where": "on_turn_end"}, {"event": "handler_cut_off"})
 
-    assert "besides, 2 handlers have failed (back)" in place.command("zactor lost -r ./run").err
+    failed, cut_off = place.command("zactor lost -r ./run").err.splitlines()
+
+    assert failed.startswith("besides, 2 handlers have failed (back)")
+    assert cut_off.startswith("besides, 1 handler has been cut off by a stop (back)")
 
 
 @pytest.mark.parametrize(

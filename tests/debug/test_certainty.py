@@ -179,3 +179,9 @@ def test_a_message_is_handled_in_the_turn_that_takes_it_and_not_at_its_first_off
 
     assert [round(((job.handled_ns or 0) - (handled[0].handled_ns or 0)) / 1e9) for job in handled] == [0, 0, 300, 300]
     assert (last.handled_ns, last.lost) == (None, "it was still waiting when the recording ended")
+
+
+def test_the_failure_of_a_batch_is_that_of_all_its_messages(tmp_path: Path) -> None:
+    jobs = jobs_in(submitted(tmp_path, "a", "b", "c", worker=Batcher).end())
+
+    assert [job.failure for job in jobs] == ["its batch of 3: worker: ValueError: no"] * 3

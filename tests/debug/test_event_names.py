@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import json
 import logging
+import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 import structlog
 
-from zactor import Actor, Message, on
+from zactor import Actor, Message, Ref, on
+from zactor.debug.runlog import RunLog, time_ns
+from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.sim.seen import ClientHistory
 from zactor.testing import Stage
 from zactor.values.event_names import BY_USER, OWN_EVENTS, OWN_FIELDS, own_name, renamed
@@ -29,6 +34,10 @@ REFUSED_BY_LIBRARIES = {("structlog", "event"), ("logging", "process")}
 
 
 class Go(Message[None]):
+    pass
+
+
+class Hello(Message[None]):
     pass
 
 
@@ -126,3 +135,59 @@ def test_a_trial_draws_no_conclusion_from_a_users_event() -> None:
         seen.hear("error", "@client", name, {BY_USER: True})
 
     assert (accusations, seen.finished_clients) == ([], set())
+
+
+def test_an_event_after_slow_work_has_its_own_time_and_comes_before_its_effects(tmp_path: Path) -> None:
+    clock_ns = [time.time_ns()]
+
+    class Worker(Actor):
+        other: Ref[Go | Hello]
+
+        @on
+        async def go(self, message: Go) -> None:
+            await self.ask(self.other, Hello())  # opens the connection
+            self.log.info("began")
+            clock_ns[0] += 300_000_000  # the other process's clock stays behind
+            self.log.info("ended")
+            self.tell(self.other, Go())
+
+    class Other(Actor):
+        @on
+        def go(self, message: Go) -> None:
+            self.log.info("got")
+            has_got.set()
+
+        @on
+        def hello(self, message: Hello) -> None:
+            pass
+
+    async def run() -> None:
+        worlds = {
+            name: LiveWorld(name, number=number, incarnation=1, run="r", log=tmp_path / f"{name}.jsonl")
+            for number, name in enumerate(("worker", "other"), 1)
+        }
+        start_ns = clock_ns[0] = time.time_ns()
+        worlds["worker"].wall_ns, worlds["other"].wall_ns = lambda: clock_ns[0], lambda: start_ns
+        entries = {
+            name: BookEntry(number, 1, worlds[name].bind("tcp://127.0.0.1:*")) for number, name in enumerate(worlds, 1)
+        }
+        worlds["other"].kernel.life.add("other", Other)
+        worlds["worker"].kernel.life.add("worker", Worker, links={"other": "other"})
+        for world in worlds.values():
+            world.use_book(Book(1, "r", {name: name for name in worlds}, entries))
+            world.kernel.life.start()
+        kernel = worlds["worker"].kernel
+        kernel.tell(kernel.cells["worker"], kernel.ref("worker"), Go())
+        try:
+            await asyncio.wait_for(has_got.wait(), 30)
+        finally:
+            for world in worlds.values():
+                await world.close()
+
+    has_got = asyncio.Event()
+    asyncio.run(run())
+
+    with RunLog(tmp_path) as log:
+        began, ended, got = (event for event in log.read() if event["event"] in ("began", "ended", "got"))
+    assert [began["event"], ended["event"], got["event"]] == ["began", "ended", "got"]
+    assert time_ns(ended) - time_ns(began) > 200_000_000

@@ -53,6 +53,8 @@ class Losses:
         """The most jobs that a process had accepted and not finished when it died."""
         self.failed: Counter[str] = Counter()
         """The handlers that have raised, by their nodes. Their messages are no dead letters."""
+        self.cut_off: Counter[str] = Counter()
+        """The told messages whose handlers a stop has ended halfway, by their nodes."""
         self._died: set[str] = set()
         self._closed: set[str] = set()  # processes that have logged an orderly end, of which the launcher has not yet
         self._held: dict[tuple[str, int], int] = {}  # the most messages in a process, by its name and incarnation
@@ -116,6 +118,8 @@ class Losses:
             self._lives[process] = event["incarnation"]
         elif name == "handler_failed" and not is_in_hook(event):
             self.failed[str(event["node"])] += 1
+        elif name == "handler_cut_off":
+            self.cut_off[str(event["node"])] += 1
         elif name == "books":
             self._closed.add(process)
             self._jobs.pop(process, None)  # it has ended in order, and its dead letters have them

@@ -65,6 +65,8 @@ class LogFieldComparison:
                 is_of_node = name == node or (is_entity and name.startswith(f"{node}/"))
                 if is_of_node and (not key or event.get("key") == key):
                     self._logged.setdefault(_identity(event), deque()).append(event)
+                    if is_entity and "message_id" in event:  # the replay of its `on_start` has no message
+                        self._logged.setdefault(_identity(event | {"message_id": None}), deque()).append(event)
 
     @contextlib.contextmanager
     def listening(self) -> Iterator[None]:

@@ -258,6 +258,9 @@ class Traces:
                 hop.sent_ns = hop.sent_ns or _time(event["hlc"])
             for event in own_events(content, "handler_failed"):
                 _mark_failure(hops, event)
+            for event in own_events(content, "handler_cut_off"):
+                for hop in _named_by(hops, event, [event.get("message_id")]):
+                    hop.lost = "a stop has cut off its handler"
             for event in own_events(content, "refused"):
                 for hop in _named_by(hops, event, [event.get("message_id")]):
                     hop.refusal = "" if hop.is_ask and not hop.is_kept else str(event.get("error"))

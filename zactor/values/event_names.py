@@ -28,7 +28,7 @@ FAILURE_EVENTS = frozenset({"handler_failed", "on_stop_failed", "on_stop_cut_off
 OWN_EVENTS = frozenset(
     {
         *FAILURE_EVENTS,
-        *("refused", "supervised", "printed", "fault_begun", "fault_ended"),
+        *("refused", "handler_cut_off", "supervised", "printed", "fault_begun", "fault_ended"),
         *("dead_letter", "dead_letters", "books", "peer_lost", "jobs_held", "messages_held"),
         *("message_set_aside", "message_given_back", "message_dropped"),
         *("process_ends", "process_restarting", "process_waiting", "process_gone", "process_stopped", "process_killed"),

@@ -59,7 +59,7 @@ SINGLE_MAX = 10
 """Most losses of one reason, message, sender and target that have a row each."""
 
 NODES_MAX = 5
-"""Most nodes that are named for their failed handlers."""
+"""Most nodes that are named for handlers that did not end."""
 
 SET_ASIDE = "set aside"
 
@@ -164,11 +164,13 @@ def _messages_were(count: int) -> str:
 
 def _uncounted(losses: Losses) -> Iterator[str]:
     """Yield a line for each sort of message that was not handled to its end, and is in no other count or bound."""
-    if count := losses.failed.total():
-        nodes = [node for node, _ in losses.failed.most_common()]
-        names = ", ".join(map(one_line, nodes[:NODES_MAX])) + (", ..." if nodes[NODES_MAX:] else "")
-        failed = "1 handler has failed" if count == 1 else f"{count} handlers have failed"
-        yield f"besides, {failed} ({names}); see: {command_name()} logs --event handler_failed\n"
+    sorts = (("failed", "handler_failed", losses.failed), ("been cut off by a stop", "handler_cut_off", losses.cut_off))
+    for ending, event, by_node in sorts:
+        if count := by_node.total():
+            nodes = [node for node, _ in by_node.most_common()]
+            names = ", ".join(map(one_line, nodes[:NODES_MAX])) + (", ..." if nodes[NODES_MAX:] else "")
+            handlers = "1 handler has" if count == 1 else f"{count} handlers have"
+            yield f"besides, {handlers} {ending} ({names}); see: {command_name()} logs --event {event}\n"
     if processes := losses.dead_senders():
         yield f"not counted: messages that had not left a process when it died ({', '.join(processes)})\n"
 

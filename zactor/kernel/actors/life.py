@@ -38,7 +38,7 @@ from zactor.kernel.actors.tasks import begin
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
-from zactor.message import NAME_LENGTH_MAX, Keyed, Ref
+from zactor.message import NAME_LENGTH_MAX, Keyed, Ref, format_id
 from zactor.supervision import Restarts, Supervision
 from zactor.topics import Interests, Keep
 from zactor.values.copying import copied
@@ -50,6 +50,9 @@ if TYPE_CHECKING:
 
 AWAY = (ActorStopped, AskTimeout, ConnectionLost)
 """Errors that an `on_start` may get when it asks an actor that is not running."""
+
+BATCH_IDS_MAX = 100
+"""Most messages of a failed batch whose ids are logged."""
 
 CHILDREN_NS = 10_000_000
 """The time between two checks whether the children of a restarting actor have stopped."""
@@ -432,7 +435,7 @@ class Lifecycle:
             self._kernel.unheard(cell, mail, error)
             return
         fields = {"message": type(mail.message).__name__, "sender": sender_name(mail), "because": str(error)}
-        self._kernel.world.log("warning", cell.name, "handler_cut_off", fields)
+        self._kernel.world.log("warning", cell.name, "handler_cut_off", fields | {"message_id": format_id(mail.id)})
 
     def _abandon(self, cell: Cell, error: Failure) -> None:
         """End all work of an actor's object. Asks that were being handled fail with `error`; the mailbox stays."""
@@ -501,12 +504,10 @@ class Lifecycle:
         rendered = _rendered(error)
         cell.last_error = text
         self.has_failed = True
-        self._kernel.log(
-            "error",
-            cell,
-            "handler_failed",
-            {"where": where, "message": shown_text(cell, mail.message)[:200], "error": text, "traceback": rendered},
-        )
+        fields: dict[str, object] = {"where": where, "message": shown_text(cell, mail.message)[:200]}
+        if len(batch := mails_of(mail)) > 1:  # `message` is only the first, and any of them may be the cause
+            fields |= {"batch_size": len(batch), "batch_ids": [format_id(each.id) for each in batch[:BATCH_IDS_MAX]]}
+        self._kernel.log("error", cell, "handler_failed", fields | {"error": text, "traceback": rendered})
         return ActorFailed(text, self._kernel.hooks.failure_detail(rendered))
 
     def report_undone(self, name: str, error: BaseException) -> None:

@@ -127,7 +127,8 @@ class HeldMessages:
     def _exact_count(self, cell: Cell) -> int:
         begun = (mail for task in cell.tasks or () if task.is_handler for mail in mails_of(task.mail))
         others = [mail for mail in begun if mail.id and sender_name(mail) not in (cell.name, None)]
-        return self._losses_among([*others, *cell.waiting_mail()])
+        is_plain = cell.dispatcher is None and cell.deferred is None  # then a generator would cost a call a message
+        return self._losses_among([*others, *(cell.mailbox if is_plain else cell.waiting_mail())])
 
     def _losses_among(self, mails: Iterable[Mail]) -> int:
         """Count the messages that nobody would send again. A long mailbox has few sorts, and each is judged once."""
@@ -143,7 +144,9 @@ class HeldMessages:
 
     def _is_loss(self, mail: Mail) -> bool:
         wire = getattr(mail.message, "wire", "")
-        if reason_of("peer lost", wire, mail.ask, repeated=is_repeated(mail.message)) != TAKEN_BACK:
+        family = mail.sender.parent if isinstance(mail.sender, Cell) else None
+        is_upkeep = family is not None and family.sharding is not None  # of shards, which a new process begins again
+        if reason_of("peer lost", wire, mail.ask, repeated=is_upkeep or is_repeated(mail.message)) != TAKEN_BACK:
             return True
         if len(self._harmless) > REMEMBERED_MAX:
             self._harmless.clear()
