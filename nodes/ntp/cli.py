@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fnmatch
 import time
 from collections.abc import Callable, Coroutine
 from itertools import combinations
@@ -21,6 +20,7 @@ from zactor.cli.common import (
     OutputOption,
     RunOption,
     clock_of,
+    is_like,
     print_json,
     print_table,
     say,
@@ -229,10 +229,11 @@ def _run(
 
     async def joined(client: TopologyClient) -> int:
         names = client.handling(message)
-        if node is not None:
-            names = [name for name in names if fnmatch.fnmatchcase(name, node)]
         if not names:
             raise UserError(f"{client.topology.name} has no such clock: {fix}")
-        return await work(client, names)
+        chosen = [name for name in names if is_like(name, node)]
+        if not chosen:
+            raise UserError(f"no clock is like {node!r}; the clocks are {', '.join(names)}")
+        return await work(client, chosen)
 
     run(joined, topology, folder)

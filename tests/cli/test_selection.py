@@ -55,6 +55,14 @@ def test_times_select_by_the_true_clock_of_a_simulation(simulated: Place, comman
     assert [int(json.loads(line)["id"]) for line in done.out.splitlines()] == [2, 3, 4]
 
 
+def test_follow_ends_after_until(simulated: Place) -> None:
+    assert len(simulated.command("zactor logs -r ./seed -f --until 2s --json").out.splitlines()) == 2
+
+
+def test_an_event_that_the_run_does_not_have_is_named(simulated: Place) -> None:
+    assert simulated.command("zactor logs -r ./seed --event 'zz*'").err == "zactor: there is no event 'zz*' in seed.\n"
+
+
 def test_a_time_that_logs_shows_selects_its_event(simulated: Place) -> None:
     line = simulated.command("zactor logs -r ./seed").out.splitlines()[2]
     shown = line.split()[0]

@@ -44,6 +44,9 @@ app = typer.Typer()
 
 FOLLOW_S = 0.1
 
+WRITTEN_NS = 2_000_000_000
+"""The time after `--until` for which `--follow` waits for events that are not written yet."""
+
 _WORDS = re.compile(rb"[A-Za-z0-9_]+").findall
 
 NAMES_COMPARED = 2_000
@@ -108,6 +111,8 @@ def logs(
             events = filter(test, events)
         sys.stdout.writelines(screen.lines(events, times))
         sys.stdout.flush()
+        if follow and time.time_ns() > span.last_ns + WRITTEN_NS:
+            break
     if request is not None:
         request.say_what_is_left()
     if not screen.has_shown:
@@ -259,5 +264,6 @@ def _explain_nothing(where: Path, conditions: Sequence[WhereCondition], names: S
                 return
     check_fields(conditions, known_fields, f"no event of {where.name} has a")
     for name in names:
-        if name not in known_names and (hint := did_you_mean(name, sorted(known_names)[:NAMES_COMPARED])):
+        if name not in known_names and not fnmatch.filter(known_names, name):
+            hint = did_you_mean(name, sorted(known_names)[:NAMES_COMPARED])
             say(f"there is no event {name!r} in {where.name}.{hint}")
