@@ -150,6 +150,8 @@ class NodeConfig(msgspec.Struct):
     links: dict[str, tuple[str, ...]]
     linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
+    messages: tuple[str, ...] = ()
+    """The wire names of the messages that its kind handles."""
 
 
 class Need(msgspec.Struct, frozen=True):

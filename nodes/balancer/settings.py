@@ -8,6 +8,7 @@ from typing import Annotated, Any, TypeAlias
 
 from zactor.actor import NodeConfig
 from zactor.errors import UserError
+from zactor.message import Opaque
 from zactor.units import Unit, is_loopback, parse_address
 from zactor.values.text import did_you_mean
 
@@ -84,6 +85,7 @@ def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[
     if settings["listen"] and not settings["plain"]:
         yield "its plain is empty, so plain programs share the queue of linked workers; give their service a name"
     yield from _idle_weights(placed)
+    yield from _idle_names(placed)
 
 
 def _idle_weights(placed: NodeConfig) -> Iterator[str]:
@@ -100,3 +102,19 @@ def _idle_weights(placed: NodeConfig) -> Iterator[str]:
             yield f"{idle}: no linked worker has that name, and all workers of a service have the same weight"
     if linked and not any(weight_of(weights, name) for name in linked):
         yield "all its linked workers have the weight 0, so none gets a request"
+
+
+def _idle_names(placed: NodeConfig) -> Iterator[str]:
+    """Yield the names in `priorities` and `idempotent` that no request has."""
+    settings = placed.settings
+    handled = [name for node in placed.linked.get("workers", ()) for name in node.messages]
+    if Opaque.wire in handled:  # a worker takes any message
+        return
+    names = [("priorities", name) for name in settings["priorities"]]
+    if not settings["listen"]:  # else it may be the service of workers outside
+        names += [("idempotent", name) for name in settings["idempotent"]]
+    for setting, name in names:
+        if name not in handled:
+            whole = [each for each in handled if each.endswith(f".{name}")]
+            hint = f" Did you mean {whole[0]!r}?" if whole else did_you_mean(name, handled)
+            yield f"{name} in its {setting} has no effect: no linked worker handles such a message.{hint}"

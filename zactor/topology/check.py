@@ -144,4 +144,5 @@ def _placed(node: NodeSpec, kind: type[Actor], nodes: dict[str, NodeSpec]) -> No
     defaults = {name: setting.default for name, setting in about.settings.items()}
     instances = node.instances()
     links = {role: expand(node.links.get(role, ()), node, instances[0], nodes) for role in about.links}
-    return NodeConfig(node.name, defaults | convert_settings(kind, node.settings)[0], links, {}, tuple(instances))
+    settings = defaults | convert_settings(kind, node.settings)[0]
+    return NodeConfig(node.name, settings, links, {}, tuple(instances), tuple(kind._wires))

@@ -200,6 +200,8 @@ def test_a_senseless_setting_is_refused(settings, said):
         ("weights: {cook/2: 0}", "no worker has that name"),
         ("policy: least_request, listen: 'ipc://a', weights: {plain: 2}", "all workers of a service have the same"),
         ("weights: {cook: 0}", "all its linked workers have the weight 0"),
+        ("priorities: {Job: 1}", "Did you mean 'balancer.Job'?"),
+        ("idempotent: [balancer.Ordr]", "Did you mean 'balancer.Order'?"),
         ("expiry: 5s", "its expiry has no effect without `listen`"),
         ("plain: echo", "its plain has no effect without `listen`"),
         ("keys: true", "its keys has no effect without `listen`"),
