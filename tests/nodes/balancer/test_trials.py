@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from nodes.balancer.drains import Drains
 from tests.nodes.balancer.mutants import CALM, MUTANTS, TRIAL
 from tests.nodes.files.mutants import Mutant
 from tests.support.mutation import checkout, hunt_in
@@ -14,6 +15,9 @@ from zactor.topology.model import Topology
 from zactor.topology.read import load, read
 
 TRIALS = Path(__file__).parents[3] / "configs" / "trials"
+SLIPS_SEED = 4
+"""A seed of `balancer-slips-trial.yaml` that kills the balancer during a drain."""
+
 FOUND = [mutant for mutant in MUTANTS if mutant.seed]
 
 USUAL = frozenset(["pool: a failed batch is sent again"])
@@ -42,6 +46,16 @@ def verdict(topology: Topology, seed: int) -> tuple[str, str]:
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """1: who was back was taken for who was gone. 5: who hung at what was given up hung for ever."""
     assert verdict(load(TRIAL), seed) == ("ok", "")
+
+
+def test_bugs_of_a_policy_and_slips_of_an_operator_do_no_harm() -> None:
+    assert verdict(load(TRIALS / "balancer-slips-trial.yaml"), SLIPS_SEED) == ("ok", "")
+
+
+def test_the_trial_finds_a_drain_that_a_restart_forgets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Drains, "_save", lambda _self: None)
+
+    assert "its drain has not ended" in verdict(load(TRIALS / "balancer-slips-trial.yaml"), SLIPS_SEED)[1]
 
 
 @pytest.mark.parametrize("seed", [3, 7])
