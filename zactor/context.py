@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
 import msgspec
 
 from zactor.clocks.clock import Interval, Lease, Steering
+from zactor.clocks.steps import Step
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
 from zactor.values.event_names import renamed
@@ -304,6 +305,10 @@ class ClusterClock(msgspec.Struct):
         kernel = self.cell.kernel
         if kernel.tap is not None:
             kernel.output(self.cell, "steer", steering)
+        if steering is not None and (by_ns := kernel.clock.first_step_ns(steering)):
+            # No output of the actor, which would have to read the machine's clock for it.
+            step = Step(by_ns, "it has jumped from the time of this machine to that of its source")
+            kernel.world.log("warning", self.cell.name, "clock_set", step.fields())
         kernel.clock.steer(steering, is_step=is_step)
 
 
