@@ -41,7 +41,7 @@ async def while_answered(client: TopologyClient, timeout_s: float) -> AsyncItera
         count, silent_s = -1, 0.0
         while silent_s < timeout_s + SPARE_S:
             await asyncio.sleep(LOOK_S)
-            before, count = count, client.count_received()
+            before, count = count, client._count_received()
             silent_s = silent_s + LOOK_S if count == before else 0.0
         limit.reschedule(0)
 

@@ -30,7 +30,7 @@ class TopologyClient(AsyncClient):
             self._joined.close_s = LATE_CLOSE_S
         await super()._close()
 
-    def count_received(self) -> int:
+    def _count_received(self) -> int:
         """Return how much has come from the processes so far. It grows with each answer."""
         return sum(lane.received for link in self._here().kernel.peers.links.values() for lane in link.lanes)
 
