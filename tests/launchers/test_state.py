@@ -60,6 +60,13 @@ async def test_state_follows_its_nodes_to_hosts_between_them_and_back(operator: 
 
 
 @story
+async def test_discarding_a_state_that_is_not_there_is_said(operator: Operator) -> None:
+    await operator.up(BOTH, discard=["shop"])
+
+    assert operator.has_said("shop: no state of it is known, so none is discarded")
+
+
+@story
 async def test_a_node_that_is_taken_out_keeps_its_state_and_was_gives_it_to_another(operator: Operator) -> None:
     await operator.up(BOTH)
     await counts(operator)

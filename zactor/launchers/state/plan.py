@@ -155,6 +155,8 @@ class _Planner:
             places = [record.place, *([self._place(name)] if name in self._placed else [])]
             self._plan.discards[name] = tuple({place.key: place for place in places}.values())
             self._plan.notes.append(f"{name}: its state is discarded")
+        elif name not in self._wish.going:
+            self._plan.notes.append(f"{name}: no state of it is known, so none is discarded")
 
     def _plan_rename(self, old: str, new: str) -> None:
         record, node, up = self._records[old], self._node(new), self._wish.up
