@@ -276,6 +276,7 @@ def test_a_command_that_raises_halts_the_peers_until_the_code_is_corrected(group
         trouble = group.status(name).trouble
         assert "(command 3): Tally.apply raised ValueError" in trouble
         assert "answers with a refusal" in trouble
+        assert group.status(name).leader == ""
         assert list(group.warnings(name)) == ["machine_halted"]
         with pytest.raises(Refused, match="no snapshot was taken"):
             group.snapshot(name)

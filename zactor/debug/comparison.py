@@ -125,6 +125,9 @@ class OutputComparison:
         if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
             self.unknown += 1  # a copy of a state is in the format of the version that gives it
             return
+        if self._version != VERSION and hasattr(ask.message, "_former_answer_mark"):
+            self.unknown += 1  # the status of a peer has a digest, which only the same version computes alike
+            return
         if error is None and value.__class__ is Opaque and value.name == UNEXPECTED and known.wire != "error":
             self.unknown += 1  # the acknowledgement of earlier versions has no number
             return

@@ -94,9 +94,17 @@ class MachineHealth:
         elif difference is None and self._difference is not None:
             log.info("state_differs_no_more", because="its digest is that of most peers, or none can be compared")
         self._difference = difference
-        if self._guard.halt and parts.log_files.grown > JOURNAL_SIZE_MAX and parts.lineage_guard.current is not None:
+        if self._guard.halt is not None:
+            self._look_while_halted()
+
+    def _look_while_halted(self) -> None:
+        member = self._member
+        parts = self._parts
+        if member.core.leader and not parts.group_health.hears_leader:  # the core gets no ticks, and cannot notice
+            member.core.follow("", because="the leader is silent", rule="a half changed state does not run for leader")
+        if parts.log_files.grown > JOURNAL_SIZE_MAX and parts.lineage_guard.current is not None:
             parts.lineage_guard.current = None  # the log is in memory, too, and no snapshot will shorten it
-            log.error("log_closed", because="its state machine has halted, and its log has reached its limit")
+            member.log.error("log_closed", because="its state machine has halted, and its log has reached its limit")
 
     # --- for operators
     @property
