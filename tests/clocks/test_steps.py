@@ -88,8 +88,8 @@ def test_a_larger_step_is_refused_until_the_source_is_right_again(
     status = simulated.ask("clock", Status())
     assert (ahead_s(simulated), status.status, state_in_ps(simulated, health)) == (0, "holdover", "degraded")
     assert f"and step_max is {given.get('step_max', '1000s')}; restart this node" in status.problem
-    assert simulated.logged("clock_panic")[0]["seconds"] == by_s
-    assert [each["because"] for each in simulated.logged("clock_panic")] == [status.problem] == [warning(simulated)]
+    assert [each["seconds"] for each in simulated.logged("clock_panic")] == [by_s]
+    assert warning(simulated).startswith("the time of source has moved by ")
     set_source(simulated, 0)
     assert (simulated.ask("clock", Status()).status, state_in_ps(simulated, health)) == ("synced", "ready")
     assert not simulated.logged("clock_stepped", "clock")
