@@ -151,6 +151,8 @@ class NodeConfig(msgspec.Struct):
     linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
     messages: tuple[str, ...] = ()
+    kind: str = ""
+    """The name of the node's kind, as the topology has it."""
     """The wire names of the messages that its kind handles."""
 
 

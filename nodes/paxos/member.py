@@ -26,6 +26,7 @@ from .configs import Config, Configs
 from .core import MultiPaxos, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
+from .idle_settings import idle_settings_of_role
 from .messages import (
     AcceptSlots,
     BallotPreempted,
@@ -112,6 +113,11 @@ class PaxosMember(member.Member[MultiPaxos]):
         acceptors = (*([placed.instances[0]] if cls.is_acceptor else []), *placed.links[role])
         quorums = flexible(acceptors, placed.settings["phase1"], placed.settings["phase2"])
         yield Need(acceptors, max(quorums.phase1, quorums.phase2), role, "stops the store")
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        """Find settings and links that are senseless or have no effect."""
+        return idle_settings_of_role(placed, is_proposer=cls.is_proposer)
 
     async def on_start(self) -> None:
         """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""

@@ -16,6 +16,7 @@ from zactor.message import Envelope, Message, Refs
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
+from zactor.replication.idle_settings import idle_settings_of_member
 from zactor.replication.lineage import Superseded
 from zactor.replication.member import ServingMember
 from zactor.replication.messages import Recover
@@ -107,6 +108,11 @@ class RaftPeer(ServingMember[Raft]):
         """Require a majority of the peers."""
         peers = (placed.instances[0], *placed.links["peers"])
         yield Need(peers, len(peers) // 2 + 1, "peers", "stops the store")
+
+    @classmethod
+    def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
+        """Find settings and links that are senseless or have no effect."""
+        return idle_settings_of_member(placed)
 
     async def on_start(self) -> None:
         """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""

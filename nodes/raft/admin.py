@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from zactor.errors import Refused
+from zactor.errors import Failure, Refused
 from zactor.message import Ref
 from zactor.replication.admin import AWAY_S, GroupAdmin
 from zactor.replication.admin import CHANGE_S as CHANGE_S
@@ -87,3 +87,11 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
     async def snapshot(self, peer: Ref[Any]) -> int:
         """Make a peer write a snapshot. Return the last index that the snapshot replaces."""
         return await self._caller.ask(peer, TakeSnapshotNow(), SNAPSHOT_S)
+
+
+def why_nobody_leads(found: Sequence[tuple[str, RaftStatus | Failure]]) -> str:
+    """Return the cause of a missing leader, from the answers of the peers that were asked for their status."""
+    silent = [name for name, peer in found if isinstance(peer, Failure) and not isinstance(peer, Refused)]
+    if silent:
+        return f"no majority of the peers can be reached without {', '.join(silent)}, or an election is in progress"
+    return "all peers answer, and none has won an election yet"

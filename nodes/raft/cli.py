@@ -14,7 +14,7 @@ from zactor.errors import Failure
 from zactor.replication.commands import recover_peer, repair_peer, report_troubles, status_rows
 from zactor.replication.identity import node_of
 
-from .admin import RaftAdmin
+from .admin import RaftAdmin, why_nobody_leads
 from .messages import RaftStatus
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def status(flags: RaftFlags = ONLY, json: JsonOption = False) -> None:
         leaders = [peer for _, peer in found if isinstance(peer, RaftStatus) and peer.role == "leader"]
         leader = max(leaders, key=lambda peer: (peer.lineage, peer.term), default=None)
         head = ("PEER", "ROLE", "TERM", "LEADER", "COMMIT", "LOG", "COMMANDS", "MEMBER")
-        no_leader = "no majority of the peers can be reached, or an election is in progress"
+        no_leader = why_nobody_leads(found)
         if json:
             for name, peer in found:
                 print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))

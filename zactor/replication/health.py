@@ -72,6 +72,8 @@ class GroupHealth:
             return doubt.because
         if not self._is_leaderless:
             return ""
+        if self._member.saving.is_full:
+            return "it has no leader, and its disk is full, so it can neither vote nor lead; free some space"
         if because := self._member.regrouping.lack_of_candidates():
             return f"it has no leader: {because}"
         voters = self._member.regrouping.voters

@@ -145,4 +145,4 @@ def _placed(node: NodeSpec, kind: type[Actor], nodes: dict[str, NodeSpec]) -> No
     instances = node.instances()
     links = {role: expand(node.links.get(role, ()), node, instances[0], nodes) for role in about.links}
     settings = defaults | convert_settings(kind, node.settings)[0]
-    return NodeConfig(node.name, settings, links, {}, tuple(instances), tuple(kind._wires))
+    return NodeConfig(node.name, settings, links, {}, tuple(instances), tuple(kind._wires), node.kind)

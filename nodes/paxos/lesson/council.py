@@ -55,12 +55,12 @@ class Council:
 
     def stamped(self, effects: Iterable[Effect]) -> list[Effect]:
         """Return the effects, with the saved quorums in each request and acceptance."""
-        return [
-            Send(each.target, replace(each.message, quorums=self.quorums))
-            if isinstance(each, Send) and isinstance(each.message, Prepare | Accept | Accepted | WhatAccepted)
-            else each
-            for each in effects
-        ]
+        return [self._stamped(each) for each in effects]
+
+    def _stamped(self, effect: Effect) -> Effect:
+        if isinstance(effect, Send) and isinstance(effect.message, Prepare | Accept | Accepted | WhatAccepted):
+            return Send(effect.target, replace(effect.message, quorums=self.quorums))  # type: ignore[type-var]
+        return effect
 
     def differs(self, named: Quorums | None) -> bool:
         """Return whether a message belongs to other quorums. A message of zactor 0.3.0 names none."""
