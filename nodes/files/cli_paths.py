@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .clients.client import FilesClient
-from .clients.plans import Pair, StoredSide
+from .clients.plans import StoredSide, TransferPair
 from .messages import IsAFolder, NotAFolder, NotFound
 from .operations import Stat
 from .paths import join
@@ -45,9 +45,9 @@ class Destination:
         name = source.rstrip("/").rpartition("/")[2]
         return self._place("" if name in (".", "..") else name, is_folder=is_folder)
 
-    def pair(self, source: str, target: str) -> Pair:
+    def pair(self, source: str, target: str) -> TransferPair:
         """The pair of a copy to one of these targets. A link to a file is followed, and one to a folder is copied."""
-        return Pair(source, target, follows="files", is_named=target == self._path)
+        return TransferPair(source, target, follows="files", is_named=target == self._path)
 
     def _place(self, name: str, *, is_folder: bool) -> str:
         if self._is_for_folders and not is_folder:

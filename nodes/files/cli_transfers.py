@@ -24,7 +24,7 @@ from .cli_paths import Destination, path_there, plain_path, stat_itself
 from .clients import trees
 from .clients.client import FilesClient
 from .clients.localfiles import LocalSide, progress_bar, read_pieces
-from .clients.plans import Pair, Plan, Step, StoredSide, TransferPlanner
+from .clients.plans import StoredSide, TransferPair, TransferPlan, TransferPlanner, TransferStep
 from .messages import IsAFolder
 from .paths import join
 
@@ -51,7 +51,7 @@ async def put(files: FilesClient, sources: Sequence[str], to: str, how: CopyOpti
         found = await local.stat(source, not how.recursive)
         await planner.add(destination.pair(source, destination.of_local(source, is_folder=found.kind == "folder")))
 
-    async def store(plan: Plan) -> list[str]:
+    async def store(plan: TransferPlan) -> list[str]:
         step = _single_file(plan)
         if step is not None and not how.resume:
             await _put_file(files, plan.pair.source, step.target, how)
@@ -83,9 +83,9 @@ async def get(files: FilesClient, sources: Sequence[str], to: str, how: CopyOpti
         target = _local_target(to, each, is_folder=is_folder)
         if is_folder and not how.recursive:
             raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
-        await planner.add(Pair(source, os.fspath(target), follows="files", is_named=target == Path(to)))
+        await planner.add(TransferPair(source, os.fspath(target), follows="files", is_named=target == Path(to)))
 
-    async def fetch(plan: Plan) -> list[str]:
+    async def fetch(plan: TransferPlan) -> list[str]:
         step = _single_file(plan)
         with progress_bar(plan.pair.source, None if step is None else step.found.size, quiet=how.quiet) as progress:
             if step is not None and not how.resume:
@@ -117,7 +117,7 @@ async def copy(files: FilesClient, sources: Sequence[str], to: str, how: CopyOpt
             raise IsAFolder(f"{each} is a folder; add -r to copy it with all that is in it")
         await planner.add(destination.pair(source, destination.of_path(each, is_folder=is_folder)))
 
-    async def carry_out(plan: Plan) -> list[str]:
+    async def carry_out(plan: TransferPlan) -> list[str]:
         return _problems(plan, await trees.copy_planned(files, plan))
 
     code = await for_each(sources, plan)
@@ -131,9 +131,9 @@ async def move(files: FilesClient, sources: Sequence[str], to: str) -> int:
 
     async def plan(each: str) -> None:
         found = await stat_itself(files, each)
-        await planner.add(Pair(plain_path(each), destination.of_path(each, is_folder=found.kind == "folder")))
+        await planner.add(TransferPair(plain_path(each), destination.of_path(each, is_folder=found.kind == "folder")))
 
-    async def rename(plan: Plan) -> list[str]:
+    async def rename(plan: TransferPlan) -> list[str]:
         for step in plan.steps:
             await files.rename(step.source, step.target)
         return [str(refused.error) for refused in plan.refused]
@@ -191,7 +191,7 @@ def text_of(error: OSError) -> str:
     return f"{where}{error.strerror or error}"
 
 
-def _single_file(plan: Plan) -> Step | None:
+def _single_file(plan: TransferPlan) -> TransferStep | None:
     """Return the step of a plan whose source is a file, a pipe or a device."""
     return plan.steps[0] if plan.steps and not plan.steps[0].level and plan.steps[0].found.kind in _FILES else None
 
@@ -199,7 +199,7 @@ def _single_file(plan: Plan) -> Step | None:
 _FILES = ("file", "other")
 
 
-def _problems(plan: Plan, report: trees.TreeReport) -> list[str]:
+def _problems(plan: TransferPlan, report: trees.TreeReport) -> list[str]:
     """One line for each failure in a tree. The refusals of the plan have their names already."""
     named = {id(refused.error) for refused in plan.refused}
     lines = []

@@ -187,18 +187,18 @@ class ZactorFileSystem(AbstractFileSystem):
         yield from super().walk(path, maxdepth, topdown, on_error or _raise_unless_missing, **options)
 
     def isdir(self, path: str) -> bool:
-        return self._kind(path, follow=True) == "folder"
+        return self.kind(path, follow=True) == "folder"
 
     def isfile(self, path: str) -> bool:
-        return self._kind(path, follow=True) == "file"
+        return self.kind(path, follow=True) == "file"
 
     def exists(self, path: str, **_options: Any) -> bool:
-        return self._kind(path, follow=True) is not None
+        return self.kind(path, follow=True) is not None
 
     def lexists(self, path: str, **_options: Any) -> bool:
-        return self._kind(path, follow=False) is not None
+        return self.kind(path, follow=False) is not None
 
-    def _kind(self, path: str, *, follow: bool) -> str | None:
+    def kind(self, path: str, *, follow: bool) -> str | None:
         """Return the kind of a name; None if it is missing. Raises OSError if that cannot be learned."""
         try:
             with self.locate(path) as (files, there, _):

@@ -22,7 +22,7 @@ from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import common_prefix, stringify_path
 
 from ..paths import join
-from .plans import Pair
+from .plans import TransferPair
 
 MAGIC = re.compile(r"[*?[]")
 
@@ -114,7 +114,7 @@ class PairFinder:
         self._targets = targets
         self._call = call
 
-    def pairs(self, *, is_into: bool) -> list[Pair]:
+    def pairs(self, *, is_into: bool) -> list[TransferPair]:
         """Return the pairs. Raises FileNotFoundError, IsADirectoryError, ValueError."""
         sources, targets = self._call.sources, self._call.targets
         if isinstance(targets, list):
@@ -132,7 +132,7 @@ class PairFinder:
             pairs.append(self._pair(each, join(target, _last_name(each.path)) if goes_into else target))
         return pairs
 
-    def _one_to_one(self, targets: list[str]) -> list[Pair]:
+    def _one_to_one(self, targets: list[str]) -> list[TransferPair]:
         """Pair two lists, whose names are literal. Without `recursive` a folder is only made."""
         sources = self._call.sources
         if isinstance(sources, str):
@@ -150,7 +150,7 @@ class PairFinder:
             self._leave_out([found for found in alone if self._sources.ls(found.path)])
         return [self._pair(found, target, is_named=True) for found, target in named]
 
-    def _of_pattern(self, pattern: str, matches: list[_Source], target: str) -> list[Pair]:
+    def _of_pattern(self, pattern: str, matches: list[_Source], target: str) -> list[TransferPair]:
         """Pair the matches of a pattern: each keeps its path below the folder that all of them share."""
         folder, _, last = self._sources._strip_protocol(pattern).rpartition("/")
         if last == "**" and not self._call.recursive:  # it matches the files in these folders, too
@@ -170,13 +170,13 @@ class PairFinder:
         targets = [join(target, each.path[len(shared) + 1 :]).rstrip("/") or "/" for each in matches]
         return [self._pair(each, to) for each, to in zip(matches, targets, strict=True)]
 
-    def _pair(self, source: _Source, target: str, *, is_named: bool = False) -> Pair:
+    def _pair(self, source: _Source, target: str, *, is_named: bool = False) -> TransferPair:
         call = self._call
         depth = call.maxdepth if call.recursive else 0
         if source.is_match and depth:
             depth -= 1  # fsspec counts the match as the first level
         is_named = is_named or target == self._targets._strip_protocol(call.targets)
-        return Pair(source.path, target, "none" if call.moves else "all", is_named, depth)
+        return TransferPair(source.path, target, "none" if call.moves else "all", is_named, depth)
 
     def _expand(self, path: str) -> list[_Source]:
         if not is_pattern(self._sources, path):

@@ -25,18 +25,23 @@ from .fsspec_file import as_os_error
 from .fsspec_pairs import PairFinder, Paths, StrictLocalFileSystem, TransferCall, is_pattern, missing
 from .localfiles import PIECE_SIZE, LocalSide, link_locally
 from .metadata import refusal
-from .plans import Pair, Side, Step, StoredSide, TransferPlanner
+from .plans import StoredSide, TransferPair, TransferPlanner, TransferSide, TransferStep
 
 if TYPE_CHECKING:
     from .fsspec_fs import ZactorFileSystem
 
 T = TypeVar("T")
+StepT = TypeVar("StepT", TransferStep, TransferPair)
 
 
 def copy(fs: ZactorFileSystem, call: TransferCall) -> None:
     """Copy within the file system, or between two topologies."""
+    is_into = _is_into(fs, call.targets)
+    if single := _single_file(fs, fs, call, is_into=is_into):
+        copy_file(fs, single.source, single.target)
+        return
     side = _NamedSide(fs)
-    for step in _steps(side, side, PairFinder(fs, fs, call).pairs(is_into=_is_into(fs, call.targets)), "copy"):
+    for step in _steps(side, side, PairFinder(fs, fs, call).pairs(is_into=is_into), "copy"):
         if step.found.kind == "file":
             copy_file(fs, step.source, step.target)
         else:
@@ -59,18 +64,14 @@ def copy_file(fs: ZactorFileSystem, source: str, target: str) -> int:
 def move(fs: ZactorFileSystem, call: TransferCall) -> None:
     """Move names. A single one within a topology is renamed in one step, also a folder."""
     source, target, side = call.sources, call.targets, _NamedSide(fs)
-    is_into = _is_into(fs, target)
     if isinstance(source, str) and isinstance(target, str) and not is_pattern(fs, source):
         name, to = fs._strip_protocol(source), fs._strip_protocol(target)
         if name == to:
             return
-        is_whole = call.maxdepth is None and fs.find_files(name)[0] is fs.find_files(to)[0]
-        if is_whole:
-            to = join(to, name.rpartition("/")[2]) if is_into or target.endswith("/") else to
-            for step in _steps(side, side, [Pair(name, to)], "rename"):
-                _move_one(fs, step)
+        if call.maxdepth is None and fs.find_files(name)[0] is fs.find_files(to)[0]:
+            _rename(fs, name, to, has_slash=target.endswith("/"))
             return
-    steps = _steps(side, side, PairFinder(fs, fs, call).pairs(is_into=is_into), "move")
+    steps = _steps(side, side, PairFinder(fs, fs, call).pairs(is_into=_is_into(fs, target)), "move")
     for step in steps:
         if step.found.kind == "folder":
             _make(fs, step)
@@ -81,7 +82,21 @@ def move(fs: ZactorFileSystem, call: TransferCall) -> None:
     _remove_empty(fs, folders - targets)
 
 
-def _move_one(fs: ZactorFileSystem, step: Step) -> None:
+def _rename(fs: ZactorFileSystem, name: str, to: str, *, has_slash: bool) -> None:
+    there = fs.kind(to, follow=True)
+    if there == "folder" or has_slash:
+        to = join(to, name.rpartition("/")[2])
+    with fs.locate(name) as (files, source, _):
+        target = fs.find_files(to)[1]
+        if there is None:
+            fs.make_room(files, target)
+        elif files.stat(source, follow=False).kind == "link":  # it must not replace the file that it leads to
+            side = _NamedSide(fs)
+            _steps(side, side, [TransferPair(name, to)], "rename")
+        files.rename(source, target)
+
+
+def _move_one(fs: ZactorFileSystem, step: TransferStep) -> None:
     with fs.locate(step.source) as (files, source, _):
         other, target = fs.find_files(step.target)
         fs.make_room(other, target)
@@ -107,13 +122,12 @@ def _remove_version(files: Files, path: str, inode: int) -> None:
 def put(fs: ZactorFileSystem, call: TransferCall, callback: Any, options: dict[str, Any]) -> None:
     """Store local files and folders."""
     is_into = isinstance(call.targets, str) and fs.isdir(call.targets) and not fs.deferred.removes(call.targets)
-    pairs = PairFinder(StrictLocalFileSystem(), fs, call).pairs(is_into=is_into)
-    if len(pairs) == 1 and os.path.isfile(pairs[0].source):  # nothing can meet, and a plan costs queries
-        callback.set_size(1)
-        with callback.branched(pairs[0].source, pairs[0].target) as child:
-            fs.put_file(pairs[0].source, pairs[0].target, callback=child, **options)
-        callback.relative_update()
+    local = StrictLocalFileSystem()
+    if single := _single_file(local, fs, call, is_into=is_into):
+        for pair, child in _with_callbacks([single], callback):
+            fs.put_file(pair.source, pair.target, callback=child, **options)
         return
+    pairs = PairFinder(local, fs, call).pairs(is_into=is_into)
     steps = _steps(LocalSide(may_block=True), _NamedSide(fs), pairs, "copy")
     for step in steps:
         if step.found.kind == "other" and step.level:
@@ -129,6 +143,10 @@ def get(fs: ZactorFileSystem, call: TransferCall, callback: Any, options: dict[s
     """Fetch files and folders."""
     local = StrictLocalFileSystem()
     is_into = isinstance(call.targets, str) and os.path.isdir(local._strip_protocol(call.targets))
+    if single := _single_file(fs, local, call, is_into=is_into):
+        for pair, child in _with_callbacks([single], callback):
+            fs.get_file(pair.source, pair.target, callback=child, **options)
+        return
     pairs = PairFinder(fs, local, call).pairs(is_into=is_into)
     for step, child in _with_callbacks(_steps(_NamedSide(fs), LocalSide(may_block=True), pairs, "copy"), callback):
         if step.found.kind == "link":
@@ -182,11 +200,20 @@ def _remove_empty(fs: ZactorFileSystem, folders: set[str]) -> None:
                 files.remove(there)
 
 
+def _single_file(sources: Any, targets: Any, call: TransferCall, *, is_into: bool) -> TransferPair | None:
+    """Return the pair of a call that copies one file. It meets no other one, so it saves the queries of a plan."""
+    if not isinstance(call.sources, str) or not isinstance(call.targets, str) or not sources.isfile(call.sources):
+        return None
+    source, target = sources._strip_protocol(call.sources), targets._strip_protocol(call.targets)
+    goes_into = is_into or call.targets.endswith("/")
+    return TransferPair(source, join(target, source.rpartition("/")[2]) if goes_into else target)
+
+
 def _is_into(fs: ZactorFileSystem, target: Paths) -> bool:
     return isinstance(target, str) and fs.isdir(target)
 
 
-def _make(fs: ZactorFileSystem, step: Step) -> None:
+def _make(fs: ZactorFileSystem, step: TransferStep) -> None:
     """Make the folder or the link of a step."""
     with fs.locate(step.target) as (files, there, _):
         if step.found.kind == "folder":
@@ -196,20 +223,22 @@ def _make(fs: ZactorFileSystem, step: Step) -> None:
         files.run(lambda client: trees.link(client, there, step.found.target))
 
 
-def _with_callbacks(steps: list[Step], callback: Any) -> Iterator[tuple[Step, Any]]:
+def _with_callbacks(steps: list[StepT], callback: Any) -> Iterator[tuple[StepT, Any]]:
     callback.set_size(len(steps))
     for step in callback.wrap(steps):
         with callback.branched(step.source, step.target) as child:
             yield step, child
 
 
-def _steps(sources: Side, targets: Side, pairs: list[Pair], verb: Literal["copy", "move", "rename"]) -> list[Step]:
+def _steps(
+    sources: TransferSide, targets: TransferSide, pairs: list[TransferPair], verb: Literal["copy", "move", "rename"]
+) -> list[TransferStep]:
     """Return the steps of a call. Raises the first refusal as an OSError."""
     planner = TransferPlanner(sources, targets, verb, follows_files=verb == "copy", is_in_order=True)
     for pair in pairs:
         with as_os_error(pair.source):
             _finish(planner.add(pair))
-    steps: list[Step] = []
+    steps: list[TransferStep] = []
     for plan in planner.finish():
         for refused in plan.refused:
             with as_os_error(refused.source):
@@ -220,7 +249,7 @@ def _steps(sources: Side, targets: Side, pairs: list[Pair], verb: Literal["copy"
     return steps
 
 
-def _is_folder(step: Step) -> bool:
+def _is_folder(step: TransferStep) -> bool:
     return step.found.kind == "folder"
 
 
@@ -235,7 +264,7 @@ def _finish(work: Coroutine[Any, Any, T]) -> T:
 
 
 class _BlockingNames:
-    """The queries of a blocking client, as `plans.Names`."""
+    """The queries of a blocking client, as `plans.NameQueries`."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -249,7 +278,7 @@ class _BlockingNames:
 
 
 class _NamedSide:
-    """The names of an fsspec file system, as a `Side`. Those of another topology are URLs."""
+    """The names of an fsspec file system, as a `TransferSide`. Those of another topology are URLs."""
 
     def __init__(self, fs: ZactorFileSystem) -> None:
         self._fs = fs

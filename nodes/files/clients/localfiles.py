@@ -11,6 +11,7 @@ import asyncio
 import errno
 import os
 import secrets
+import select
 import stat
 import sys
 import threading
@@ -19,7 +20,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from hashlib import blake2b
 from pathlib import Path
-from typing import IO, Generic, TypeVar
+from typing import IO, Any, Generic, TypeVar, cast
 
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
@@ -138,8 +139,11 @@ async def read_pieces(file: Readable) -> AsyncGenerator[bytes, None]:
 def _read_all(file: Readable, feed: ThreadQueue[bytes]) -> None:
     with suppress(NobodyReads):
         try:
-            while piece := file.read(PIECE_SIZE):
-                feed.send(piece)
+            while (piece := file.read(PIECE_SIZE)) != b"":
+                if piece is None:  # a pipe that does not block has nothing yet, which is not its end
+                    select.select([cast("Any", file)], [], [])
+                else:
+                    feed.send(piece)
         except (OSError, ValueError) as error:  # ValueError: it was closed, by whoever wants no more
             feed.fail(error)
         else:
@@ -147,7 +151,7 @@ def _read_all(file: Readable, feed: ThreadQueue[bytes]) -> None:
 
 
 class LocalSide:
-    """The names of this computer, as a `Side` of a plan. A thread reads each folder, unless `may_block`."""
+    """The names of this computer, as a `TransferSide` of a plan. A thread reads each folder, unless `may_block`."""
 
     def __init__(self, *, may_block: bool = False) -> None:
         self._may_block = may_block

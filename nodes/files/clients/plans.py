@@ -36,7 +36,7 @@ class LocalStat(msgspec.Struct, frozen=True):
     target: str = ""
 
 
-class Side(Protocol):
+class TransferSide(Protocol):
     """The names at one end of a copy. Each method raises `Refused` or OSError."""
 
     async def stat(self, path: str, follow: bool) -> Stat | LocalStat:
@@ -49,7 +49,7 @@ class Side(Protocol):
         """Return a path without links; a link at its end stays unless `follow`. Its last names need not exist."""
 
 
-class Pair(msgspec.Struct, frozen=True):
+class TransferPair(msgspec.Struct, frozen=True):
     """A source, and the name of its copy."""
 
     source: str
@@ -62,7 +62,7 @@ class Pair(msgspec.Struct, frozen=True):
     """The levels below a folder that are copied; None for all."""
 
 
-class Step(msgspec.Struct, frozen=True):
+class TransferStep(msgspec.Struct, frozen=True):
     """One name to copy or move, from a place to a place. `found` is the source; `level` is 0 for that of the pair."""
 
     source: str
@@ -80,11 +80,11 @@ class RefusedStep(msgspec.Struct, frozen=True):
     error: Exception
 
 
-class Plan(msgspec.Struct):
+class TransferPlan(msgspec.Struct):
     """The steps of one pair, a folder before its content. A source that is at its target already has no step."""
 
-    pair: Pair
-    steps: list[Step] = msgspec.field(default_factory=list)
+    pair: TransferPair
+    steps: list[TransferStep] = msgspec.field(default_factory=list)
     refused: list[RefusedStep] = msgspec.field(default_factory=list)
 
 
@@ -110,8 +110,8 @@ class TransferPlanner:
 
     def __init__(
         self,
-        sources: Side,
-        targets: Side,
+        sources: TransferSide,
+        targets: TransferSide,
         verb: Literal["copy", "move", "rename"] = "copy",
         *,
         follows_files: bool = False,
@@ -122,13 +122,13 @@ class TransferPlanner:
         self._verb = verb
         self._follows_files = follows_files
         self._is_in_order = is_in_order
-        self._plans: list[Plan] = []
+        self._plans: list[TransferPlan] = []
         self._step_count = 0
         self._read_by: dict[str, int] = {}  # for each source, the number of the last step that needs it
-        self._written_by: dict[str, Step] = {}
+        self._written_by: dict[str, TransferStep] = {}
         self._above: set[str] = set()  # the folders above the targets of pairs
 
-    async def add(self, pair: Pair) -> None:
+    async def add(self, pair: TransferPair) -> None:
         """Plan a pair. Raises `Refused` or OSError if nothing of it can be done."""
         found = await self._sources.stat(pair.source, False)
         source = await self._sources.place(pair.source, False)
@@ -144,8 +144,8 @@ class TransferPlanner:
             raise Loop(f"{pair.target} is below {pair.source}: a folder cannot be moved into itself")
         self._claim_folders(target, pair)
         if written != target:
-            self._claim_link(Step(source, written, found, 0, self._step_count))
-        plan = Plan(pair)
+            self._claim_link(TransferStep(source, written, found, 0, self._step_count))
+        plan = TransferPlan(pair)
         todo = await self._take(plan, _Candidate(source, target, found, there, 0))
         while todo:
             candidate = todo.pop()
@@ -155,7 +155,7 @@ class TransferPlanner:
                 plan.refused.append(RefusedStep(candidate.source, candidate.target, error))
         self._plans.append(plan)
 
-    def finish(self) -> list[Plan]:
+    def finish(self) -> list[TransferPlan]:
         """Return the plans of all pairs, without the steps that would replace a source."""
         if self._sources is not self._targets:
             return self._plans
@@ -170,7 +170,7 @@ class TransferPlanner:
                     plan.steps.append(step)
         return self._plans
 
-    def _replaces_source(self, step: Step) -> bool:
+    def _replaces_source(self, step: TransferStep) -> bool:
         if step.target not in self._read_by or self._merges(step.found):
             return False
         return not self._is_in_order or self._read_by[step.target] > step.number
@@ -186,7 +186,7 @@ class TransferPlanner:
             return link, own
         return await self._sources.place(link, True), found
 
-    async def _target_of(self, pair: Pair, found: Stat | LocalStat) -> tuple[str, Stat | LocalStat | None]:
+    async def _target_of(self, pair: TransferPair, found: Stat | LocalStat) -> tuple[str, Stat | LocalStat | None]:
         """Return the place of a pair's target, and what is there. A copy goes through a link, as with cp(1)."""
         try:
             there = await self._targets.stat(pair.target, False)
@@ -200,7 +200,7 @@ class TransferPlanner:
             raise NotFound(f"{pair.target} is a link that leads nowhere, so {pair.source} is left out; remove the link")
         return await self._targets.place(pair.target, True), behind
 
-    def _claim_folders(self, target: str, pair: Pair) -> None:
+    def _claim_folders(self, target: str, pair: TransferPair) -> None:
         """Keep the names above a target for folders. Raises `NotAFolder` if an earlier step puts a file there."""
         folder = target.rpartition("/")[0]
         while folder and folder not in self._above:
@@ -210,13 +210,13 @@ class TransferPlanner:
             self._above.add(folder)
             folder = folder.rpartition("/")[0]
 
-    def _claim_link(self, step: Step) -> None:
+    def _claim_link(self, step: TransferStep) -> None:
         """Keep the link through which a copy goes: if another step replaced it, the copy would not be at its target."""
         earlier = self._written_by.setdefault(step.target, step)
         if earlier.source != step.source:
             self._check_others(step, earlier, NEVER)
 
-    async def _take(self, plan: Plan, candidate: _Candidate) -> list[_Candidate]:
+    async def _take(self, plan: TransferPlan, candidate: _Candidate) -> list[_Candidate]:
         """Check a step and add it. Return the candidates in its folder, the last one first."""
         source, target, found, there = candidate.source, candidate.target, candidate.found, candidate.there
         if isinstance(found, OSError):
@@ -226,7 +226,7 @@ class TransferPlanner:
         if found.kind == "link" and candidate.level and self._follows_files:
             source, found = await self._followed(source, found, folders=False)
         read_by = self._read_by.setdefault(source, NEVER)
-        step = Step(source, target, found, candidate.level, self._step_count)
+        step = TransferStep(source, target, found, candidate.level, self._step_count)
         earlier = self._written_by.get(target)
         # A folder that is at its target has no step. But its content is a source, which others must not replace.
         is_there = source == target and self._sources is self._targets
@@ -243,7 +243,7 @@ class TransferPlanner:
             plan.steps.append(step)
         return below
 
-    def _check_others(self, step: Step, earlier: Step | None, read_by: int) -> None:
+    def _check_others(self, step: TransferStep, earlier: TransferStep | None, read_by: int) -> None:
         """Refuse a step whose target or source an earlier step has taken."""
         if earlier is not None and not (self._merges(step.found) and self._merges(earlier.found)):
             text = f"{step.source} and {earlier.source} have the same target, {step.target}"
@@ -253,7 +253,7 @@ class TransferPlanner:
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
             raise BadPath(f"{step.source} is moved twice; copy it to {step.target} first")
 
-    async def _check_target(self, step: Step, there: Stat | LocalStat | None) -> None:
+    async def _check_target(self, step: TransferStep, there: Stat | LocalStat | None) -> None:
         """Refuse a step that must not replace what its target has now."""
         source, target, kind = step.source, step.target, step.found.kind
         if there is None or there.kind == kind:
@@ -269,7 +269,7 @@ class TransferPlanner:
         if leads_somewhere and await self._sources.place(source, True) == target:
             raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it leads to")
 
-    async def _below(self, step: Step, there: Stat | LocalStat | None) -> list[_Candidate]:
+    async def _below(self, step: TransferStep, there: Stat | LocalStat | None) -> list[_Candidate]:
         entries = await self._sources.entries(step.source)
         present = await self._targets.entries(step.target) if there is not None and entries else {}
         return [
@@ -278,7 +278,7 @@ class TransferPlanner:
         ]
 
 
-async def behind_link(side: Side, path: str) -> Stat | LocalStat | None:
+async def behind_link(side: TransferSide, path: str) -> Stat | LocalStat | None:
     """Return what a link leads to; None if it leads nowhere, or in a circle."""
     try:
         return await side.stat(path, True)
@@ -286,7 +286,7 @@ async def behind_link(side: Side, path: str) -> Stat | LocalStat | None:
         return None
 
 
-class Names(Protocol):
+class NameQueries(Protocol):
     """The two queries of `FilesClient` that a plan needs."""
 
     async def stat(self, path: str, follow: bool) -> Stat:
@@ -297,9 +297,9 @@ class Names(Protocol):
 
 
 class StoredSide:
-    """The names of a file system, as a `Side`. It remembers places, so each plan needs a new one."""
+    """The names of a file system, as a `TransferSide`. It remembers places, so each plan needs a new one."""
 
-    def __init__(self, names: Names) -> None:
+    def __init__(self, names: NameQueries) -> None:
         self._names = names
         self._places = {"/": "/"}
 

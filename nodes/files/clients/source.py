@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
-from io import BytesIO, TextIOBase
+from io import BytesIO, IOBase, TextIOBase
 from pathlib import PurePath
 from typing import Any, Protocol, TypeAlias, cast
 
@@ -66,9 +66,11 @@ class SourceReader:
         if self._rest or self._has_ended:
             return self._rest
         if self._file is not None:
-            piece = self._file.read(size) or b""
+            piece: bytes | None = self._file.read(size)
+            if piece is None and isinstance(self._file, IOBase):
+                raise BlockingIOError("the source does not block and has no bytes yet; give a put one that blocks")
             self._has_ended = not piece
-            return piece
+            return piece or b""
         assert self._pieces is not None, "it is a file, or gives pieces"
         async for piece in self._pieces:
             if isinstance(cast("object", piece), str | int):

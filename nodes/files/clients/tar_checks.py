@@ -20,18 +20,26 @@ from ..messages import BLOCK_SIZE
 
 SEALED_NAME = re.compile(r"\./\./@PaxHeader\.zactor-([0-9a-f]{8})")
 
+# Fields of a ustar header.
+_SIZE = slice(124, 135)
+_CHECKSUM = slice(148, 156)
+_TYPE = slice(156, 157)
+
 _COMMENT = re.compile(r"crc32c ([0-9a-f]{8})((?: [1-9]\d{0,9}x[1-9]\d{0,4})*)")
 """The checksum of a file, and its chunks as runs of SIZExCOUNT."""
 
 
 def sealed(headers: bytes) -> bytes:
     """Give the pax header at the beginning of a member's headers, if there is one, the name with its checksum."""
-    first = tarfile.TarInfo.frombuf(headers[: tarfile.BLOCKSIZE], "utf-8", "surrogateescape")
-    if first.type not in (tarfile.XHDTYPE, tarfile.XGLTYPE):
+    # By hand, since parsing and writing the header with `tarfile` would make a save of small files a third slower.
+    if headers[_TYPE] not in (tarfile.XHDTYPE, tarfile.XGLTYPE):
         return headers
-    rest = headers[tarfile.BLOCKSIZE :]
-    first.name = f"././@PaxHeader.zactor-{crc32c(rest[: padded(first.size)]):08x}"
-    return first.tobuf(tarfile.USTAR_FORMAT) + rest
+    first, rest = bytearray(headers[: tarfile.BLOCKSIZE]), headers[tarfile.BLOCKSIZE :]
+    name = b"././@PaxHeader.zactor-%08x" % crc32c(rest[: padded(int(first[_SIZE], 8))])
+    first[: len(name)] = name
+    first[_CHECKSUM] = b" " * 8
+    first[_CHECKSUM] = b"%06o\0 " % sum(first)
+    return bytes(first) + rest
 
 
 def padded(size: int) -> int:

@@ -28,7 +28,7 @@ from ..paths import join as join
 from .client import FilesClient
 from .localfiles import LocalSide, link_locally, part_of, whole_file
 from .metadata import refusal
-from .plans import Pair, Plan, RefusedStep, Side, Step, StoredSide, TransferPlanner
+from .plans import RefusedStep, StoredSide, TransferPair, TransferPlan, TransferPlanner, TransferSide, TransferStep
 
 SMALL_AT_ONCE = 16
 LARGE_AT_ONCE = 2
@@ -108,10 +108,10 @@ async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeP
     Raises `BadPath` for a copy into the source itself.
     """
     side = StoredSide(files)
-    return await copy_planned(files, await _plan(side, side, source.rstrip("/") or "/", to), progress=progress)
+    return await copy_planned(files, await _plan(side, side, _plain(source), _plain(to)), progress=progress)
 
 
-async def copy_planned(files: FilesClient, plan: Plan, *, progress: TreeProgress | None = None) -> TreeReport:
+async def copy_planned(files: FilesClient, plan: TransferPlan, *, progress: TreeProgress | None = None) -> TreeReport:
     """Take the steps of a copy within the file system."""
     async with _Work(progress) as work:
         for refused in plan.refused:
@@ -132,12 +132,12 @@ async def put_tree(
 
     With `resume` a file that is there with the same size and checksum is left as it is.
     """
-    plan = await _plan(LocalSide(), StoredSide(files), os.fspath(local), path)
+    plan = await _plan(LocalSide(), StoredSide(files), os.fspath(local), _plain(path))
     return await put_planned(files, plan, resume=resume, progress=progress)
 
 
 async def put_planned(
-    files: FilesClient, plan: Plan, *, resume: bool = False, progress: TreeProgress | None = None
+    files: FilesClient, plan: TransferPlan, *, resume: bool = False, progress: TreeProgress | None = None
 ) -> TreeReport:
     """Take the steps of a copy from this computer."""
     async with _Work(progress) as work:
@@ -167,7 +167,7 @@ async def get_tree(
 
 
 async def get_planned(
-    files: FilesClient, plan: Plan, *, resume: bool = False, progress: TreeProgress | None = None
+    files: FilesClient, plan: TransferPlan, *, resume: bool = False, progress: TreeProgress | None = None
 ) -> TreeReport:
     """Take the steps of a copy to this computer."""
     async with _Work(progress) as work:
@@ -188,16 +188,20 @@ async def get_planned(
         return report
 
 
-async def _plan(sources: Side, targets: Side, source: str, target: str) -> Plan:
+def _plain(path: str) -> str:
+    return path.rstrip("/") or path[:1]
+
+
+async def _plan(sources: TransferSide, targets: TransferSide, source: str, target: str) -> TransferPlan:
     """Plan one tree. Raises for a missing source and for a copy into itself; other refusals are in the plan."""
     await sources.stat(source, False)
-    planner, pair = TransferPlanner(sources, targets), Pair(source, target)
+    planner, pair = TransferPlanner(sources, targets), TransferPair(source, target)
     try:
         await planner.add(pair)
-    except BadPath:
-        raise
     except (Refused, OSError) as error:
-        return Plan(pair, refused=[RefusedStep(source, target, error)])
+        if isinstance(error, BadPath) and sources is targets:
+            raise
+        return TransferPlan(pair, refused=[RefusedStep(source, target, error)])
     return planner.finish()[0]
 
 
@@ -403,7 +407,7 @@ class _Get(msgspec.Struct):
         return True
 
 
-async def _make(files: FilesClient, step: Step) -> None:
+async def _make(files: FilesClient, step: TransferStep) -> None:
     """Make the folder or the link of a step."""
     if step.found.kind == "folder":
         await files.mkdir(step.target, parents=True, mode=step.found.mode)

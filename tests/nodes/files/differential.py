@@ -212,7 +212,7 @@ class Trial:
         if not is_comparable:
             return "not comparable"
         if complaint:
-            if case.by == "fsspec" and case.verb == "put" and "dangling" in complaint and len(case.sources) == 1:
+            if case.by == "fsspec" and case.form == "single" and "dangling" in complaint:
                 return "only GNU complains"  # a single file is written as by `open`
             assert all(map(LAXER.search, complaint.splitlines())), f"zactor does it, but: {complaint}"
             if case.verb != "rm" and re.search("cannot stat|hard link", complaint):

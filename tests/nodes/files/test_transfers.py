@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import io
 import os
 import sys
 from collections import Counter
@@ -17,6 +18,7 @@ import pytest
 from nodes.files import cli_transfers
 from nodes.files.cli_transfers import CopyOptions
 from nodes.files.clients import fsspec_transfers
+from nodes.files.clients.localfiles import read_pieces
 from nodes.files.clients.plans import TransferPlanner
 from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree, run_seed
 from zactor.errors import Refused
@@ -140,6 +142,28 @@ def test_resume_copies_the_file_behind_a_named_link(files: MemoryFiles, tmp_path
 
     assert files.run(lambda client: cli_transfers.get(client, ["/link"], str(tmp_path), CopyOptions(resume=True))) == 0
     assert local_tree(tmp_path) == {"/link": b"1"}
+
+
+def test_a_pipe_that_does_not_block_is_not_taken_for_ended(files: MemoryFiles) -> None:
+    reading, writing = os.pipe()
+    os.set_blocking(reading, False)
+
+    class LatePipe(io.FileIO):
+        def read(self, size: int | None = -1, /) -> bytes:
+            piece = super().read(size)
+            if piece is None and is_late:
+                os.write(writing, b"late")
+                os.close(writing)
+            return piece
+
+    with LatePipe(reading) as pipe:
+        is_late = False
+        with pytest.raises(BlockingIOError):
+            files.put(pipe, "/a")
+        is_late = True
+        files.put(read_pieces(pipe), "/a")
+
+    assert files.read("/a") == b"late"
 
 
 @pytest.fixture
