@@ -33,11 +33,11 @@ from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
-from . import cli_output, cli_transfers
+from . import cli_output
 from .cli_paths import path_there, plain_path
-from .cli_transfers import CopyOptions, for_each, opened, text_of
+from .clients import cli_transfers, tar, trees
 from .clients import fsck as check
-from .clients import tar, trees
+from .clients.cli_transfers import CopyOptions, for_each, opened, text_of
 from .clients.client import FilesClient
 from .clients.localfiles import progress_bar, whole_file
 from .metaserver.health import Health

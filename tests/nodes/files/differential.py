@@ -25,9 +25,8 @@ from unittest import mock
 
 import msgspec
 
-from nodes.files import cli_transfers
-from nodes.files.cli_transfers import CopyOptions
-from nodes.files.clients import fsspec_fs, tar
+from nodes.files.clients import cli_transfers, fsspec_fs, tar
+from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.connect import Files
 from tests.nodes.files.standins import Cluster
@@ -214,6 +213,9 @@ class Trial:
         if complaint:
             if case.by == "fsspec" and case.form == "single" and "dangling" in complaint:
                 return "only GNU complains"  # a single file is written as by `open`
+            files = {os.path.realpath(f"{self._roots()[0]}{source}") for source in case.sources}
+            if "just-created" in complaint and case.verb != "mv" and len(files) < len(case.sources):
+                return "only GNU complains"  # one file is named twice, by way of links
             assert all(map(LAXER.search, complaint.splitlines())), f"zactor does it, but: {complaint}"
             if case.verb != "rm" and re.search("cannot stat|hard link", complaint):
                 return "only GNU complains"

@@ -15,9 +15,8 @@ from typing import Any
 
 import pytest
 
-from nodes.files import cli_transfers
-from nodes.files.cli_transfers import CopyOptions
-from nodes.files.clients import fsspec_transfers
+from nodes.files.clients import cli_transfers, fsspec_transfers
+from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.localfiles import read_pieces
 from nodes.files.clients.plans import TransferPlanner
 from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree, run_seed

@@ -1,6 +1,6 @@
 """The work of `zactor fs put`, `get`, `cp`, `mv` and `rm`. Each function returns the exit code.
 
-A command first plans all of its sources together (`clients.plans`), so that none replaces another one. It then takes
+A command first plans all of its sources together (`plans`), so that none replaces another one. It then takes
 the plans in turn. A source that is refused or fails is named, and does not stop the others.
 """
 
@@ -20,13 +20,13 @@ import msgspec
 from zactor.cli.common import FAILED, USAGE, say
 from zactor.errors import Refused, UserError, ZactorError
 
-from .cli_paths import Destination, path_there, plain_path, stat_itself
-from .clients import trees
-from .clients.client import FilesClient
-from .clients.localfiles import LocalSide, progress_bar, read_pieces
-from .clients.plans import StoredSide, TransferPair, TransferPlan, TransferPlanner, TransferStep
-from .messages import IsAFolder
-from .paths import join
+from ..cli_paths import Destination, path_there, plain_path, stat_itself
+from ..messages import IsAFolder
+from ..paths import join
+from . import trees
+from .client import FilesClient
+from .localfiles import LocalSide, progress_bar, read_pieces
+from .plans import StoredSide, TransferPair, TransferPlan, TransferPlanner, TransferStep
 
 T = TypeVar("T")
 
