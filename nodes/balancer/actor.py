@@ -107,7 +107,7 @@ class Broker(Actor):
         defaults = describe(cls).settings
         names = [name for name in (*FOR_OUTSIDE, *FOR_LINKED) if name in defaults]
         whole = replace(placed, settings=cls._own_settings(placed))
-        return without_effect(whole, {name: defaults[name].default for name in names})
+        return without_effect(whole, {name: defaults[name].default for name in names} | {"keys": None})
 
     @classmethod
     def _own_settings(cls, placed: NodeConfig) -> dict[str, Any]:

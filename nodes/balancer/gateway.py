@@ -148,7 +148,8 @@ class BalancerGateway:
             await self._known.load()
         listen = broker.zeromq._listen_with_keys if self._has_keys else broker.zeromq.listen
         address = await listen(broker.listen)
-        broker.log.info("listening", address=address, keys=self._has_keys, note=self.hint)
+        fields = {} if broker._has_former_rules else {"keys": self._has_keys, "note": self.hint}
+        broker.log.info("listening", address=address, **fields)
         if self._known.all:
             self._expected_until_ns = broker.now_ns() + EXPECTED_NS
         for known in list(self._known.all.values()):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from nodes.balancer.actor import Broker
@@ -9,6 +11,8 @@ from nodes.balancer.queue import Queue
 from nodes.balancer.workers import Request
 from zactor import Actor, Envelope, Later, Message, Ref, Refused, on
 from zactor.message import Opaque
+from zactor.topology.costs import without_effect
+from zactor.topology.read import read
 
 
 class Cook(Message[int]):
@@ -117,3 +121,29 @@ def test_sweep_removes_the_requests_that_have_ended():
     queue.sweep()
 
     assert ([each.number for each in queue], queue.count, queue.size) == ([0, 2], 2, 20)
+
+
+class Keys(Message[int]):
+    pass
+
+
+class WithKeysHandler(Broker):
+    @on
+    def keys(self, message: Keys) -> int:
+        return 3
+
+
+class WithKeysSetting(Broker):
+    keys: tuple[str, ...] = ("a",)
+
+
+@pytest.mark.parametrize("kind", [WithKeysHandler, WithKeysSetting])
+def test_a_subclass_keeps_its_own_keys(virtual, kind):
+    links = "links: {workers: cook}"
+    text = (
+        f"name: a\nnodes:\n  pool: {{kind: '{__name__}:{kind.__name__}', {links}}}\n  cook: {{kind: balancer.worker}}"
+    )
+    assert not list(without_effect(read(text, Path("a.yaml"))))
+    virtual.add("pool", kind, workers=[virtual.add("kitchen", Kitchen)])
+
+    assert virtual.ask("pool", Cook()) == 7
