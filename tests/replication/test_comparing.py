@@ -168,6 +168,29 @@ def test_the_store_and_the_namespace_are_compared_and_repaired(stage, tmp_path, 
     assert degraded() == []
 
 
+def test_a_proposer_beside_separate_acceptors_is_repaired(stage, tmp_path):
+    links = "links: {acceptors: acceptor, peers: box}"
+    times = "heartbeat: 200ms, election_timeout: 600ms"
+    acceptor = f"{{kind: paxos.acceptor, replicas: 3, {links}, settings: {{{times}}}}}"
+    box = f"{{kind: paxos.proposer, replicas: 3, {links}, settings: {{machine: kv.store, {times}}}}}"
+    (tmp_path / "box.yaml").write_text(f"name: box\nnodes:\n  acceptor: {acceptor}\n  box: {box}\n")
+    stage.add_topology(tmp_path / "box.yaml")
+    stage.add("user", groups.Counting, store=groups.NAMES)
+    stage.add(
+        "repairer", Repairer, peers=[*(f"acceptor/{number}" for number in range(3)), *groups.NAMES], is_raft=False
+    )
+    stage.ask("user", groups.Add(count=1), 30.0)
+    odd = next(name for name in groups.NAMES if not stage.actor(name).is_serving)
+    stage.actor(odd).hosted._write(b"stray", b"", 0, None)
+    stage.ask("user", groups.Add(count=1))
+    stage.run(4.0)
+
+    stage.ask("repairer", Repair(node=odd), 60.0)
+
+    assert stage.logged("snapshot_installed", odd)
+    assert list(stage.actor(odd).hosted.items.by_key) == [b"count"]
+
+
 # --- no false alarms
 @both
 def test_peers_with_other_code_are_not_compared(group_of, kind):

@@ -204,6 +204,19 @@ def test_a_snapshot_with_yield_counts_no_command_twice(group_of, kind):
 
 
 @both
+def test_a_snapshot_that_is_read_for_long_begins_no_election(group_of, kind, monkeypatch):
+    monkeypatch.setattr("zactor.replication.snapshot_transfer.SLICE_PAUSE_S", 1.0)
+    group = group_of(kind, tally_with(snapshot=yielding_snapshot), snapshot_bytes=600)
+    group.do(b"1")
+    elections = len(group.stage.logged("became_leader"))
+
+    while len(group.stage.logged("snapshot_taken")) < 3:
+        group.do(b"1")
+
+    assert len(group.stage.logged("became_leader")) == elections
+
+
+@both
 @pytest.mark.parametrize("restore", [lambda self, parts: setattr(self, "total", 5), lambda self, parts: parts[0]])
 def test_a_restore_that_loses_the_state_halts_until_it_is_corrected(group_of, kind, restore):
     group = group_of(kind, tally_with(restore=restore))

@@ -66,7 +66,7 @@ class CoreDriver:
         A member whose disk is the only slow one stays silent instead: another member should lead.
         """
         member = self._member
-        if member.saving.pace.is_usual(member.now_ns()):
+        if self._parts.snapshotter.is_reading or member.saving.pace.is_usual(member.now_ns()):
             for target, message in core.take_send_now():
                 member.send_to(target, message)
             self._parts.core_timer.arm(core)

@@ -50,6 +50,9 @@ SLICE_NS = 5 * 10**6
 
 SLICE_PARTS_MAX = 1_024
 
+SLICE_PAUSE_S = 0.001
+"""The pause between two slices, in which the process reads its sockets."""
+
 
 class TakeSnapshot(Message[None]):
     """A timer message: the journal is long."""
@@ -155,7 +158,10 @@ class Cutting(Protocol[H]):
 
 
 class Snapshots(Generic[H]):
-    """Takes, sends and receives the snapshots of one member. `is_installing`: the state is being replaced."""
+    """Takes, sends and receives the snapshots of one member.
+
+    `is_reading`: the machine's parts are being read into memory. `is_installing`: the state is being replaced.
+    """
 
     def __init__(self, actor: Member[Core], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
@@ -168,6 +174,7 @@ class Snapshots(Generic[H]):
         self._sending: dict[str, bool] = {}  # by peer: whether the core has asked again during the transfer
         self._is_asked_for = False  # an operator wants the snapshot that is being taken
         self._keeps_entries = True
+        self.is_reading = False
         self.is_installing = False
 
     # --- taking
@@ -258,7 +265,11 @@ class Snapshots(Generic[H]):
             raise sessions.guard.halt
         seal = self._parts.digests.seal(is_asked_for=self._is_asked_for)
         is_at_once = sessions.guard.freezes or replays_rules_of_0_3(self._actor.disk)
-        of_machine = None if is_at_once else await self._read_in_slices(sessions.guard.snapshot())
+        self.is_reading = not is_at_once
+        try:
+            of_machine = None if is_at_once else await self._read_in_slices(sessions.guard.snapshot())
+        finally:
+            self.is_reading = False
         return cast("Generator[bytes]", sessions.snapshot(seal, of_machine))
 
     async def _read_in_slices(self, source: Generator[bytes]) -> Iterator[bytes]:
@@ -275,7 +286,7 @@ class Snapshots(Generic[H]):
                     return (parts.popleft() for _ in range(len(parts)))  # frees each part when it is written
                 is_quick = clock.raw_ns() - began_ns < SLICE_NS
                 count = min(2 * count, SLICE_PARTS_MAX) if is_quick else max(1, count // 2)
-                await self._actor.sleep(0.0)
+                await self._actor.sleep(SLICE_PAUSE_S)
 
     # --- sending
     def send(self, name: str) -> None:
