@@ -468,12 +468,12 @@ class BalancerGateway:
             return hired
         if is_same and hired.dialect is BARE and self._is_former(said[0]):
             return hired
-        if is_same and (hired.dialect is BARE or not worker.held):  # it announces its places anew
+        if is_same and (hired.dialect is BARE or not worker.held):  # it announces its places again
             hired.has_old_places = False
             worker.credit = 0
             hired.free.clear()
             return hired
-        self._left(self._plain.pop(hired.address[0]), "another program has its routing id, or it has started anew")
+        self._left(self._plain.pop(hired.address[0]), "another program has its routing id, or it was restarted")
         return None
 
     def _on_not_connected(self, routing_id: bytes) -> None:
