@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .clients.client import FilesClient
 from .clients.plans import StoredSide, TransferPair
-from .messages import IsAFolder, NotAFolder, NotFound
+from .messages import IsAFolder, Loop, NotAFolder, NotFound
 from .operations import Stat
 from .paths import join
 
@@ -25,6 +25,8 @@ class Destination:
         is_there, is_folder = True, False
         try:
             is_folder = (await files.stat(plain)).kind == "folder"
+        except (NotAFolder, Loop):
+            await files.stat(plain, follow=False)  # raises again, unless it is a link that leads nowhere
         except NotFound:
             is_there = False
             # Checked before anything is sent: a file that is there has a folder.
