@@ -27,8 +27,8 @@ DESTRUCTIVE = _commands(
     "fs: put restore cp mv rm drain",
     "kv: put delete txn restore load",
     "kv lease: revoke",
-    "paxos: resign reconfigure recover",
-    "raft: transfer add remove snapshot recover",
+    "paxos: resign reconfigure repair recover",
+    "raft: transfer add remove snapshot repair recover",
 )
 """Commands that delete, replace or stop something in a running topology. In doubt they ask for `-t`."""
 
