@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
-from contextvars import ContextVar, copy_context
+from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
 import pytest
@@ -94,6 +94,23 @@ def test_asks_and_tells_begin_with_what_on_start_has_left(stage: Stage, kind: An
 
     assert [stage.ask(desk, Visit()) for _ in range(2)] == ["desk"] * 2
     assert seen == ["desk"] * 5
+
+
+def test_the_messages_of_one_turn_share_nothing_if_on_start_has_left_nothing(virtual: Stage) -> None:
+    class Bare(Actor):
+        @on
+        def visit(self, message: Visit) -> str:
+            return swap(message.name) if message.name else ""
+
+    def program() -> None:
+        desk = add(virtual, Bare)
+        for name in ("", "ada", "", "bob", "cyd"):
+            virtual.tell(desk, Visit(name=name))
+        virtual.run(seconds=1)
+
+    Context().run(program)
+
+    assert seen == ["nobody"] * 3
 
 
 @pytest.mark.parametrize("base", [Desk, DurableDesk, KeyedDesk])

@@ -536,7 +536,7 @@ class Kernel:
             budget = waiting
         if self.tap is not None:
             self.tap.mail(cell, budget)
-        new_variables = cell.variables.copy
+        variables = cell.variables.copy()
         kind: type | None = None
         taken = 0
         freed = 0
@@ -559,10 +559,12 @@ class Kernel:
                 if ask is not None and ask.deadline_ns <= self.now_ns:
                     expired(self, cell, mail)
                 elif is_sync:
-                    variables = new_variables()
+                    if variables:  # an empty context is as good as new, and a copy adds 3 % to a local message
+                        variables = cell.variables.copy()
                     result = variables.run(function, actor, message)
                     if result is not None and result.__class__ in NO_ANSWERS:
                         no_answer(self, cell, mail, result, variables)
+                        variables = cell.variables.copy()  # a coroutine keeps the other one
                     elif ask is not None:
                         self.answer(cell, ask, result, None)
                 else:
