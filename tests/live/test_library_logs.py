@@ -73,6 +73,12 @@ def test_each_call_is_one_event_with_level_logger_and_fields(events: list[dict[s
     assert stamps == sorted(stamps)
 
 
+def test_the_own_log_has_the_bound_variables_of_its_message(events: list[dict[str, Any]]) -> None:
+    shipped = {"level": "info", "event": "shipped", "level_": "bound"}
+
+    assert of(events, "store")[-2:] == [shipped | {"item": order, f"of_{order}": True} for order in (17, 18)]
+
+
 def test_processors_of_users_apply_also_to_the_own_log_and_nothing_is_rendered_twice(events: list[Any]) -> None:
     added = {"func_name": "go", "tenant": "acme"}
 

@@ -71,4 +71,5 @@ class Shop(Actor):
 class Store(Actor):
     @on
     def ship(self, message: Ship) -> None:
+        structlog.contextvars.bind_contextvars(**{f"of_{message.order}": True}, level="bound")
         self.log.info("shipped", item=message.order)

@@ -12,7 +12,7 @@ import importlib.util
 import logging
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from importlib.machinery import ModuleSpec
 from types import FrameType, FunctionType, ModuleType
 from typing import Any
@@ -21,7 +21,7 @@ from zactor.debug.capture import listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
 from zactor.debug.capture.listeners import Write
 from zactor.kernel import events
-from zactor.values.event_names import BY_USER
+from zactor.values.event_names import BY_USER, renamed
 
 Processor = Callable[[Any, str, Fields], Any]
 
@@ -225,8 +225,11 @@ def _finished(last: Processor, logger: Any, method: str, fields: Fields) -> Fiel
 
 def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, Fields] | None:
     """Return name and fields of an event of `self.log` after the processors of users. None: one has dropped it."""
-    if _structlog is None or not _structlog.is_configured():
+    if _structlog is None:
         return event, fields
+    if not _structlog.is_configured():  # of its default processors, only `merge_contextvars` adds what a log lacks
+        bound = _structlog.contextvars.get_contextvars() if len(copy_context()) else None
+        return event, renamed(bound) | fields if bound else fields
     config = _structlog.get_config()
     processors = [each for each in config["processors"] if each not in _unwanted]
     found = fields | {"event": event}
