@@ -493,7 +493,7 @@ MUTANTS = (
         "            actor = self._actor\n"
         "            time_ns = max(batch.time_ns, self._clock.read(actor.now_ns(), actor.wall_ns()))\n"
         "            self._clock.heard(time_ns, actor.now_ns())\n",
-        3,
+        9,
     ),
     Mutant(
         "a token is not synced before it counts",
