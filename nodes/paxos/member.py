@@ -13,6 +13,7 @@ from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
+from zactor.plugins.machines import code_of, wrong_machine
 from zactor.replication import member
 from zactor.replication.batches import BULK_SIZE
 from zactor.replication.former_rules import replays_former_rules
@@ -95,8 +96,9 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Find quorums that need not intersect, and a member without acceptors."""
+        """Find quorums that need not intersect, a member without acceptors, and a machine that cannot be hosted."""
         yield from super().check_config(placed)
+        yield from wrong_machine(placed.settings)
         role = "acceptors" if "acceptors" in placed.links else "peers"
         acceptors = [*placed.links[role], *([placed.name] if cls.is_acceptor else [])]
         try:
@@ -127,6 +129,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         self.regrouping = PaxosRegrouping(self)
         others = (*self.peers, *self.other_acceptors)
         self._storage.is_alone = not others
+        self._member_parts.code_of = code_of
         self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
         self.quorums_of(filter(self.may_accept, self._member_parts.roster.nodes))  # refuses sizes that do not fit
         with self._storage.advising():

@@ -13,6 +13,7 @@ from typing import ClassVar
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.message import Envelope, Message, Refs
+from zactor.plugins.machines import code_of, wrong_machine
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
@@ -104,6 +105,12 @@ class RaftPeer(ServingMember[Raft]):
     _joining: Joining
 
     @classmethod
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+        """Also find a state machine that cannot be hosted."""
+        yield from super().check_config(placed)
+        yield from wrong_machine(placed.settings)
+
+    @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
         """Require a majority of the peers."""
         peers = (placed.instances[0], *placed.links["peers"])
@@ -121,6 +128,7 @@ class RaftPeer(ServingMember[Raft]):
         self._joining = Joining(self, self._storage)
         self._member_parts.founding = self._joining  # `status` needs it while the log is being read
         self.regrouping = RaftRegrouping(self, self.best_voter)
+        self._member_parts.code_of = code_of
         self.set_up(self.peers, self.service(), self._storage, RaftSnapshots(self, self._storage))
         with self._storage.advising():
             await finish_setting_aside(self.disk)

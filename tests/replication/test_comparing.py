@@ -18,8 +18,9 @@ from zactor import Refused
 from zactor.context import ClusterClock
 from zactor.kernel.queries.inspection import degrading_warnings
 from zactor.plugins import loaded_code
+from zactor.plugins.machines import code_of
 from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
-from zactor.replication.fingerprints import code_mark, fingerprint
+from zactor.replication.fingerprints import fingerprint
 from zactor.testing.faults import Simulated
 
 
@@ -240,7 +241,7 @@ def test_the_mark_of_code_follows_imports(tmp_path, monkeypatch):
     for name, text in (("marked_rates", "RATE = 1"), ("marked_other", "x = 1"), ("marked_rates", "RATE = 2")):
         (tmp_path / f"{name}.py").write_text(text)
         importlib.invalidate_caches()
-        marks.append(code_mark(importlib.import_module("marked").Machine))
+        marks.append(code_of(importlib.import_module("marked").Machine))
         del sys.modules["marked"]
 
     assert marks[0] == marks[1] != marks[2]

@@ -14,6 +14,7 @@ from zactor.replication.messages import MachineFailed, Query, Unavailable
 from zactor.replication.sessions import Sessions
 from zactor.replication.statemachine import WatchAnswer, frozen_snapshot
 from zactor.testing.faults import Simulated
+from zactor.topology.read import load
 
 ENTRIES = [Entry(1, 0, 1, b"1"), Entry(2, 0, 1, b"2")]
 
@@ -126,6 +127,17 @@ def test_a_bug_that_has_no_caller_is_kept_for_operators(method, body, call):
 @pytest.mark.parametrize("digest", [-5, 1 << 200])
 def test_any_int_is_a_digest(digest):
     assert 0 < MachineGuard(tally_with(digest=lambda self: digest)()).digest() < 1 << 64
+
+
+@pytest.mark.parametrize("kind", ["raft", "paxos"])
+def test_a_topology_whose_machine_has_an_async_method_is_refused(tmp_path, kind):
+    code = "from tests.replication.machines import Tally\nclass Mine(Tally):\n    async def query(self, body): ...\n"
+    (tmp_path / f"waiting_{kind}.py").write_text(code)
+    node = f"{{kind: {kind}.peer, settings: {{machine: './waiting_{kind}.py:Mine'}}}}"
+    (tmp_path / "mine.yaml").write_text(f"name: mine\nnodes:\n  kv: {node}\n")
+
+    with pytest.raises(UserError, match=r"Mine\.query is async"):
+        load(tmp_path / "mine.yaml")
 
 
 def test_an_async_method_is_refused():

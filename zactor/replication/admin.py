@@ -11,8 +11,7 @@ from zactor.message import Message, Ref
 from zactor.values.text import did_you_mean
 
 from .client import Caller, RetryBudget, SessionClient
-from .messages import RECOVER_S, Recover, Survived, Unavailable
-from .repair import GiveUpState, PrepareRepair, RepairPrepared
+from .messages import RECOVER_S, GiveUpState, PrepareRepair, Recover, RepairPrepared, Survived, Unavailable
 from .resizing import Welcome
 
 STATUS_S = 1.0

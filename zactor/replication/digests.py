@@ -21,7 +21,7 @@ from zactor.message import Message
 from zactor.units import format_duration
 
 from .comparing import Comparison, DigestReport, StateDigest
-from .fingerprints import code_mark, fingerprint, is_shipped
+from .fingerprints import fingerprint
 from .former_rules import replays_rules_of_0_3
 from .machine_guard import ByteSum, MachineBug, Seal
 from .reads import NEVER_NS
@@ -60,9 +60,12 @@ class Digests:
         self._service = self._parts.log_service
         self._guard = self._service.sessions.guard
         self._clock = ClusterClock(member._cell)
-        kind: type = type(self._guard.machine)
-        self._is_shipped = is_shipped(kind)
-        self._is_on = hasattr(kind, "snapshot") and not replays_rules_of_0_3(member.disk)  # a copy of a shard has none
+        kind = type(self._guard.machine)
+        code_of = self._parts.code_of
+        has_state = hasattr(kind, "snapshot")  # a copy of a shard keeps its rows elsewhere
+        code = code_of(kind) if code_of and has_state and not replays_rules_of_0_3(member.disk) else None
+        self._is_on = code is not None
+        self._is_shipped = code is not None and code.is_shipped
         self._cost_ns = 0
         self._was_slow = False
         self._paused_ns = dict.fromkeys(PAUSES, 0)  # by occasion: the end of the pause
@@ -73,7 +76,7 @@ class Digests:
         self.snapshot_doubt = ""
         self.untold: set[str] = set()
         # Code, digests and times are recorded as readings: a replay runs in another process, perhaps with a fix.
-        self.comparison = Comparison(member.own_name, self._clock._told(code_mark(kind)) if self._is_on else 0)
+        self.comparison = Comparison(member.own_name, 0 if code is None else self._clock._told(code.mark))
         self._code = self.comparison.own.code
         if self._is_on:
             self._time_empty_machine()

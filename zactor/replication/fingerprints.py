@@ -1,30 +1,21 @@
 """Marks by which zactor tells a harmless difference of two digests from a real one.
 
-Digests of different code mean nothing to each other, so each digest travels with `code_mark`. And a digest may be
-*unstable*: `hash` of a text differs from process to process, and so does the order of a set. So a digest of a user's
-machine also travels with `fingerprint`, which is equal if the machines have equal attributes.
+Digests of different code mean nothing to each other, so each digest travels with a mark of the code
+(`zactor.plugins.machines`). And a digest may be *unstable*: `hash` of a text differs from process to process, and so
+does the order of a set. So a digest of a user's machine also travels with `fingerprint`, which is equal if the machines
+have equal attributes.
 """
 
 from __future__ import annotations
 
-import ast
-import functools
-import os
 import sys
 from collections import deque
 from collections.abc import Collection, Iterator
 from hashlib import blake2b
-from importlib.machinery import PathFinder
 from operator import mul
-from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from typing import NamedTuple
 from zlib import crc32
-
-from zactor.plugins import loaded_code
-from zactor.version import VERSION
-
-FILES_MAX = 500
-"""The most files of one machine whose imports are followed."""
 
 WALKED_SIZE_MAX = 4 << 20
 """Bytes of plain values beyond which a machine has no fingerprint. The walk takes about 30 ms then."""
@@ -34,69 +25,13 @@ OBJECT_SIZE = 512
 
 _PLAIN = frozenset({int, float, str, bytes, bool, type(None)})
 _CODE = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType)
-_OWN_PACKAGES = ("zactor", "nodes")
-_OWN_FOLDERS = tuple(f"{Path(__file__).parents[2] / package}{os.sep}" for package in _OWN_PACKAGES)
 
 
-def is_shipped(kind: type) -> bool:
-    """Return whether the class of a machine is one of zactor's. Their digests are stable, and take little time."""
-    return _file_of(kind).startswith(_OWN_FOLDERS)
+class MachineCode(NamedTuple):
+    """The `mark` of a machine's code. A machine that `is_shipped` with zactor has a stable and quick digest."""
 
-
-@functools.lru_cache(maxsize=64)
-def code_mark(kind: type) -> int:
-    """Return 63 bits for the code of a machine: zactor's version, the machine's files, and the files that they import.
-
-    The imports of an installed library are not followed, unless the machine itself is in that library.
-    """
-    checksums: dict[str, int] = {}
-    waiting = [(_file_of(each), each.__module__) for each in kind.__mro__]
-    own_packages = {module.partition(".")[0] for _, module in waiting}
-    while waiting and len(checksums) < FILES_MAX:
-        file, module = waiting.pop()
-        package = module.partition(".")[0]
-        if not file or file in checksums or file.startswith(_OWN_FOLDERS) or package in sys.stdlib_module_names:
-            continue
-        # The file may have been edited since its import.
-        checksums[file] = loaded_code.checksums.get(module) or loaded_code.checksum_of(file) or 0
-        if package in own_packages or "-packages" not in file:
-            waiting += _imports_of(file)
-    return _mixed(VERSION, kind.__qualname__, sorted(checksums.values()))
-
-
-def _file_of(kind: type) -> str:
-    return getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
-
-
-def _imports_of(file: str) -> Iterator[tuple[str, str]]:
-    """Yield file and name of each module that a file imports, also within functions. Nothing is imported for that."""
-    try:
-        tree = ast.parse(Path(file).read_bytes())
-    except (OSError, SyntaxError, ValueError):  # an archive or an extension: its own checksum has to do
-        return
-    anywhere = [os.path.dirname(file), *sys.path]
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import):
-            for alias in node.names:
-                yield from _modules_along(alias.name, anywhere)
-        elif isinstance(node, ast.ImportFrom):
-            folders = (
-                [str(each) for each in Path(file).parents[node.level - 1 : node.level]] if node.level else anywhere
-            )
-            for alias in node.names:
-                yield from _modules_along(f"{node.module}.{alias.name}" if node.module else alias.name, folders)
-
-
-def _modules_along(dotted: str, folders: list[str]) -> Iterator[tuple[str, str]]:
-    names = dotted.split(".")
-    if names[0] in sys.stdlib_module_names or names[0] == "zactor":
-        return
-    for count, name in enumerate(names, 1):
-        spec = PathFinder.find_spec(name, folders)
-        if spec is None:
-            return
-        yield spec.origin or "", ".".join(names[:count])
-        folders = [os.path.join(folder, name) for folder in folders]
+    mark: int
+    is_shipped: bool
 
 
 def fingerprint(machine: object) -> int | None:

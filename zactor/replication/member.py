@@ -26,7 +26,6 @@ from zactor.moved.members import (
     keep_former_members,
     keep_former_properties,
 )
-from zactor.plugins import registry
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
@@ -37,11 +36,23 @@ from .health import wrong_settings
 from .lineage import Lineage, Superseded
 from .machine_guard import async_methods
 from .member_parts import MemberParts
-from .messages import EndSession, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
+from .messages import (
+    EndSession,
+    GiveUpState,
+    NotLeader,
+    OpenSession,
+    PrepareRepair,
+    Query,
+    Renew,
+    RepairPrepared,
+    Rewind,
+    Submit,
+    Watch,
+)
 from .protocols import Core, MemberFiles
 from .reads import FetchIndex
 from .regrouping import FollowNodes, Regrouping
-from .repair import GiveUpState, PrepareRepair, RepairPrepared, give_up_state, prepare_repair
+from .repair import give_up_state, prepare_repair
 from .replica import Beat
 from .saving import Full, Retry, Saving
 from .service import Service
@@ -342,14 +353,6 @@ class ServingMember(Member[C]):
     """A member that also answers clients. `lease`: how long a client may be silent before its session ends."""
 
     lease: Duration = 30_000 * MS_NS
-
-    @classmethod
-    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Also find a state machine with an `async` method."""
-        yield from super().check_config(placed)
-        with suppress(UserError):  # the check of the setting itself names a machine that cannot be loaded
-            if (name := placed.settings.get("machine")) and (refusal := async_methods(registry.machine(name))):
-                yield "machine", refusal
 
     def hosting(self, machine: StateMachine) -> Service:
         """Return the service for a state machine. Raises `UserError`."""

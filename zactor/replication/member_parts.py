@@ -7,7 +7,7 @@ its parts, `_member_parts`. Only `saving` and `regrouping` stand on the member i
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from zactor.message import Ref
@@ -17,6 +17,7 @@ from .coretimer import CoreTimer
 from .digests import Digests
 from .diskspace import DiskSpace
 from .driver import CoreDriver
+from .fingerprints import MachineCode
 from .health import GroupHealth
 from .lineage_guard import LineageGuard
 from .machine_health import MachineHealth
@@ -56,6 +57,8 @@ class MemberParts:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
+        self.code_of: Callable[[type], MachineCode] | None = None
+        """Marks the code of a machine. A member that sets this before `set_up` takes and compares digests."""
 
     def set_up(self, others: Iterable[Ref[Any]], service: Service, files: MemberFiles, cutting: Cutting[Any]) -> None:
         """Create the parts, and watch the peers `others`."""

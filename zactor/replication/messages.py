@@ -102,6 +102,24 @@ class Recover(Message[Survived]):
     """
 
 
+class RepairPrepared(msgspec.Struct, frozen=True, array_like=True):
+    """The `leader` has a snapshot of at least `applied` commands. `is_voter`: the peer to repair counts in quorums."""
+
+    leader: str
+    applied: int
+    is_voter: bool
+
+
+class PrepareRepair(Message[RepairPrepared]):
+    """Makes the leader ready to give its state to `node`. Raises `NotLeader`, `Unavailable`, `Refused`, `DiskFull`."""
+
+    node: str
+
+
+class GiveUpState(Message[None]):
+    """Makes a peer that differs or has halted set its log aside, and join again. Raises `Unavailable`, `Refused`."""
+
+
 class NoSpace(Refused):
     """No quorum has free space on its disks. Nothing was changed, and queries are still answered."""
 

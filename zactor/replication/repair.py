@@ -2,43 +2,22 @@
 
 To remove the peer's folder is not enough. The leader keeps old entries for slow peers, so the peer would apply again
 the command that has made it differ. So the leader first writes a snapshot, and drops the entries before it.
-`GroupAdmin.repair` sends the two messages of this file.
+`GroupAdmin.repair` sends `PrepareRepair` and `GiveUpState`.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from zactor.errors import Refused
 from zactor.kernel.asking.cancelling import finish_anyway
-from zactor.message import Message
 
 from .bootstrap import LOOK_S
-from .messages import Unavailable
+from .messages import RepairPrepared, Unavailable
 
 if TYPE_CHECKING:
     from .member import Member
     from .protocols import Core
-
-
-class RepairPrepared(msgspec.Struct, frozen=True, array_like=True):
-    """The `leader` has a snapshot of at least `applied` commands. `is_voter`: the peer to repair counts in quorums."""
-
-    leader: str
-    applied: int
-    is_voter: bool
-
-
-class PrepareRepair(Message[RepairPrepared]):
-    """Makes the leader ready to give its state to `node`. Raises `NotLeader`, `Unavailable`, `Refused`, `DiskFull`."""
-
-    node: str
-
-
-class GiveUpState(Message[None]):
-    """Makes a peer that differs or has halted set its log aside, and join again. Raises `Unavailable`, `Refused`."""
 
 
 async def prepare_repair(member: Member[Core], node: str) -> RepairPrepared:

@@ -1,0 +1,92 @@
+"""The code of a state machine: whether it can be hosted, and whether two peers have the same.
+
+Digests of different code mean nothing to each other. So a peer's digest travels, and is saved, with a mark of the code.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from hashlib import blake2b
+from importlib.machinery import PathFinder
+from pathlib import Path
+
+from zactor.errors import UserError
+from zactor.plugins import loaded_code, registry
+from zactor.replication.fingerprints import MachineCode
+from zactor.replication.machine_guard import async_methods
+from zactor.version import VERSION
+
+FILES_MAX = 500
+"""The most files of one machine whose imports are followed."""
+
+_OWN_FOLDERS = tuple(f"{Path(__file__).parents[2] / package}{os.sep}" for package in ("zactor", "nodes"))
+
+
+def wrong_machine(settings: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """For `check_config`: yield the refusal of the setting `machine`, if the class has an `async` method."""
+    name = settings.get("machine")
+    with suppress(UserError):  # the check of the setting itself names a machine that cannot be loaded
+        if isinstance(name, str) and (refusal := async_methods(registry.machine(name))):
+            yield "machine", refusal
+
+
+@functools.lru_cache(maxsize=64)
+def code_of(kind: type) -> MachineCode:
+    """Mark the code of a machine by zactor's version, the machine's files, and the files that they import.
+
+    The imports of an installed library are not followed, unless the machine itself is in that library.
+    """
+    checksums: dict[str, int] = {}
+    waiting = [(_file_of(each), each.__module__) for each in kind.__mro__]
+    own_packages = {module.partition(".")[0] for _, module in waiting}
+    while waiting and len(checksums) < FILES_MAX:
+        file, module = waiting.pop()
+        package = module.partition(".")[0]
+        if not file or file in checksums or file.startswith(_OWN_FOLDERS) or package in sys.stdlib_module_names:
+            continue
+        # The file may have been edited since its import.
+        checksums[file] = loaded_code.checksums.get(module) or loaded_code.checksum_of(file) or 0
+        if package in own_packages or "-packages" not in file:
+            waiting += _imports_of(file)
+    marked = blake2b(ascii((VERSION, kind.__qualname__, sorted(checksums.values()))).encode(), digest_size=7)
+    return MachineCode(int.from_bytes(marked.digest(), "big"), _file_of(kind).startswith(_OWN_FOLDERS))
+
+
+def _file_of(kind: type) -> str:
+    return getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
+
+
+def _imports_of(file: str) -> Iterator[tuple[str, str]]:
+    """Yield file and name of each module that a file imports, also within functions. Nothing is imported for that."""
+    try:
+        tree = ast.parse(Path(file).read_bytes())
+    except (OSError, SyntaxError, ValueError):  # an archive or an extension: its own checksum has to do
+        return
+    anywhere = [os.path.dirname(file), *sys.path]
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                yield from _modules_along(alias.name, anywhere)
+        elif isinstance(node, ast.ImportFrom):
+            folders = (
+                [str(each) for each in Path(file).parents[node.level - 1 : node.level]] if node.level else anywhere
+            )
+            for alias in node.names:
+                yield from _modules_along(f"{node.module}.{alias.name}" if node.module else alias.name, folders)
+
+
+def _modules_along(dotted: str, folders: list[str]) -> Iterator[tuple[str, str]]:
+    names = dotted.split(".")
+    if names[0] in sys.stdlib_module_names or names[0] == "zactor":
+        return
+    for count, name in enumerate(names, 1):
+        spec = PathFinder.find_spec(name, folders)
+        if spec is None:
+            return
+        yield spec.origin or "", ".".join(names[:count])
+        folders = [os.path.join(folder, name) for folder in folders]
