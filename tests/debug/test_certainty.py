@@ -14,6 +14,7 @@ from zactor import Actor, Message, Ref, Refused, on
 from zactor.debug.log_fields import FieldDifference, FieldReport, LogFieldComparison
 from zactor.debug.replay import Replay
 from zactor.debug.trace import Hop, Traces
+from zactor.live.logs import as_logged
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 
@@ -130,7 +131,7 @@ def test_a_message_that_a_ring_has_overwritten_is_not_called_lost(tmp_path: Path
 
 
 def replayed_fields(folder: Path) -> FieldReport:
-    fields = LogFieldComparison(folder, "worker", is_entity=False)
+    fields = LogFieldComparison(folder, "worker", as_logged, is_entity=False)
 
     def on_log(level: str, _node: str, event: str, values: dict[str, Any]) -> None:
         fields.hear(level, event, values)

@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.runlog import Event, event_in, time_ns
+from zactor.debug.runlog import OLDER, ROTATED, Event, event_in, time_ns
 from zactor.errors import UserError
-from zactor.live.logs import OLDER, ROTATED
 from zactor.recording.file import HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, STAMP, TURN, EntrySearch, read
 from zactor.values.event_names import own_name
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,6 @@ import msgspec
 from zactor.debug.coverage import log_starts
 from zactor.debug.runlog import Event, RunLog, stamp_of
 from zactor.kernel import events
-from zactor.live.logs import as_logged
 from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS
 from zactor.values.secret import BLANK
 from zactor.values.words import to_json
@@ -50,9 +49,13 @@ class FieldReport(msgspec.Struct):
 
 
 class LogFieldComparison:
-    """The logged events of one actor or entity. Give `hear` each event of its replay, within `listening`."""
+    """The logged events of one actor or entity. Give `hear` each event of its replay, within `listening`.
 
-    def __init__(self, folder: Path, address: str, *, is_entity: bool) -> None:
+    `as_logged` turns an event into what a log would have of it.
+    """
+
+    def __init__(self, folder: Path, address: str, as_logged: Callable[[Event], Event], *, is_entity: bool) -> None:
+        self._as_logged = as_logged
         self._report = FieldReport()
         self._added: set[str] = set()  # fields that users' processors have added, such as a time
         self._logged: dict[tuple[str, str, str], deque[Event]] = {}
@@ -94,7 +97,7 @@ class LogFieldComparison:
         is_of_zactor = BY_USER not in fields and event in OWN_EVENTS
         if level == "debug" or is_of_zactor or ("logger" in fields and "logger" not in self._added):
             return
-        replayed = as_logged(fields | {"level": level, "event": event})
+        replayed = self._as_logged(fields | {"level": level, "event": event})
         waiting = self._logged.get(_identity(replayed))
         while waiting and stamp_of(waiting[0]) < stamp_of(replayed):  # of a turn that is not replayed
             waiting.popleft()

@@ -22,7 +22,13 @@ Event = dict[str, Any]
 _decode = msgspec.json.Decoder(Event).decode
 
 
-BOOKKEEPING = ("log_rotated", "messages_held")
+OLDER = ".older.jsonl"
+"""The end of the name of the older half of a log."""
+
+ROTATED = "log_rotated"
+"""The first event of each file but the very first. In the older half it shows that earlier events are gone."""
+
+BOOKKEEPING = (ROTATED, "messages_held")
 """Events that only tell commands what they can know. People are not shown these events."""
 
 _NOTED = (*BOOKKEEPING, "lines_lost")

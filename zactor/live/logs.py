@@ -12,6 +12,8 @@ from typing import Any
 
 import msgspec
 
+from zactor.debug.runlog import OLDER as OLDER
+from zactor.debug.runlog import ROTATED
 from zactor.live.masking import masked_line, masked_text
 from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
@@ -42,12 +44,6 @@ rest."""
 
 LOOK_BYTES = 1 << 20
 """Bytes written between two checks of the free space."""
-
-OLDER = ".older.jsonl"
-"""The end of the name of the older half."""
-
-ROTATED = "log_rotated"
-"""The first event of each file but the very first. In the older half it shows that earlier events are gone."""
 
 
 class Lines:

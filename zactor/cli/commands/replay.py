@@ -43,6 +43,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
+from zactor.live.logs import as_logged
 from zactor.message import check_key, format_id, parse_id
 from zactor.recording.entities import EntityStay, stays_of
 from zactor.recording.file import NothingRecorded, Recording, read
@@ -115,7 +116,7 @@ def replay(
 def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...], as_json: bool) -> int:
     """Replay one recording of a node after the other, until one differs. Returns the exit code."""
     on_log, stop, debugger, state = options
-    fields = LogFieldComparison(where, node, is_entity=False)
+    fields = LogFieldComparison(where, node, as_logged, is_entity=False)
     options = (_comparing(on_log, fields), stop, debugger, state)
     code: int | None = None
     stopped = False
@@ -187,7 +188,7 @@ def _each_stay(project: Project, where: Path, address: str, options: tuple[Any, 
     """Replay an entity through the processes that have served it, until it differs. Returns the exit code."""
     on_log, stop, debugger, _ = options
     stays, code = _stays(where, address)
-    fields = LogFieldComparison(where, address, is_entity=True)
+    fields = LogFieldComparison(where, address, as_logged, is_entity=True)
     trial = EntityReplay(address, _comparing(on_log, fields), stop, debugger)
     trial.state_of = _state_of_run
     for name, group in itertools.groupby(stays, lambda stay: stay.recording):
