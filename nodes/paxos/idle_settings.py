@@ -24,7 +24,7 @@ def idle_settings_of_role(placed: NodeConfig, *, is_proposer: bool) -> Iterator[
     elif "acceptors" in placed.links and (
         unknown := [name for name in placed.instances[1:] if name not in placed.links["peers"]]
     ):
-        yield f"its link peers lacks {', '.join(unknown)}, so its replicas hear no leader, and depose each other"
+        yield f"its link peers lacks {', '.join(unknown)}, so its replicas get no heartbeats, and depose each other"
     for other in proposers:
         if _phases(other) != _phases(placed) and (is_proposer or any(_phases(placed))):
             effect = "two values could be chosen" if is_proposer else "they have no effect"
