@@ -22,7 +22,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.cell": {"zactor.kernel.asking.asks": "asking"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
     "zactor.cli.commands.help": {"zactor.cli.retired": "FIRST SURE LIKELY about"},
-    "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES"},
+    "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES", "zactor.cli.retired": "moment_ns span_of"},
     "zactor.cli.metrics": {"zactor.live.http": "TEXT REQUEST_SIZE_MAX REQUEST_S"},
     "zactor.cli.nodes": {"zactor.cli.commands.ps": "CELL_LENGTH_MAX"},
     "zactor.cli.upgrades": {"zactor.cli.checks": "try_upgrades=check_states", "zactor.cli.retired": "objection"},

@@ -7,9 +7,12 @@ logged as usual, and then each doubling of their number. The events of the other
 
 from __future__ import annotations
 
-from zactor.actor import Actor
+from typing import TYPE_CHECKING
 
 from .former_rules import replays_rules_of_0_3
+
+if TYPE_CHECKING:
+    from zactor.actor import Actor
 
 LOUD_ATTEMPTS = 8
 """This many attempts in a row are logged. An election among members that all run needs two or three."""
