@@ -8,8 +8,9 @@ import pytest
 
 from tests.durability.harness import Do, Doer, Ground, see
 from tests.durability.shapes import JOURNAL, WITHOUT_KEYS, only_in
-from zactor import Duration
-from zactor.durability.messages import ListAside
+from zactor import Duration, Message, on
+from zactor.durability.export import pieces_of
+from zactor.durability.messages import GetCopy, ListAside
 from zactor.sim.virtual import VirtualWorld
 
 pytestmark = pytest.mark.usefixtures("shape")
@@ -136,3 +137,33 @@ def test_the_steady_clock_of_another_boot_makes_no_timer_due():
     ground.restart()
 
     assert ground.ask("self.seen") == []
+
+
+class Tidy(Message[None]):
+    pass
+
+
+class Upgraded(Doer, version=2):
+    def on_start(self) -> None:
+        self.seen: list[Any] = []
+        self.every(10, Tidy())
+
+    def upgrade(self, version: int) -> None:
+        self.seen.append(f"was {version}")
+
+    @on
+    def tidy(self, message: Tidy) -> None:
+        self.seen.append("tidied")
+
+
+def test_a_copy_of_an_older_version_gets_a_schedule_that_the_upgrade_has_added():
+    old = Ground()
+    old.ask("self.seen.append('old')")
+    copy, _ = old.ask(GetCopy(offset=0))
+    new = Ground(p={"a": Upgraded})
+
+    for piece in pieces_of(copy):
+        new.ask(piece)
+    new.run(11)
+
+    assert new.ask("self.seen") == ["old", "was 1", "tidied"]

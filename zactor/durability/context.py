@@ -11,6 +11,7 @@ Subclasses say where the changes go: `JournaledActor`, and `Entity` in `zactor.e
 
 from __future__ import annotations
 
+import contextlib
 import random
 import traceback
 from collections.abc import Callable
@@ -395,7 +396,7 @@ def refusal_of_an_export(error: BaseException) -> Refused:
     """Return why an export cannot be restored, with the last line of the actor's code that led to the error."""
     if isinstance(error, UserError):
         return Refused(str(error))
-    own = __file__.rsplit("/", 2)[0] + "/"
+    own = __file__.rsplit("/", 2)[0] + "/", contextlib.__file__  # `upgrading` is a context manager
     frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
     place = ""
     if frames:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, name_of
+from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
 from zactor.durability.messages import Due
 from zactor.durability.permits.messages import StepDueByPermit, read_queued
 from zactor.errors import Failure, Unhandled
@@ -214,6 +214,8 @@ class Timers:
         wall_ns, _ = self._now()
         if timer.line:
             left_ns = 0
+            # The clock of a handler stands still during a long turn, and must not be before the time that was due.
+            wall_ns = min(wall_ns, self._cell.kernel.hlc & WALL_MASK)
             next_timer = timer._replace(due_ns=next_time_ns(timer.cron, max(wall_ns, timer.due_ns)))
             timer = self._with_due(timer, last_time_ns(timer.cron, timer.due_ns, wall_ns))
         else:
@@ -293,7 +295,16 @@ class Timers:
             source.drop(f"{TIMER}{number}")
         for number, declaration in declared.items():
             source.put(f"{TIMER}{number}", declaration.timer.entry())
+            if source is not self._entries:
+                self._share_layout(declaration.timer, source)
         return has_changed
+
+    def _share_layout(self, timer: Timer, export: Entries) -> None:
+        """Give an export the layout of a declared message. An upgrade reads all timers of the export."""
+        kind, _ = timer.kept
+        for name in entries_of_kind(kind):
+            if name in self._entries.values:
+                export.put(name, self._entries.values[name])
 
     def forget_declared(self) -> None:
         """End the declarations."""
