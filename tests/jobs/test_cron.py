@@ -11,6 +11,7 @@ import pytest
 from croniter import croniter
 
 from zactor import Actor, ActorFailed, Cron, Message, on
+from zactor.entities.entity import EntityTimers
 from zactor.jobs.cron import SECOND_NS, check_due_field, last_time_ns, next_time_ns
 
 ZONES = ("Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
@@ -222,6 +223,12 @@ def test_a_clock_that_is_set_back_repeats_no_time(simulated, shape):
         ("*/90 * * * *", "UTC", "/90 for the minute.*timedelta"),
         ("0 0 1,*/36 * * *", "UTC", "/36 for the hour"),
         ("0 6 */45 * *", "UTC", "/45 for the day of the month"),
+        ("0 6 * * sat-sun", "UTC", "write sat,sun for sat-sun"),
+        ("0 6 * * FRI-MON", "UTC", "write fri-sat,sun-mon for fri-mon"),
+        ("0 6 * * 6-0", "UTC", "write sat,sun for 6-0"),
+        ("0 22-02 * * *", "UTC", "write 22-23,0-2 for 22-02"),
+        ("0 22-4/2 * * *", "UTC", "write 22,0,2,4 for 22-4/2"),
+        ("0 0 6 1 nov-feb *", "UTC", "write nov-dec,jan-feb for nov-feb"),
         ("0 6 30 2 *", "UTC", "never fires"),
         ("0 6 */31 2 MON#5", "UTC", "never fires"),
         ("0 6 * * *", "Berlin", "Did you mean 'Europe/Berlin'"),
@@ -233,6 +240,16 @@ def test_a_wrong_line_or_zone_is_refused_with_an_example(line, zone, text):
         Cron(line, zone)
     assert 'Cron("0 6 * * *", "Europe/Berlin")' in str(raised.value)
     assert str(raised.value).startswith("test_cron.py:")
+
+
+@pytest.mark.parametrize("first", range(1, 7))
+def test_the_fix_for_a_backward_range_has_the_days_that_were_meant(first):
+    for last in range(first):
+        with pytest.raises(ValueError, match="so write") as raised:
+            Cron(f"0 6 * * {first}-{last}")
+        cron = Cron(f"0 6 * * {str(raised.value).partition('so write ')[2].split()[0]}")
+        days = {cron.next_after(datetime(2027, 1, day, tzinfo=UTC)).isoweekday() % 7 for day in range(1, 9)}
+        assert days == {*range(first, 7), *range(last + 1)}
 
 
 def test_a_due_time_of_the_user_is_not_replaced():
@@ -247,3 +264,22 @@ def test_the_clock_of_a_handler_is_never_before_the_time_that_was_due(simulated,
 
     assert set(gaps_s(simulated)) == {1}
     assert min(each["late_s"] for each in simulated.logged("report")) >= 0
+
+
+def test_a_long_turn_gives_no_entity_a_time_after_its_clock(virtual, monkeypatch):
+    add(virtual, "entity", Cron("* * * * * *"))
+    virtual.ask("reports:2", Begin())
+    world = virtual.kernel("reports").world
+    take = EntityTimers.take
+
+    def take_late(timers, number):
+        with monkeypatch.context() as during:
+            late_ns = world.wall_ns() + 1_300_000_000
+            during.setattr(type(world), "wall_ns", lambda _world: late_ns)
+            return take(timers, number)
+
+    monkeypatch.setattr(EntityTimers, "take", take_late)
+    virtual.run(5)
+
+    assert len(set(reported(virtual))) == 5
+    assert min(each["late_s"] for each in virtual.logged("report")) >= 0

@@ -49,6 +49,10 @@ _HOURS = 24
 _FIELD_SIZES = {"day of the week": 7, "month": 12, "day of the month": 31, "hour": _HOURS, "minute": 60, "second": 60}
 """The number of values of each field, from the last field to the first."""
 
+_FIELD_VALUES = (range(7), range(1, 13), range(1, 32), range(_HOURS), range(60), range(60))
+_FIELD_NAMES = ("sun mon tue wed thu fri sat", "jan feb mar apr may jun jul aug sep oct nov dec", "", "", "", "")
+"""The values of each field and their names, in the same order."""
+
 
 class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A schedule for `every`: a line of cron, and the name of a time zone.
@@ -203,12 +207,34 @@ def _is_for_all_hours(line: str) -> bool:
         raise ValueError(f"the cron line {line!r:.80} never fires; {fields}, {_EXAMPLE}") from None
     except (CronSimError, AssertionError, TypeError, ValueError) as problem:  # cronsim asserts for `5L/2`
         cause = str(problem).lower() if isinstance(problem, CronSimError) else "bad field"
-        if "day-of-month" in cause:
+        if fix := _fix_for_backward_range(line):
+            fields = f"a range cannot go past the end of its field, so {fix}; {fields}"
+        elif "day-of-month" in cause:
             cause += ", or its months have no such day, so that it never fires"
         raise ValueError(f"the cron line {line!r:.80} has a {cause}; {fields}, {_EXAMPLE}") from None
     _check_strides(line)
     assert isinstance(readings, CronSim)
     return len(readings.hours) == _HOURS
+
+
+def _fix_for_backward_range(line: str) -> str:
+    """Return how to write a range such as `sat-sun` or `22-2`, or "" if the line has no such range."""
+    for values, names, field in zip(_FIELD_VALUES, _FIELD_NAMES, reversed(line.lower().split()), strict=False):
+        words = names.split() or [str(value) for value in values]
+        positions = {word: index for index, word in enumerate(words)}
+        positions |= {digits: index for index, value in enumerate(values) for digits in (f"{value}", f"{value:02}")}
+        for first, last, stride in re.findall(r"(\w+)-(\w+)(?:/([1-9][0-9]?)\b)?", field):
+            if first in positions and last in positions and positions[first] > positions[last]:
+                to_end = words[positions[first] :]
+                from_start = words[: positions[last] + 1]
+                if stride:
+                    return f"write {','.join((to_end + from_start)[:: int(stride)])} for {first}-{last}/{stride}"
+                return f"write {_range_of(to_end)},{_range_of(from_start)} for {first}-{last}"
+    return ""
+
+
+def _range_of(words: list[str]) -> str:
+    return words[0] if len(words) == 1 else f"{words[0]}-{words[-1]}"
 
 
 def _check_strides(line: str) -> None:
