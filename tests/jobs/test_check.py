@@ -72,6 +72,7 @@ def test_an_error_is_reported_at_its_line(checked, limit, worker, text):
     ("limit", "worker", "text"),
     [
         (RIGHT, "Worker, settings: {thread_pool_size: 2}", "worker: its thread_pool_size has no effect"),
+        (RIGHT.replace("1/s", "1.125/s"), "Worker", "write 1125 if you mean thousands, or else 1.1250"),
         (RIGHT, "Plain", "worker: its link crm has no effect"),
         (RIGHT, "Hooked", "write @staticmethod above it"),
         (RIGHT.replace("1/s", "20/s"), "Worker", "crm: each_key.rate has no effect"),
@@ -109,3 +110,9 @@ def test_new_code_must_keep_the_link_or_the_node_for_which_a_step_waits(virtual,
 
     assert objection_to("api", "crm") == objection_to("crm", "other") == ""
     assert "keep the link crm, or another link to crm" in objection_to("api", "other")
+
+
+@pytest.mark.parametrize(("rate", "text"), [("1.000/h", "1000 .* else 1;"), ("12.500 per day", "12500 .* else 12.5;")])
+def test_a_rate_with_a_point_for_thousands_is_refused(checked, rate, text):
+    with pytest.raises(UserError, match=f"is a decimal point: write {text}"):
+        checked(RIGHT.replace("1/s", rate))

@@ -16,7 +16,7 @@ from zactor.table import Table
 
 from .ledger import LedgerHolder, PermitLedger
 from .order import LimitNumbers
-from .rates import Rate, interval_ns
+from .rates import Rate, doubt_about, interval_ns
 from .rows import read_row
 
 TICK_S = 5
@@ -80,6 +80,7 @@ class StepLimiter(Actor, durable=True):
             yield f"each_key.at_once has no effect, since all keys together have at_once: {at_once}"
         if each_key.rate and interval_ns(each_key.rate) <= interval_ns(rate):
             yield f"each_key.rate has no effect, since all keys together have rate: {rate}"
+        yield from filter(None, (doubt_about(each) for each in (rate, each_key.rate) if each))
 
     def on_start(self) -> None:
         """Set the state of the first start."""

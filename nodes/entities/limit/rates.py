@@ -17,6 +17,7 @@ INTERVAL_NS_MAX = 366 * DURATION_NS["d"]
 _WORDS = {"sec": "s", "second": "s", "min": "m", "minute": "m", "hour": "h", "day": "d"}
 _NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
 _RATE = re.compile(rf"(?P<count>{_NUMBER}) *(?:r?/|per ) *(?P<times>{_NUMBER})? *(?P<unit>[a-z]+)")
+_GROUPED = re.compile(r"\s*(?P<count>[1-9][0-9]{0,2}\.[0-9]{3})(?![0-9])")
 
 
 def interval_ns(rate: object) -> int:
@@ -37,8 +38,22 @@ def interval_ns(rate: object) -> int:
     return math.ceil(span_ns / count)
 
 
+def doubt_about(rate: str) -> str:
+    """Return a warning for a rate such as `1.125/h`, whose point many languages read as one of thousands; or ""."""
+    grouped = _GROUPED.match(rate)
+    if grouped is None:
+        return ""
+    count = grouped["count"]
+    fraction = count.rstrip("0").removesuffix(".") if count.endswith("0") else f"{count}0"
+    whole = count.replace(".", "")
+    return f"the point in {rate!r} is a decimal point: write {whole} if you mean thousands, or else {fraction}"
+
+
 def _checked(written: object) -> str:
     interval_ns(written)
+    grouped = _GROUPED.match(str(written))
+    if grouped is not None and grouped["count"].endswith("0"):  # no fraction is written so
+        raise UserError(f"{doubt_about(str(written))}; expected {RATE_FORMS}")
     return str(written)
 
 
