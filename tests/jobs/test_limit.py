@@ -7,6 +7,7 @@ import pytest
 from nodes.entities.limit.actor import EachKey, StepLimiter
 from tests.jobs import kinds
 from tests.jobs.kinds import Job, outside, visit
+from tests.jobs.restarts import restart_within_process
 from zactor import Limit, Message, RunParked, Workflow, start_of
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy
@@ -90,6 +91,34 @@ def test_a_rate_spaces_the_starts_and_saves_nothing_up(site):
 
     assert min(outside.gaps_s("job")) > 0.06
     assert 2.85 < sum(outside.gaps_s("job")) < 3.3
+
+
+@pytest.mark.parametrize(("before", "after", "gap_s"), [("1/h", "1/s", 1), ("1/s", "1/10s", 10)])
+@pytest.mark.parametrize("is_of_each_key", [False, True])
+def test_a_changed_rate_counts_from_the_last_start(site, before, after, gap_s, is_of_each_key):
+    def numbers(rate):
+        return {"each_key": EachKey(rate=rate)} if is_of_each_key else {"rate": rate}
+
+    site.begin(**numbers(before))
+    for index in range(3):
+        site.submit(f"job{index}")
+    site.finish(1)
+    restart_within_process(site.stage, "crm", **numbers(after))
+    site.finish(3)
+
+    assert outside.gaps_s() == pytest.approx([gap_s] * 2, abs=0.5)
+
+
+@pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1)])
+def test_a_changed_at_once_counts_for_the_steps_that_wait(site, before, after):
+    site.begin(at_once=before)
+    site.submit_many(before, "old", takes_s=3)
+    site.finish(before)
+    site.submit_many(6, "new", takes_s=1)
+    restart_within_process(site.stage, "crm", at_once=after)
+    site.finish(before + 6)
+
+    assert outside.peak("new") == after
 
 
 @pytest.mark.parametrize("site", ["durable"], indirect=True)
@@ -281,6 +310,37 @@ def test_thread_pool_size_holds_for_all_steps_of_a_process_and_starves_none(site
 
     assert outside.peak() == 2
     assert site.stage.logged("step_failed") == []
+
+
+@each_worker
+@pytest.mark.parametrize("is_behind_another", [False, True])
+def test_an_urgent_step_gets_the_next_thread_ahead_of_steps_without_a_limit(site, is_behind_another):
+    site.begin(at_once=10, threads=1)
+    for index in range(8):
+        site.submit(f"bulk{index}", takes_s=1, is_limited=False)
+    if is_behind_another:
+        site.submit("usual")
+    site.submit("urgent", priority=1)
+    site.finish(9 + is_behind_another)
+
+    assert outside.names().index("urgent") <= 2
+
+
+@pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1), (0, 2), (2, 0)])
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_a_restart_within_the_process_takes_another_thread_pool_size(site, before, after, is_limited):
+    site.sort = "durable"
+    site.begin(at_once=10, threads=before)
+    site.submit("first")
+    site.finish(1)
+    site.stage.run(1)
+    restart_within_process(site.stage, "a", thread_pool_size=after)
+
+    for index in range(6):
+        site.submit(f"job{index}", takes_s=1, is_limited=is_limited)
+    site.finish(7)
+
+    assert outside.peak("job") == (after or 6)
 
 
 class Go(Message[list]):

@@ -33,7 +33,8 @@ class Limit(Ref[Any]):
     Each limit key is first in, first out, and steps without one count as one limit key. The default priority is 0.
     Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, permits are given about 200 ms before their
     start, and an urgent step does not overtake those. A step has one limit, and any other value, such as `limit=10`,
-    goes to your function. One process of a node holds at most 256 permits of a limit.
+    goes to your function. One process of a node holds at most 256 permits of a limit. With a `thread_pool_size`, a
+    priority above 0 also gets the next free thread, ahead of the steps without a limit.
 
     A function that runs keeps its permit when its run is cancelled, erased or parked. After a cancellation or an
     erasure, a step that waits never runs, unless the run awaits that step again. A step that has waited for a second is

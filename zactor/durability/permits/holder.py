@@ -193,7 +193,7 @@ class PermitHolder:
         elif not threads.has_spare:
             if now_ns >= self._spare_until_ns + SPARE_NS:
                 self._spare_until_ns = 0
-                threads.want_spare()
+                threads.want_spare(is_urgent=self._lines.urgent_count > 0)
         elif not self._spare_until_ns:
             self._spare_until_ns = now_ns + SPARE_NS
             self._wake_at(self._spare_until_ns)

@@ -66,6 +66,7 @@ class WaitingLines:
     def __init__(self) -> None:
         self.waiters: dict[int, PermitWaiter] = {}
         self.is_held = False
+        self.urgent_count = 0  # of the waiters with a priority above 0
         self._lines: dict[StepLimit, _Line] = {}
         self._unoffered: list[tuple[int, int, int]] = []  # a heap of the fronts, the most urgent waiter first
         self._last_ticket = 0
@@ -76,6 +77,8 @@ class WaitingLines:
         self._last_ticket += 1
         waiter.ticket = self._last_ticket
         self.waiters[waiter.ticket] = waiter
+        if waiter.limit.priority > 0:
+            self.urgent_count += 1
         line = self._lines.get(waiter.limit)
         if line is None:
             line = _Line()
@@ -88,6 +91,8 @@ class WaitingLines:
     def remove(self, waiter: PermitWaiter) -> None:
         """Take a waiter out of its line, and let the next waiter move up."""
         del self.waiters[waiter.ticket]
+        if waiter.limit.priority > 0:
+            self.urgent_count -= 1
         line = self._lines[waiter.limit]
         if waiter.stage == "behind":
             line.behind_count -= 1

@@ -32,15 +32,23 @@ class NodePermits:
     """The holders of one node in this process. `pool` runs the functions that had to wait for a permit or a thread."""
 
     def __init__(self, cell: Cell) -> None:
-        size = pool_size_of(cell)
         self._name = cell.name
         self.background = _background_of(cell)
-        self.threads = StepThreads(self.background, size) if size else None
-        self.pool = Threads(f"steps of {cell.name}", size or THREADS_UNBOUNDED, shares_loop=True, on_error=read_body)
+        self.threads: StepThreads | None = None
+        self.resize(pool_size_of(cell))
         self.holders: dict[_HolderName, PermitHolder] = {}
         self.last_since_ns = 0
         self.left_calls: dict[int, str] = {}  # the names of the functions that nobody waits for, by token
         self._loading: set[object] = set()
+
+    def resize(self, size: int) -> None:
+        """Take the node's `thread_pool_size`, or 0. `up` may restart a node with another size in the same process."""
+        self.size = size
+        self.pool = Threads(f"steps of {self._name}", size or THREADS_UNBOUNDED, shares_loop=True, on_error=read_body)
+        if self.threads is not None:
+            self.threads.resize(size or THREADS_UNBOUNDED)
+        elif size:
+            self.threads = StepThreads(self.background, size)
 
     def holder(self, limit: str, *, is_async: bool) -> PermitHolder:
         """Return the holder for a step. An `async def` needs no thread, so it does not wait behind a `def`."""
@@ -87,6 +95,8 @@ def permits_of(cell: Cell) -> NodePermits:
     nodes = _nodes_of(cell)
     if cell.name not in nodes:
         nodes[cell.name] = NodePermits(cell)
+    elif nodes[cell.name].size != (size := pool_size_of(cell)):
+        nodes[cell.name].resize(size)
     return nodes[cell.name]
 
 

@@ -17,7 +17,8 @@ class StepThreads:
 
     def __init__(self, background: Background, size: int) -> None:
         self._background = background
-        self._idle_count = size
+        self._size = size
+        self._idle_count = size  # below 0 while more functions run than a lowered size allows
         self._waiting: OrderedDict[Callable[[], None], None] = OrderedDict()
         self.on_free: list[Callable[[], None]] = []
 
@@ -38,6 +39,16 @@ class StepThreads:
         self._waiting[then] = None
         self._background.soon(self._deal)
 
+    def advance(self, then: Callable[[], None]) -> None:
+        """Move a caller of `wait` ahead of all others."""
+        self._waiting.move_to_end(then, last=False)
+
+    def resize(self, size: int) -> None:
+        """Change the number of threads. Functions that run keep theirs."""
+        self._idle_count += size - self._size
+        self._size = size
+        self._background.soon(self._deal)
+
     def cancel(self, then: Callable[[], None]) -> None:
         """Undo `wait`."""
         self._waiting.pop(then, None)
@@ -48,11 +59,11 @@ class StepThreads:
         self._background.soon(self._deal)
 
     def _deal(self) -> None:
-        while self._waiting and self._idle_count:
+        while self._waiting and self._idle_count > 0:
             self._idle_count -= 1
             then, _ = self._waiting.popitem(last=False)
             then()
-        if self._idle_count:
+        if self._idle_count > 0:
             for listener in self.on_free:
                 listener()
 
@@ -61,7 +72,8 @@ class ThreadShare:
     """The threads for the permits of one holder.
 
     A holder asks only for permits that have a thread. Behind a backlog of steps without a limit it would never see a
-    free thread. So the holder waits in line for one spare thread, and keeps that for one exchange.
+    free thread. So the holder waits in line for one spare thread, and keeps that for one exchange. Steps without
+    a limit count as priority 0, so a holder with a higher priority goes to the head of that line.
     """
 
     def __init__(self, threads: StepThreads, on_change: Callable[[], None]) -> None:
@@ -84,11 +96,13 @@ class ThreadShare:
             return True
         return self._threads.take()
 
-    def want_spare(self) -> None:
+    def want_spare(self, *, is_urgent: bool) -> None:
         """Wait in line for a thread, unless a thread is free."""
         if not self._is_in_line and not self.free_count:
             self._is_in_line = True
             self._threads.wait(self._got_spare)
+        if self._is_in_line and is_urgent:
+            self._threads.advance(self._got_spare)
 
     def _got_spare(self) -> None:
         self._is_in_line = False
