@@ -25,6 +25,8 @@ def found_in(project: Path, files: dict[str, str], *, is_shared: bool = True) ->
     ("files", "said"),
     [
         (RATES | {"south/b.py": "from rates import A"}, "south/b.py:1 imports rates, and would get north/rates.py"),
+        (RATES | {"south/b.py": "if TYPE_CHECKING: pass\nelse:\n import rates"}, "south/b.py:3 imports rates"),
+        (RATES | {"south/b.py": "try:\n import fast\nexcept ImportError:\n import rates"}, "b.py:4 imports rates"),
         (RATES | {"south/b.py": "importlib.import_module('rates')"}, "would get north/rates.py"),
         (RATES | {"south/b.py": "import tax", "south/tax.py": "\nimport rates"}, "south/tax.py:2 imports rates"),
         ({"rates.py": "", "south/rates.py": "A = 2", "south/b.py": "import rates"}, "would get rates.py"),
@@ -51,6 +53,9 @@ def test_an_import_that_would_get_the_module_of_another_folder_is_found(
         RATES | {"south/b.py": ""},
         RATES | {"south/b.py": "from . import rates"},
         RATES | {"south/b.py": "import south.rates"},
+        RATES | {"south/b.py": "if TYPE_CHECKING:\n import rates"},
+        RATES | {"south/b.py": 'if __name__ == "__main__":\n import rates'},
+        RATES | {"south/b.py": "try:\n from . import rates\nexcept ImportError:\n import rates"},
         {"north/rates.py": "A = 1", "south/rates.py": "A = 1", "south/b.py": "import rates"},
         {"north/lib/x.py": "1", "south/lib/y.py": "2", "south/b.py": "from lib import y"},
         {"north/json.py": "1", "south/json.py": "2", "south/b.py": "import json"},

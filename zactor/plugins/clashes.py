@@ -14,7 +14,7 @@ import importlib.machinery
 import importlib.util
 import os
 import sys
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +22,8 @@ from typing import NamedTuple
 from zactor.plugins import registry
 
 Folders = tuple[Path, ...]
+
+_NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "t.TYPE_CHECKING", "__name__ == '__main__'")
 
 
 class UsersFile(NamedTuple):
@@ -107,10 +109,28 @@ def _imports_in(module: str, path: Path) -> Iterator[_Import]:
     except (OSError, SyntaxError, ValueError, RecursionError):  # to import it says more
         return
     package = module if path.stem == "__init__" else module.rpartition(".")[0]
-    for node in ast.walk(tree):
+    for node in _code_that_may_run(tree, package):
         if isinstance(node, ast.Import | ast.ImportFrom | ast.Call):
             for name in _imported_by(node, package):
                 yield _Import(name, path, node.lineno, node in tree.body)
+
+
+def _code_that_may_run(tree: ast.Module, package: str) -> Iterator[ast.AST]:
+    """Yield the nodes of a source, without the blocks that never run in an imported module."""
+    waiting: deque[ast.AST] = deque([tree])
+    while waiting:
+        node = waiting.popleft()
+        yield node
+        if isinstance(node, ast.If) and ast.unparse(node.test) in _NEVER_TRUE:
+            waiting += node.orelse
+        elif isinstance(node, ast.Try) and package and all(map(_is_relative_import, node.body)):
+            waiting += (*node.body, *node.orelse, *node.finalbody)  # `except` is for a start as a script
+        else:
+            waiting += ast.iter_child_nodes(node)
+
+
+def _is_relative_import(node: ast.stmt) -> bool:
+    return isinstance(node, ast.ImportFrom) and node.level == 1
 
 
 def _imported_by(node: ast.Import | ast.ImportFrom | ast.Call, package: str) -> list[str]:
