@@ -6,10 +6,10 @@ from __future__ import annotations
 def restart_within_process(stage, node, **settings):
     kernel = stage.kernel(node)
     old = kernel.cells[node]
+    given = old.given | settings  # with the links
     kernel.stopping.stop_node(node, "changed")
     stage.until(lambda: old.state == "stopped")
     kernel.cells.pop(node, None)
-    kernel.life.add(node, old.kind, sharding=old.sharding)
-    kernel.cells[node].given = old.given | settings  # with the links
+    kernel.life.add(node, old.kind, given, sharding=old.sharding)
     kernel.life.start_node(kernel.cells[node])
     stage.until(lambda: kernel.cells[node].state == "ready")
