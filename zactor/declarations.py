@@ -31,6 +31,7 @@ from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
 from zactor.values.copying import copied
 from zactor.values.durations import has_durations, with_durations
+from zactor.values.hints import attribute_hints, signature_of, type_hints, written_annotations
 from zactor.values.shapes import arms_of
 
 if typing.TYPE_CHECKING:
@@ -267,7 +268,7 @@ def describe(kind: type[Actor]) -> Description:
 
 
 def _tables_of(kind: type) -> list[str]:
-    return [name for name, hint in typing.get_type_hints(kind).items() if (typing.get_origin(hint) or hint) is Table]
+    return [name for name, hint in attribute_hints(kind).items() if (typing.get_origin(hint) or hint) is Table]
 
 
 def read_description(kind: type[Actor]) -> Description:
@@ -275,7 +276,7 @@ def read_description(kind: type[Actor]) -> Description:
     settings: dict[str, Setting] = {}
     links: dict[str, ActorLink] = {}
     topics: dict[str, tuple[type[Message[Any]], ...]] = {}
-    for name, hint in constructors.with_type_arguments(kind, typing.get_type_hints(kind, include_extras=True)).items():
+    for name, hint in constructors.with_type_arguments(kind, attribute_hints(kind, include_extras=True)).items():
         annotation = hint.type if isinstance(hint, dataclasses.InitVar) else hint
         if name.startswith("_") or (typing.get_origin(annotation) or annotation) in _NO_SETTINGS:
             continue
@@ -391,13 +392,13 @@ def join_hook_names(kind: Any) -> None:
             setattr(kind, old, own[new])
         elif new not in own and _is_hook(inspect.getattr_static(kind, new)):
             setattr(kind, new, own[old])
-    annotation = inspect.get_annotations(kind).get("inherits_state", "ClassVar")
+    annotation = written_annotations(kind).get("inherits_state", "ClassVar")
     if vars(kind).get("inherits_state").__class__ is bool and "ClassVar" in str(annotation):
         kind.inherits = kind.inherits_state
 
 
 def _is_hook(value: Any) -> bool:
-    return isinstance(value, classmethod) and len(inspect.signature(value.__func__).parameters) == 2
+    return isinstance(value, classmethod) and len(signature_of(value.__func__).parameters) == 2
 
 
 def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
@@ -455,7 +456,7 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
                 continue
             if member is not None:
                 overrides |= dict.fromkeys(messages, ClassMethod(owner, name, member))
-            elif name not in inspect.get_annotations(owner):  # else it is the default of a setting or a link
+            elif name not in written_annotations(owner):  # else it is the default of a setting or a link
                 overrides |= dict.fromkeys(messages)
     read: dict[ClassMethod, Callable[..., Any]] = {}  # the messages of a union share one function
     for message, method in overrides.items():
@@ -557,9 +558,13 @@ def _hints_of(method: ClassMethod, function: Any) -> tuple[dict[str, Any], list[
     owner = method.owner
     names = getattr(method.written, "__globals__", {}) | getattr(sys.modules.get(owner.__module__), "__dict__", {})
     names[owner.__name__] = owner
-    hints = typing.get_type_hints(function, names)
-    exact = typing.get_type_hints(function, names, include_extras=True)
+    hints = type_hints(function, names, is_needed=_says_type_of_handler)
+    exact = type_hints(function, names, include_extras=True, is_needed=_says_type_of_handler)
     return hints, [each.get("return", inspect.Signature.empty) for each in (hints, exact)]
+
+
+def _says_type_of_handler(parameter: str, _hint: Any) -> bool:
+    return parameter not in ("self", "envelope", "laters")
 
 
 def _function_of(method: ClassMethod, kind: type[Message[Any]], mode: int) -> Callable[..., Any]:

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
+from zactor.values.hints import signature_of
+
 MARK = "__zactor_interleave__"
 """The attribute that `on` gives to a handler."""
 
@@ -208,7 +210,7 @@ def _is_called_as_hook(kind: type, name: str, member: Any, written: Any) -> bool
         return True
     count = _HOOK_VALUES[name] if isinstance(member, staticmethod) else _HOOK_VALUES[name] + 1
     try:
-        inspect.signature(written).bind(*[None] * count)
+        signature_of(written).bind(*[None] * count)
     except (TypeError, ValueError):
         return False
     return True

@@ -25,6 +25,7 @@ from msgspec import UNSET
 
 from zactor.classes.callables import place_of, place_of_class
 from zactor.values.comparing import same
+from zactor.values.hints import signature_of, written_annotations
 
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
@@ -143,7 +144,7 @@ def with_type_arguments(kind: type, hints: dict[str, Any]) -> dict[str, Any]:
                 arguments.setdefault(origin, dict(zip(getattr(origin, "__parameters__", ()), given, strict=True)))
     if not arguments:
         return hints
-    owners = {name: owner for owner in reversed(kind.__mro__) for name in inspect.get_annotations(owner)}
+    owners = {name: owner for owner in reversed(kind.__mro__) for name in written_annotations(owner)}
     return {name: _substituted(hint, arguments.get(owners[name], {})) for name, hint in hints.items()}
 
 
@@ -186,7 +187,7 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
 def _parameters_of(owner: type) -> dict[str, inspect.Parameter]:
     """Return the parameters of the `__init__` in the body of a class, without `self`."""
     try:
-        parameters = list(inspect.signature(vars(owner)["__init__"]).parameters.values())
+        parameters = list(signature_of(vars(owner)["__init__"]).parameters.values())
     except (TypeError, ValueError):  # it is written in C
         return {}
     return {each.name: each for place, each in enumerate(parameters) if place or each.kind in _VARIADIC}

@@ -15,6 +15,7 @@ from typing import Any
 
 from zactor.classes.callables import MARK, is_async, is_method, layers_of, place_of, place_of_class
 from zactor.classes.pauses import pause_by_actor, retried_actor
+from zactor.values.hints import signature_of
 
 _OWN_MODULES = ("zactor.actor", "zactor.durability.kinds", "zactor.workflows.workflow")
 """The classes and methods of these modules are not the user's: they declare and override no handler."""
@@ -65,7 +66,7 @@ class ClassMethod:
 
     def signature(self, function: Any) -> inspect.Signature:
         """Return the parameters of one of the layers that a caller has to fill: without `self` and bound values."""
-        signature = inspect.signature(function)
+        signature = signature_of(function)
         is_static = any(isinstance(each, staticmethod) for each in self.layers)
         count = 0 if is_static or not inspect.isfunction(self.written) else 1
         bound: set[str] = set()

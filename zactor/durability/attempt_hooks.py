@@ -15,6 +15,8 @@ import sys
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
+from zactor.values.hints import signature_of
+
 HOOK_NAMES = ("before_attempt", "after_attempt")
 
 
@@ -36,7 +38,7 @@ def hook_objection(kind: type, name: str) -> str:
     if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner):
         return "write it without `yield`, as the two hooks before_attempt and after_attempt"
     try:
-        inspect.signature(hook).bind()
+        signature_of(hook).bind()
     except TypeError:
         return "remove its parameters"
     except ValueError:  # some built-in functions have no signature

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import re
 import threading
 import time
 import typing
@@ -21,12 +22,15 @@ from zactor.durability.feeds.emitter import Emitter, NoWait, replaced
 from zactor.durability.feeds.messages import stored_item
 from zactor.errors import Cancelled
 from zactor.units import TimeSpan, to_seconds
+from zactor.values.hints import signature_of
 from zactor.values.stored import loads
 
 KEY_PARAMETER = "idempotency_key"
 
 BY_NAME = 1 << 30
 """The position of a keyword-only parameter."""
+
+_ATTEMPT_TEXT = re.compile(r"(None \| |(typing\.)?Optional\[)?(zactor\.)?Attempt( \| None|])?")
 
 _first_emit = threading.Lock()
 """Gives an attempt only one emitter, also if several threads of the step emit."""
@@ -186,7 +190,7 @@ def traits_of(function: Callable[..., object]) -> FunctionTraits:
     own = inspect.unwrap(function)
     traits = FunctionTraits(any(map(inspect.iscoroutinefunction, (function, own, type(function).__call__))))
     with contextlib.suppress(ValueError, TypeError):  # some built-in functions have no signature
-        for index, each in enumerate(inspect.signature(function).parameters.values()):
+        for index, each in enumerate(signature_of(function).parameters.values()):
             position = BY_NAME if each.kind is each.KEYWORD_ONLY else index
             if each.name in getattr(function, "keywords", ()) or each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
                 continue
@@ -208,9 +212,9 @@ def _is_attempt(annotation: object, function: Callable[..., object]) -> bool:
         function = inspect.unwrap(function.func)
     names = getattr(function, "__globals__", None) or getattr(type(function).__call__, "__globals__", {})
     try:
-        return _is_attempt(eval(annotation, names), function)  # noqa: S307 - as `typing.get_type_hints` does
+        return _is_attempt(eval(annotation, names), function)  # noqa: S307 - as `type_hints` does
     except (NameError, AttributeError):  # `Attempt` is imported only for the type checker
-        return annotation.removesuffix(" | None") in ("Attempt", "zactor.Attempt")
+        return _ATTEMPT_TEXT.fullmatch(annotation) is not None
     except Exception:
         return False
 

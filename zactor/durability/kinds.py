@@ -40,6 +40,7 @@ from zactor.message import Message, Opaque, Ref, decoder
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
+from zactor.values.hints import attribute_hints, written_annotations
 from zactor.values.shapes import arms_of, byte_fields
 
 BESIDE = "do that in a plain actor beside it, which tells it the result"
@@ -110,7 +111,7 @@ class Durable:
     @functools.cached_property
     def defaults(self) -> dict[str, Any]:
         """The tables and containers of the class body. Each object gets a duplicate, or changes would be missed."""
-        hints = {name: typing.get_origin(hint) or hint for name, hint in typing.get_type_hints(self._kind).items()}
+        hints = {name: typing.get_origin(hint) or hint for name, hint in attribute_hints(self._kind).items()}
         found: dict[str, Any] = {name: Table() for name, hint in hints.items() if hint is Table}
         for name, value in _members(self._kind):
             is_constant = name.isupper() or name[:2] == "__" or hints.get(name) is typing.ClassVar
@@ -229,7 +230,7 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
 
 
 def _make_keyed(kind: type[Actor]) -> None:
-    annotated = {name for base in kind.__mro__ for name in inspect.get_annotations(base)}
+    annotated = {name for base in kind.__mro__ for name in written_annotations(base)}
     for name, value in _KEYED.items():
         if name in annotated or inspect.getattr_static(kind, name, value) is not value:
             raise TypeError(f"{kind.__name__} has {name}, but a keyed actor {_OWN['tell']}")
@@ -310,7 +311,7 @@ def _check(kind: type[Actor], version: int) -> None:
     codes = [each.__code__ for each in (*functions, *(inspect.unwrap(h.function) for h in kind._handlers.values()))]
     uses = [(code, *use) for code in codes if code.co_argcount for use in _uses(code, code.co_varnames[0])]
     own = {name for _, name, _, is_set in uses if is_set} | members.keys()
-    own.update(*(inspect.get_annotations(base) for base in kind.__mro__))
+    own.update(*(written_annotations(base) for base in kind.__mro__))
     for code, name, line, _ in uses:
         if name not in own:
             where = f"{code.co_filename}:{line}: {code.co_qualname}"

@@ -23,6 +23,7 @@ import msgspec
 
 from zactor.values.classes import own_fields
 from zactor.values.fingerprints import Owner
+from zactor.values.lazy_imports import LAZY_IMPORT, imported, imported_submodule
 from zactor.values.plain import PLAIN
 
 F = TypeVar("F")
@@ -97,15 +98,16 @@ class RealCall:
 
     `captured` are the values that closures, lambdas and bound methods bring along. `path` has the paths of all
     functions, joined by `+`, and `last_name` is the last part of `path`. `outermost` is the first `def` behind the
-    wrappers, whose annotation describes the result.
+    wrappers, whose annotation describes the result. `lambdas` has the code of each lambda on the way.
     """
 
-    __slots__ = ("captured", "functions", "last_name", "named", "outermost", "path", "values")
+    __slots__ = ("captured", "functions", "lambdas", "last_name", "named", "outermost", "path", "values")
 
     def __init__(self, function: Any, values: tuple[object, ...], named: dict[str, object]) -> None:
         self.values = values
         self.named = named
         self.captured: list[Any] = []
+        self.lambdas: tuple[CodeType, ...] = ()
         self.outermost: FunctionType | None = None
         if function.__class__ is FunctionType and not function.__dict__ and "<" not in function.__qualname__:
             self.functions, self.path, self.last_name = _plain_function(function)
@@ -154,6 +156,8 @@ class RealCall:
         if not is_lambda and "<locals>" not in code.co_qualname:
             self.outermost = self.outermost or function
             return [_described(function, former)] if former else _plain_function(function).functions
+        if is_lambda:
+            self.lambdas += (code,)
         called = []
         used = []
         for operand, is_fixed in _operands(function):
@@ -283,6 +287,11 @@ def _usage_of(code: CodeType) -> _Usage:
     return usage
 
 
+def constants_of(code: CodeType) -> list[Any]:
+    """Return the list with the constants of a lambda that stands among the `captured` values of its calls."""
+    return _usage_of(code).constants
+
+
 def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
     """Yield each value that a closure or a lambda uses, and whether the value is always the same in each process.
 
@@ -303,6 +312,8 @@ def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
                 continue
         elif is_lambda and name in function.__globals__:
             value = function.__globals__[name]
+            if type(value) is LAZY_IMPORT:
+                value = imported(value)
             is_whole = not attributes and (value.__class__ in _CONSTANTS or _is_function(value))
             if is_whole:
                 yield value, True
@@ -326,6 +337,8 @@ def _followed(value: object, attributes: tuple[str, ...]) -> tuple[object, bool]
             is_fixed = False
             continue
         found = inspect.getattr_static(value, name, _MISSING)
+        if LAZY_IMPORT is not None:
+            found = imported_submodule(value, name, _MISSING) if found is _MISSING else imported(found)
         is_static = isinstance(found, (staticmethod, classmethod))
         if is_static:
             found = found.__func__

@@ -12,12 +12,12 @@ import functools
 import inspect
 import re
 import reprlib
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal
 
 from zactor.errors import UserError
 from zactor.plugins import registry
+from zactor.values.hints import evaluated_signature
 
 Role = Literal["judge", "invariant"]
 
@@ -65,7 +65,7 @@ def declared_role(function: Any, name: str) -> Role | None:
 def may_return_none(function: Any) -> bool:
     """Return whether the return annotation of a function allows None."""
     with contextlib.suppress(TypeError, ValueError):
-        return re.search(r"\b(None|Optional)\b", _text(_signature(function).return_annotation)) is not None
+        return re.search(r"\b(None|Optional)\b", _text(evaluated_signature(function).return_annotation)) is not None
     return False
 
 
@@ -99,7 +99,7 @@ def _signs(function: Any) -> Iterator[tuple[Role, str]]:
     if any(hasattr(function, part) for part in (*INVARIANT_METHODS, "is_local")):
         yield "invariant", "has further parts"
     try:
-        signature = _signature(function)
+        signature = evaluated_signature(function)
     except (TypeError, ValueError):  # it is not callable, or written in C
         return
     returned = _text(signature.return_annotation)
@@ -115,17 +115,6 @@ def _signs(function: Any) -> Iterator[tuple[Role, str]]:
             yield "judge", "takes operations"
         elif parameter.name in _PARAMETER_ROLES:
             yield _PARAMETER_ROLES[parameter.name], f"takes {parameter.name}"
-
-
-def _signature(function: Any) -> inspect.Signature:
-    """Return a signature whose annotations are evaluated if that is possible: a name may be an alias."""
-    with contextlib.suppress(Exception):  # an annotation names a class of `TYPE_CHECKING`
-        return inspect.signature(function, eval_str=True)
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
-    return inspect.signature(function)
 
 
 def _text(annotation: object) -> str:

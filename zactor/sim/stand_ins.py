@@ -14,6 +14,7 @@ from zactor.errors import Cancelled
 from zactor.kernel.events import step_owner
 from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
 from zactor.system.names import addresses_of, only_localhost
+from zactor.values.hints import signature_of
 from zactor.world import Call, CallCancelled, InThread, Iterate, Iteration, as_result
 
 
@@ -83,7 +84,7 @@ def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> An
             if getattr(function, "__code__", None) is code:
                 if inspect.iscoroutine(awaitable):
                     awaitable.close()
-                signature = inspect.signature(function, follow_wrapped=False)
+                signature = signature_of(function, follow_wrapped=False)
                 given = {  # the stand-in may not have the parameters that the actor leaves out
                     each.name: known[each.name]
                     for each in signature.parameters.values()

@@ -31,6 +31,7 @@ from zactor.topology.model import (
 from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES
 from zactor.units import DURATION_FORMS, Unit
+from zactor.values.hints import type_hints
 from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model
 
@@ -183,7 +184,7 @@ def _written(annotation: Any) -> Any:
         metas = [extra for extra in annotation.__metadata__ if isinstance(extra, msgspec.Meta)]
         return typing.Annotated[(arguments[0], *metas)] if metas else _written(arguments[0])
     if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
-        hints = typing.get_type_hints(annotation, include_extras=True)
+        hints = type_hints(annotation, include_extras=True)
         return annotation if all(_written(hint) == hint for hint in hints.values()) else dict[str, Any]
     if origin is None or origin is typing.Literal:
         return annotation

@@ -26,6 +26,7 @@ from typing import Any
 import msgspec
 
 from zactor.moved import MOVED
+from zactor.values.lazy_imports import imported
 from zactor.values.shapes import is_model, is_row, is_struct, names_of
 
 _OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", __file__.rsplit("/", 3)[0] + "/nodes/")
@@ -276,7 +277,7 @@ def may_change_when_made(kind: Any) -> bool:
 def _may_set(function: Any, within: tuple[Any, ...]) -> bool:
     """Return whether a function, or one of its module that it calls, names a way to set an attribute."""
     names = function.__code__.co_names if inspect.isfunction(function) and function not in within else ()
-    called = (function.__globals__.get(name) for name in names)
+    called = (imported(function.__globals__.get(name)) for name in names)
     return any("setattr" in name for name in names) or any(_may_set(each, (*within, function)) for each in called)
 
 

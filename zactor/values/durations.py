@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import Any
 
 from zactor.units import Nanoseconds, Unit, parse_duration, to_ns
+from zactor.values.hints import type_hints
 from zactor.values.shapes import arms_of, bare
 
 _LISTINGS = ("__dataclass_fields__", "__struct_fields__", "_fields", "model_fields")
@@ -75,7 +76,7 @@ def _fields(kind: type) -> dict[str, Any]:
     if names is None and not typing.is_typeddict(kind):
         return {}
     try:
-        hints = typing.get_type_hints(kind, include_extras=True)
+        hints = type_hints(kind, include_extras=True)
     except (NameError, TypeError):  # such as a class within a function, whose annotations name others there
         return {}
     own = {name: hint for name, hint in hints.items() if typing.get_origin(hint) is not typing.ClassVar}

@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from zactor.units import Unit
+from zactor.values.hints import type_hints, written_annotations
 from zactor.values.renames import former_names_of
 
 M_contra = TypeVar("M_contra", contravariant=True)
@@ -169,7 +170,7 @@ def types_of(kind: Any) -> dict[str, Any]:
     names = hints if is_typed_dict(own) else own._fields if is_row(own) else dict(names_of(own))
     found = {name: hints.get(name, Any) for name in names}
     for base, arguments in _arguments(kind, {}):
-        for name in found.keys() & vars(base).get("__annotations__", hints).keys():
+        for name in found.keys() & (written_annotations(base) or hints).keys():
             found[name] = _filled(hints[name], arguments)
     return found
 
@@ -211,7 +212,7 @@ def pair_types(kind: Any) -> tuple[Any, Any]:
 @functools.cache
 def hints_of(kind: Any) -> dict[str, Any]:
     """Return the types of a class's fields. They are cached, since reading them costs a tenth of a millisecond."""
-    return typing.get_type_hints(kind, include_extras=True)
+    return type_hints(kind, include_extras=True)
 
 
 @functools.lru_cache(maxsize=4096)

@@ -10,11 +10,11 @@ from __future__ import annotations
 import sys
 import typing
 from collections.abc import Collection, Iterable, Mapping
-from types import SimpleNamespace
 from typing import Any, TypeAlias
 
 from zactor.values.classes import field_names
 from zactor.values.comparing import fits
+from zactor.values.hints import known_type, written_annotations
 from zactor.values.shapes import (
     Ref,
     arms_of,
@@ -85,23 +85,8 @@ def known_types_of(kind: Any) -> dict[str, Any]:
         return {
             name: known_type(annotation, getattr(sys.modules.get(base.__module__), "__dict__", {}))
             for base in reversed(class_of(kind).__mro__)
-            for name, annotation in getattr(base, "__annotations__", {}).items()
+            for name, annotation in written_annotations(base).items()
         }
-
-
-def known_type(annotation: Any, names: dict[str, Any]) -> Any:
-    """Evaluate an annotation with the global `names` of its module, and with `Any` for each name that is missing."""
-    holder = SimpleNamespace(__annotations__={"only": annotation})
-    missing: dict[str, Any] = {}
-    while True:
-        try:
-            return typing.get_type_hints(holder, names, missing, include_extras=True)["only"]
-        except NameError as problem:
-            if problem.name is None or problem.name in missing:
-                return Any
-            missing[problem.name] = Any
-        except Exception:  # an annotation may be any expression
-            return Any
 
 
 class _KeyCheck:

@@ -151,7 +151,7 @@ def _entries(turns: list[RunTurn], row: RunRow) -> list[HistoryEntry]:
         else:
             _note_outcome(numbered[turn.number], turn)
         history.spell_out_functions(turn.commands)
-        for command in (each for each in turn.commands if not each.name.startswith(history.PYTHON_MARK)):
+        for command in (each for each in turn.commands if not each.name.startswith(history.MARKS_OF_PYTHON)):
             entries.append(_entry_of(command, turn.at_ns))
             if command.sort != history.PATCH:
                 numbered.append(entries[-1])

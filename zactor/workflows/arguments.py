@@ -39,6 +39,8 @@ from zactor.values.classes import attributes_in, with_attributes
 from zactor.values.codec import PLAIN
 from zactor.values.comparing import is_handle
 from zactor.values.copying import copied, copied_with
+from zactor.values.hints import copy_annotations, signature_of
+from zactor.values.lazy_imports import imported
 from zactor.workflows.user_code import frames_of_run, is_of_user, names_used_by
 
 if TYPE_CHECKING:
@@ -170,7 +172,7 @@ class StepCall:
         name = argument.name
         if isinstance(name, int):
             with contextlib.suppress(ValueError, TypeError, IndexError):  # it has no signature
-                name = list(inspect.signature(self._function).parameters)[name]
+                name = list(signature_of(self._function).parameters)[name]
         title = f"`{name}`" if isinstance(name, str) else str(name + 1)
         return f"{title} (a {type(argument.stream).__name__})"
 
@@ -198,9 +200,7 @@ def _with_fixed_variables(function: FunctionType) -> FunctionType | None:
         if name not in variables_of_run or not _is_filled(cell) or _may_change(cell.cell_contents):
             return None
         cells.append(CellType(cell.cell_contents))
-    made = FunctionType(code, function.__globals__, function.__name__, None, tuple(cells))
-    made.__annotations__ = function.__annotations__
-    return made
+    return FunctionType(code, function.__globals__, function.__name__, None, tuple(cells))
 
 
 def _may_change(value: object) -> bool:
@@ -363,7 +363,7 @@ class _Copier:
         if _has_own_defaults(function):
             made.__defaults__ = self._copy(function.__defaults__)
             made.__kwdefaults__ = self._copy(function.__kwdefaults__)
-        made.__annotations__ = function.__annotations__
+        copy_annotations(function, made)
         vars(made).update(vars(function))
         argument = self._name
         for name, cell in pairs:
@@ -402,7 +402,7 @@ class _Copier:
         for frame in frames_of_run():
             code = frame.f_code
             names.update(code.co_names)
-            found += [frame.f_globals[name] for name in code.co_names if name in frame.f_globals]
+            found += [imported(frame.f_globals[name]) for name in code.co_names if name in frame.f_globals]
             found += [frame.f_locals.get(name) for name in code.co_freevars if name not in self._variables_of_run]
         found += [vars(base)[name] for base in kind.__mro__ for name in names & vars(base).keys()]
         inner = [part for each in found for part in _parts_of(each, names)]
@@ -431,7 +431,7 @@ def _parts_of(holder: object, names: set[str]) -> list[Any]:
     if isinstance(holder, dict | list | tuple):
         return [] if len(holder) > ITEMS_MAX else list(holder.values() if isinstance(holder, dict) else holder)
     attributes = getattr(holder, "__dict__", {})
-    return [attributes[name] for name in names if name in attributes]
+    return [imported(attributes[name]) for name in names if name in attributes]
 
 
 def _is_resource(value: object) -> bool:

@@ -12,6 +12,7 @@ the mark, so a recorded step keeps the same idempotency key, whatever is renamed
 from __future__ import annotations
 
 import datetime
+import functools
 import itertools
 import struct
 import sys
@@ -28,6 +29,7 @@ from zactor.values.plain import PLAIN, encode
 from zactor.values.renames import aliases_of
 from zactor.values.secret import MARK, texts_of_secrets
 from zactor.workflows.history import ASK, KEYS_BY_CALL, RECEIVE, STARTED, STEP, RunCommand, RunTurn, spell_out_functions
+from zactor.workflows.python_marks import PythonMarks, portable_path
 from zactor.workflows.result_types import ResultType, answer_type_of, plain_result_type, result_type_of
 from zactor.workflows.surroundings import RunSurroundings
 
@@ -103,11 +105,15 @@ def call_of(subject: Any, values: tuple[Any, ...] = (), named: dict[str, Any] | 
 
 
 class ChangedArguments(NamedTuple):
-    """A command with other arguments than in the history. `digests` has the new digests, by position."""
+    """A command with other arguments than in the history. `digests` has the new digests, by position.
+
+    `is_unmarked`: the step is a lambda, and the history does not say which Python has compiled it.
+    """
 
     old: RunCommand
     new: RunCommand
     digests: dict[int, int | None]
+    is_unmarked: bool = False
 
 
 class ChangedResult(NamedTuple):
@@ -135,6 +141,7 @@ class RunCalls:
         self._now_ns = 0
         self._origin_mark = 0
         self._around = RunSurroundings(workflow)
+        self.pythons = PythonMarks()
         self.key_format = KEYS_BY_CALL
         self.purpose: Purpose = "run"
         self.changed_arguments: dict[int, ChangedArguments] = {}
@@ -176,6 +183,8 @@ class RunCalls:
         real = None
         if sort == STEP:
             real = RealCall(call.subject, call.values, call.named)
+            if real.lambdas and (recorded is None or self.purpose == "rewrite"):
+                self.pythons.note_lambdas(number, real)
             command.function = real.path.removesuffix(command.name) if real.last_name == command.name else real.path
         elif sort == ASK and call.subject.answer not in _PLAIN_ANSWERS:  # see `waiting_answers.py`
             command.function = f"{call.subject.__module__}:{call.subject.__class__.__qualname__}"
@@ -251,11 +260,22 @@ class RunCalls:
             recorded.arguments = self._fingerprint(call, real)
         elif recorded.arguments is not None and not call.has_new_arguments:
             fingerprint = self._fingerprint(call, real)
-            if fingerprint != recorded.arguments:
-                old = _digests_in(recorded.arguments)
-                new = _digests_in(fingerprint)
-                if differing := self._differing(_arguments_of(call, real), old, new, number):
-                    self.changed_arguments[number] = ChangedArguments(recorded, command, differing)
+            if fingerprint == recorded.arguments and (real is None or not real.lambdas):
+                return
+            old = _digests_in(recorded.arguments)
+            arguments = _arguments_of(call, real)
+            differing = self._differing(arguments, old, _digests_in(fingerprint), number)
+            is_unmarked = False
+            if real is not None and real.lambdas:
+                had = functools.partial(self._had_digest, arguments, old)
+                self.pythons.correct(differing, number, real, [value for _, value in arguments], had)
+                is_unmarked = self.pythons.may_be_of_another(number)
+            if differing:
+                self.changed_arguments[number] = ChangedArguments(recorded, command, differing, is_unmarked)
+
+    def _had_digest(self, arguments: list[tuple[int, Any]], old: list[int], value: Any, position: int) -> bool:
+        seed, _ = arguments[position]
+        return digest_of_argument(value, seed, self._around) == old[position]
 
     def _look_at_result_type(self, declared: ResultType, number: int, recorded: RunCommand) -> None:
         if recorded.result_type is None:  # an older entry, which a rewrite stores with the type of today
@@ -369,8 +389,8 @@ def _arguments_of(call: Call, real: RealCall | None) -> list[tuple[int, Any]]:
 
 def _had_paths(functions: list[RealFunction], recorded: str) -> bool:
     """Return whether the history names exactly the given functions, by present or former paths."""
-    old_paths = set(recorded.split("+"))
-    names = [{each.path, *each.former_paths} for each in functions]
+    old_paths = set(map(portable_path, recorded.split("+")))
+    names = [set(map(portable_path, (each.path, *each.former_paths))) for each in functions]
     return all(each & old_paths for each in names) and old_paths <= set().union(*names)
 
 

@@ -17,9 +17,10 @@ from zactor.kernel import events
 from zactor.values.changes import are_current, decode_shapes
 from zactor.values.stored import loads
 from zactor.workflows.arrivals import AnswerArrival, StepArrival, read_arrival
-from zactor.workflows.calls import AGENT_MODULE, ChangedArguments
+from zactor.workflows.calls import AGENT_MODULE, ChangedArguments, RunCalls
 from zactor.workflows.execution import Execution, RunDiffers, UnreadableRun
 from zactor.workflows.history import ENDED, PARKED, STEP, UNSTARTED
+from zactor.workflows.python_marks import THIS_VERSION
 from zactor.workflows.run_state import DIFFERS, new_execution
 from zactor.workflows.run_values import RunTables, migrated
 from zactor.workflows.stored_runs import StoredRun
@@ -94,20 +95,20 @@ class RunCheck:
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
         """Raise `RunDiffers`. An argument counts as changed only if a second replay computes the same new value."""
-        changed = self._changed_arguments(run, tables, {})
+        calls = self._replayed_calls(run, tables, {})
+        changed = calls.changed_arguments
         if not changed:
             return
         with _later():
             try:
-                again = self._changed_arguments(run, self._tables_of(run), changed)
+                again = self._replayed_calls(run, self._tables_of(run), changed).changed_arguments
             except RunDiffers:  # the code reads the clock to choose its way
                 again = changed
         if (differs := other_arguments(changed, again)) is not None:
+            differs.name_pythons(calls.pythons.others)
             raise differs
 
-    def _changed_arguments(
-        self, run: StoredRun, tables: RunTables, before: dict[int, ChangedArguments]
-    ) -> dict[int, ChangedArguments]:
+    def _replayed_calls(self, run: StoredRun, tables: RunTables, before: dict[int, ChangedArguments]) -> RunCalls:
         execution = new_execution(self._entity, f"{self._node}:{run.key}", run.header.nonce)
         execution.calls.purpose = "check"
         execution.calls.changed_before = before
@@ -117,7 +118,7 @@ class RunCheck:
             _check_waiting_results(execution, tables)
         finally:
             execution.close()
-        return execution.calls.changed_arguments
+        return execution.calls
 
     def warning(self) -> str:
         """Return a warning about runs without shapes, which the check cannot judge, or ""."""
@@ -201,6 +202,9 @@ def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
         advice = f"if the message that these runs have sent is to count, write new_arguments({new.name}(...))"
     differs = RunDiffers(f"did `{old}`", old.place, f"gives it {what}", new.place)
     differs.advice = f"{advice}; if a setting has changed, keep its old value for these runs"
+    if changed.is_unmarked:
+        way_on = f"call `zactor state upgrade` under the former Python, and then come back to {THIS_VERSION}"
+        differs.advice += f"\nan older zactor stored these runs: if only the version of Python has changed, {way_on}"
     return differs
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import heapq
 import random
-import sys
 from asyncio import Future
 from collections.abc import Iterable
 from itertools import zip_longest
@@ -43,6 +42,7 @@ from zactor.workflows.history import (
     STARTED,
     STEP,
     TIMEOUT,
+    WRITER_MARK,
     RunCommand,
     RunTurn,
     read_turn,
@@ -52,6 +52,7 @@ from zactor.workflows.limits import RESERVE_ENTRIES, RESERVE_SIZE, RESULTS_SIZE_
 from zactor.workflows.loop.driven import EXITS_MAX
 from zactor.workflows.loop.set_order import NumberedGathering
 from zactor.workflows.loop.tasks import LoopCallback, LoopTask
+from zactor.workflows.python_marks import THIS_VERSION
 from zactor.workflows.result_types import misfit_of
 from zactor.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.workflows.useless_locks import global_locks
@@ -63,7 +64,7 @@ CLEANUPS_MAX = 100
 STUCK = "nothing but a cancellation"
 """The beginning of the `waits_for` of a run whose tasks only wait for each other."""
 
-_THIS_PYTHON = f"{PYTHON_MARK}{sys.version_info.major}.{sys.version_info.minor}"
+_THIS_PYTHON = f"{PYTHON_MARK}{THIS_VERSION}"
 
 _LONG = "$long "
 """The beginning of the mark that says from which command on `should_continue_as_new` is true."""
@@ -83,6 +84,13 @@ class RunDiffers(Exception):
         self.place = new_place or old_place
         self.targets = targets
         self.sort = did, does.partition(":")[0], new_place  # the same for all runs that differ in this way
+
+    def name_pythons(self, others: tuple[str, ...], because: str = "may compute other values") -> None:
+        """Add that other versions of Python have written the history, if there are any, and the way on."""
+        if others:
+            self.targets += f"; Python {' and '.join(others)} wrote this history, and Python {THIS_VERSION} {because}"
+            way_on = f"if the code is the same, let these runs end on Python {others[-1]}"
+            self.advice = f"{way_on}\n{self.advice}".rstrip()
 
     def __str__(self) -> str:
         did, old_place, does, new_place = self.args
@@ -212,6 +220,10 @@ class Execution:
         for row in rows:
             turn = read_turn(row)
             self._recorded = [each for each in turn.commands if each.sort != PATCH]
+            if turn.commands and turn.commands[-1].name.startswith(WRITER_MARK):
+                writer = turn.commands.pop()
+                if self.calls.purpose != "rewrite":
+                    self.calls.pythons.read(writer)
             self._marks = [each.name for each in turn.commands if each.sort == PATCH]
             for mark in self._marks:
                 if mark.startswith(PYTHON_MARK):
@@ -226,13 +238,13 @@ class Execution:
             except ValueError as problem:
                 raise RunDiffers("stored a value", "", f"cannot read it: {problem}", "") from None
             except RunDiffers as differs:
-                if self._python not in ("", _THIS_PYTHON):
-                    version = self._python.removeprefix(PYTHON_MARK)
-                    differs.targets += f"; Python {version} wrote this history, and may order tasks otherwise"
-                    differs.advice = (
-                        differs.advice or f"if the code is the same, let these runs end on Python {version}"
-                    )
+                if self._python in ("", _THIS_PYTHON):
+                    differs.name_pythons(self.calls.pythons.others)
+                else:
+                    differs.name_pythons((self._python.removeprefix(PYTHON_MARK),), "may order tasks otherwise")
                 raise
+            if self.calls.purpose == "rewrite":
+                self.calls.pythons.add_mark(turn.commands)
             self.size += len(row)
             self.outputs.clear()
 
@@ -256,6 +268,7 @@ class Execution:
             turn.drawn = self._drawn()
         if len(turn.commands) > 1:
             shorten_functions(turn.commands)
+        self.calls.pythons.add_mark(turn.commands)
         for promise in self.awaited:  # the oldest one
             command = promise.command
             if len(self.awaited) > 1 and not promise.is_foreground:

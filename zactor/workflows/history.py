@@ -43,6 +43,11 @@ TIMEOUT = "timeout"
 PYTHON_MARK = "$python "
 """The beginning of the mark that names the Python whose asyncio has ordered this turn and later turns."""
 
+WRITER_MARK = "$written by "
+"""The beginning of the mark that names the Python which has written this row and later rows: see `python_marks.py`."""
+
+MARKS_OF_PYTHON = (PYTHON_MARK, WRITER_MARK)
+
 STARTED, RETURNED, RAISED, RETRYING, CANCELLED = range(5)
 """Sorts of events: the first message; the result or the exception of a command; a failed attempt; a cancellation."""
 

@@ -1,6 +1,7 @@
 """Removes the lines of the source from the changed state of a run, before a recording takes its digest. Pure.
 
 A history and the header of a parked run name lines. With those, `zactor replay` would take a new comment for a change.
+The marks of `python_marks.py` are removed, too: a recording of another Python or an older zactor has other ones.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import msgspec
 from zactor.entities.recorded import without_line_numbers
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads
-from zactor.workflows.history import HEADER, PARKED, read_header, read_turn
+from zactor.workflows.history import HEADER, PARKED, WRITER_MARK, read_header, read_turn
 
 _PARKED = PARKED.encode()
 
@@ -38,6 +39,7 @@ def _row(entry: tuple[bytes, bytes]) -> object:
         return entry
     turn.place = ""
     turn.waits_for = without_line_numbers(turn.waits_for)
+    turn.commands = [each for each in turn.commands if not each.name.startswith(WRITER_MARK)]
     for command in turn.commands:
         command.place = ""
     return row_key, turn

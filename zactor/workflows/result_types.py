@@ -15,8 +15,9 @@ from typing import Any, NamedTuple
 from crc32c import crc32c
 
 from zactor.message import Message
+from zactor.values.hints import known_type, written_annotations
 from zactor.values.shapes import bare, type_text
-from zactor.values.typed_dicts import key_misfit, keys_in, known_type, may_fit
+from zactor.values.typed_dicts import key_misfit, keys_in, may_fit
 
 
 class ResultType(NamedTuple):
@@ -40,7 +41,7 @@ def result_type_of(function: FunctionType | None) -> ResultType:
 
 def _read_result_type(function: FunctionType) -> ResultType:
     try:
-        return _with_checksum(known_type(function.__annotations__["return"], function.__globals__))
+        return _with_checksum(known_type(written_annotations(function)["return"], function.__globals__))
     except Exception:  # an annotation may be missing, or be any expression
         return _UNDECLARED
 

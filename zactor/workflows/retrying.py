@@ -26,7 +26,18 @@ from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.backlog import Backlog
 from zactor.workflows.ending import leaves_of
 from zactor.workflows.execution import Execution, RunDiffers
-from zactor.workflows.history import CANCELLED, NO_TIME, RETRYING, STARTED, STEP, TIMEOUT, RunTurn, read_turn, stored
+from zactor.workflows.history import (
+    CANCELLED,
+    NO_TIME,
+    RETRYING,
+    STARTED,
+    STEP,
+    TIMEOUT,
+    WRITER_MARK,
+    RunTurn,
+    read_turn,
+    stored,
+)
 
 ERROR_LENGTH_MAX = 300
 """Characters of the error in the row of a failed attempt."""
@@ -103,7 +114,7 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
     indexes = {step: execution.failed[step] for step in steps if not isinstance(step.error, Refused)}
     for index in indexes.values():
         if index < len(rows):
-            if read_turn(rows[index]).commands:
+            if any(not each.name.startswith(WRITER_MARK) for each in read_turn(rows[index]).commands):
                 return
             rows[index] = _as_failed_attempt(rows[index])
     trial.calls.purpose = "check"

@@ -15,6 +15,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from zactor.message import Message
+from zactor.values.lazy_imports import imported
 
 _LIBRARIES = frozenset({"zactor", *sys.stdlib_module_names})
 
@@ -64,9 +65,9 @@ def _may_wait(code: CodeType) -> bool:
 
 def _named(code: CodeType, names: dict[str, object]) -> Iterator[tuple[CodeType, dict[str, object]]]:
     for name in (*code.co_names, *code.co_freevars):
-        value = names.get(name)
+        value = imported(names.get(name))
         if isinstance(value, ModuleType):
-            yield from (each for inner in code.co_names for each in _code_of(vars(value).get(inner)))
+            yield from (each for inner in code.co_names for each in _code_of(imported(vars(value).get(inner))))
         elif name in names:
             yield from _code_of(value)
         else:
@@ -97,7 +98,7 @@ def _received(code: CodeType, names: dict[str, object]) -> Iterator[object]:
                 raise NameError(
                     f"{where}: the signal {each.argval} comes later in the file: define it before this class"
                 )
-            values.append(names.get(each.argval))
+            values.append(imported(names.get(each.argval)))
         elif is_attribute and values:
             values[-1] = getattr(values[-1], each.argval, None)
         else:

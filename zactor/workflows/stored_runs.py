@@ -24,9 +24,9 @@ from zactor.workflows.history import (
     DONE,
     HEADER,
     HISTORY,
+    MARKS_OF_PYTHON,
     NO_TIME,
     PATCH,
-    PYTHON_MARK,
     QUEUED,
     RAISED,
     RETRYING,
@@ -137,7 +137,7 @@ def _history(turns: list[RunTurn]) -> list[dict[str, Any]]:
             numbered[turn.number] |= {"ended": at, "error": error_text(turn.body)}
         spell_out_functions(turn.commands)
         for command in turn.commands:
-            if command.name.startswith(PYTHON_MARK):
+            if command.name.startswith(MARKS_OF_PYTHON):
                 continue
             entries.append(_entry(command, at))
             if command.sort != PATCH:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import enum
 import functools
-import typing
 from collections.abc import Collection
 from types import CodeType, ModuleType
 from typing import Any
 
 from zactor.actor import describe
 from zactor.durability.step_functions import RealCall
+from zactor.values.hints import attribute_hints
+from zactor.values.lazy_imports import imported
 from zactor.values.secret import holds_secret, texts_of_secrets
 from zactor.values.stored import dumps
 from zactor.workflows.user_code import frames_of_run
@@ -47,12 +48,12 @@ class RunSurroundings:
         for frame in frames_of_run():
             names = _names_in(frame.f_code)
             for name in names:
-                holder = frame.f_globals.get(name)
+                holder = imported(frame.f_globals.get(name))
                 if holder is value or vars(self._kind).get(name) is value:
                     found[name] = None
                 elif isinstance(holder, ModuleType | type):
                     attributes = vars(holder)
-                    found |= {f"{name}.{each}": None for each in names if attributes.get(each) is value}
+                    found |= {f"{name}.{each}": None for each in names if imported(attributes.get(each)) is value}
         return tuple(sorted(found))
 
     def places_of(self, resource: object) -> tuple[str, ...]:
@@ -62,7 +63,7 @@ class RunSurroundings:
         for frame in frames_of_run():
             own_names = _names_in(frame.f_code)
             names |= dict.fromkeys(own_names)
-            level |= {name: frame.f_globals[name] for name in own_names if name in frame.f_globals}
+            level |= {name: imported(frame.f_globals[name]) for name in own_names if name in frame.f_globals}
             if isinstance(workflow := frame.f_locals.get("self"), self._kind):
                 level["self"] = workflow
         for _ in range(PLACE_DEPTH_MAX):
@@ -81,7 +82,7 @@ def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
     if isinstance(holder, list | tuple):
         return [(f"[{index}]", item) for index, item in enumerate(holder)]
     attributes = getattr(holder, "__dict__", {})
-    return [(f".{name}", attributes[name]) for name in names if name in attributes]
+    return [(f".{name}", imported(attributes[name])) for name in names if name in attributes]
 
 
 @functools.lru_cache(maxsize=1024)
@@ -93,5 +94,5 @@ def _names_in(code: CodeType) -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=1024)
 def _settings_with_secrets(kind: type) -> tuple[str, ...]:
-    hints = typing.get_type_hints(kind)
+    hints = attribute_hints(kind)
     return tuple(name for name in describe(kind).settings if holds_secret(hints.get(name)))

@@ -15,6 +15,7 @@ from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 from zactor.durability.step_functions import WRAPPERS_MAX
+from zactor.values.lazy_imports import imported
 
 _OWN_FOLDER = __file__.rsplit("/", 2)[0] + "/"
 
@@ -69,11 +70,11 @@ def global_name_of(value: object, kind: type) -> str:
     """Return the global, or the attribute of a module or a class, by which the calling code names an object; or ""."""
     for frame in frames_of_run():
         names = frame.f_code.co_names
-        named = [frame.f_globals[name] for name in names if name in frame.f_globals]
+        named = [imported(frame.f_globals[name]) for name in names if name in frame.f_globals]
         holders = [vars(each) for each in (*kind.__mro__, *named) if isinstance(each, ModuleType | type)]
         for holder in (frame.f_globals, *holders):
             for name in names:
-                if is_or_holds(holder.get(name), value):
+                if is_or_holds(imported(holder.get(name)), value):
                     return name
     return ""
 

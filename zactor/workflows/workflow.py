@@ -25,6 +25,7 @@ from zactor.jobs.limit import take_limit
 from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
+from zactor.values.hints import signature_of, type_hints, written_annotations
 from zactor.workflows import awaiting, handlers, run_feed
 from zactor.workflows.arguments import StepCall
 from zactor.workflows.calls import Call, call_of
@@ -460,7 +461,7 @@ def _name_of(method: str, target: object, message: object) -> str:
 
 def _check_members(kind: type, own: list[type]) -> None:
     for base in own:
-        for name in sorted(_OWN_NAMES & {*vars(base), *inspect.get_annotations(base)}):
+        for name in sorted(_OWN_NAMES & {*vars(base), *written_annotations(base)}):
             raise TypeError(
                 f"{kind.__name__} has {name}, but a workflow needs this name for itself; choose another one"
             )
@@ -469,14 +470,14 @@ def _check_members(kind: type, own: list[type]) -> None:
             if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":
                 where = f"{place_of(value) if inspect.isfunction(value) else place_of_class(base)}: {kind.__name__}"
                 raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove it")
-            if isinstance(value, property) and value.fset and any(name in inspect.get_annotations(b) for b in own):
+            if isinstance(value, property) and value.fset and any(name in written_annotations(b) for b in own):
                 where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
                 raise TypeError(f"{where} has a setter, but a run gets its settings without it; compute that in `run`")
         for name, field in own_fields(base).items():
             if field.factory is not None and (name[0] == "_" or not field.parameter):
                 where = f"{place_of_class(base)}: {kind.__name__}.{name}"
                 raise TypeError(f"{where} has a factory, but no `__init__` is called for a run; set it in `run`")
-    if set(slots_of(kind)) & {name for base in own for name in inspect.get_annotations(base) if name[0] != "_"}:
+    if set(slots_of(kind)) & {name for base in own for name in written_annotations(base) if name[0] != "_"}:
         fix = "remove them, or write slots=False at @dataclass or @define"
         raise TypeError(f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a run lacks; {fix}")
 
@@ -501,11 +502,12 @@ def _first_messages(kind: Any) -> tuple[Any, ...]:
     """Return the classes of the first message. Raises TypeError."""
     function = layers_of(kind.run, "run")[-1]
     expected = "async def run(self, message: YourMessage)"
-    if not inspect.iscoroutinefunction(function) or len(inspect.signature(function).parameters) != 2:
+    if not inspect.iscoroutinefunction(function) or len(signature_of(function).parameters) != 2:
         where = f"{place_of(function)}: " if inspect.isfunction(function) else ""
         raise TypeError(f"{where}{kind.__name__}.run has another form than `{expected}`")
-    parameter = list(inspect.signature(function).parameters)[1]
-    kinds = message_classes(typing.get_type_hints(function, None, {kind.__name__: kind}).get(parameter))
+    parameter = list(signature_of(function).parameters)[1]
+    names = inspect.unwrap(function).__globals__ | {kind.__name__: kind}
+    kinds = message_classes(type_hints(function, names, is_needed=lambda name, _: name == parameter).get(parameter))
     if not all(isinstance(each, type) and issubclass(each, Message) and not is_stream(each) for each in kinds):
         raise TypeError(f"{place_of(function)}: `{parameter}` needs the type of a Message, as in `{expected}`")
     return kinds

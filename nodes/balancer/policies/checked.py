@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import ActorFailed
 from zactor.plugins.registry import place_of
+from zactor.values.hints import signature_of
 
 from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
@@ -58,9 +59,9 @@ def _objection_to(method: str, function: Any) -> str:
         return "is async, and a policy cannot wait; write `def`"
     if inspect.isgeneratorfunction(function):
         return "is a generator, so its body would never run; write `return` for `yield`"
-    count = len(inspect.signature(getattr(Policy, method)).parameters) - 1
+    count = len(signature_of(getattr(Policy, method)).parameters) - 1
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*[None] * count)
+        signature_of(function, follow_wrapped=False).bind(*[None] * count)
     except TypeError:
         return f"has other parameters than {_parameters(method)}"
     except ValueError:  # a built-in function has no signature; its calls are checked
@@ -69,7 +70,7 @@ def _objection_to(method: str, function: Any) -> str:
 
 
 def _parameters(method: str) -> str:
-    return f"({', '.join(inspect.signature(getattr(Policy, method)).parameters)})"
+    return f"({', '.join(signature_of(getattr(Policy, method)).parameters)})"
 
 
 def _never_returns(function: Any) -> bool:

@@ -6,6 +6,7 @@ import inspect
 from typing import Any, Literal
 
 from zactor.errors import UserError
+from zactor.values.hints import signature_of
 
 
 def interface_of(application: Any) -> Literal["asgi3", "asgi2", "factory"]:
@@ -22,7 +23,7 @@ def interface_of(application: Any) -> Literal["asgi3", "asgi2", "factory"]:
 
 def _takes(application: Any, arguments_count: int) -> bool:
     try:
-        inspect.signature(application).bind(*[None] * arguments_count)
+        signature_of(application).bind(*[None] * arguments_count)
     except TypeError:
         return False
     except ValueError:  # it is written in C, and does not say

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -34,10 +35,10 @@ def python() -> Path | None:
 
 
 def pythons() -> Iterator[str]:
-    """This Python and those in the PATH or of pyenv from 3.11 on, some of them twice."""
+    """This Python and those of `PYTHON_3_14` and the like, the PATH or pyenv, from 3.11 on. Some come twice."""
     yield sys.executable
     for minor in range(11, 20):
-        path = shutil.which(f"python3.{minor}")
+        path = shutil.which(os.environ.get(f"PYTHON_3_{minor}", f"python3.{minor}"))
         if path is not None:
             yield path
     yield from map(str, sorted(Path.home().glob(".pyenv/versions/3.1[1-9]*/bin/python")))

@@ -39,8 +39,8 @@ MUTANTS = (
     Mutant(
         "the check compares the arguments only of the first commands",
         CALLS,
-        "if fingerprint != recorded.arguments:",
-        "if fingerprint != recorded.arguments and number < 4:",
+        "            if differing:",
+        "            if differing and number < 4:",
         31,
     ),
     Mutant(

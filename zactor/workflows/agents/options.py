@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, TypedDict, Unpack
 from zactor.durability.attempts import Attempt
 from zactor.jobs.limit import Limit, StepLimit
 from zactor.units import TimeSpan
+from zactor.values.hints import written_annotations
 from zactor.values.text import did_you_mean
 from zactor.workflows.agents.running import is_in_run, running_workflow
 
@@ -105,7 +106,7 @@ def note_tools(names: list[str]) -> None:
 
 @contextlib.contextmanager
 def _within(rule: _Rule) -> Iterator[None]:
-    known = list(AgentStepOptions.__annotations__)
+    known = list(written_annotations(AgentStepOptions))
     for name in sorted(rule.options.keys() - known):
         hint = did_you_mean(name, known) or f" Expected: {', '.join(known)}"
         raise TypeError(f"{rule.role}_steps has no option {name}.{hint}")
