@@ -40,6 +40,7 @@ from zactor.durability.shell import HELD
 from zactor.durability.state_store import DurableRequest
 from zactor.durability.step_runner import StepRunner
 from zactor.durability.store import DurableStore, store_of
+from zactor.durability.stored_defaults import warn_of_stored_defaults
 from zactor.durability.timers import FULL_NS, Timers, must_park
 from zactor.errors import ActorStopped, Failure, Unhandled, UserError
 from zactor.kernel.asking.numbered import direct_numbering
@@ -78,6 +79,7 @@ class JournaledActor(DurableContext):
         if CLASS in entries.values:
             self._check_kept_values()
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
+            warn_of_stored_defaults(self.cell, self._actor, set())
         else:
             rng = self.cell.rng()
             entries.put(EPOCH, f"${rng.getrandbits(63):x}")

@@ -23,6 +23,7 @@ from zactor.durability.large_attributes import WATCHED_SIZE
 from zactor.durability.step_jobs import StepJob
 from zactor.durability.step_runner import StepRunner
 from zactor.durability.steps import STEPS
+from zactor.durability.stored_defaults import warn_of_stored_defaults
 from zactor.durability.timers import ONCE, Timer, Timers
 from zactor.entities import rows
 from zactor.entities.messages import NoSuchEntity
@@ -273,6 +274,7 @@ class Entity(DurableContext):
         else:
             self._take_over(self._attributes, entries)
             self._commit()
+        warn_of_stored_defaults(self.cell, self._actor, self.shard.runtime.hidden_settings)
         if entries.changes.keys() == _ONLY_TIMER_NUMBER:  # of a timer of `on_start`, and no attribute has it
             entries.roll_back()
 
