@@ -48,6 +48,24 @@ def test_a_node_that_is_stopped_is_gone_from_the_book_with_the_reason_and_comes_
     asyncio.run(main())
 
 
+def test_a_file_without_changes_is_not_applied_until_its_nodes_are_ready(tmp_path: Path) -> None:
+    async def main() -> None:
+        story = Story(tmp_path)
+        await story.up()
+        await story.run.stop_nodes(["a"], "enough", FULL_S)
+        assert (await story.run.start_nodes(["a"], 0.01)).late
+
+        early = await story.run.change(story.run.topology, unseen, 0.01)
+
+        assert (early.late, list(early.failed)) == (True, ["a"])
+        await story.turns(lambda: len(story.engine.started) == 3)
+        story.engine.last("a").bind()
+        story.engine.last("a").ready()
+        assert not (await story.run.change(story.run.topology, unseen, FULL_S)).failed
+
+    asyncio.run(main())
+
+
 def test_a_restart_is_no_end_for_good_and_has_the_next_incarnation(tmp_path: Path) -> None:
     async def main() -> None:
         story = Story(tmp_path)

@@ -226,7 +226,14 @@ class Run(Processes):
             show(step.changes)
             for text in step.state.notes:
                 noted(text)
-            return await changing.carry_out(step)
+            outcome = await changing.carry_out(step)
+            return outcome if step.changes else outcome.and_then(await self._await_starts(timeout_s))
+
+    async def _await_starts(self, timeout_s: float) -> RequestOutcome:
+        """Wait for the nodes that are being started: until they are ready, the run is not yet as its file says."""
+        members = [each for each in self._members.values() if each.gone is None and not self._is_away(each)]
+        names = [name for each in members for name, node in each.nodes.items() if node.runs and node.state == "created"]
+        return await self._start(names, asyncio.get_running_loop().time() + timeout_s) if names else RequestOutcome()
 
     async def finish_launch(
         self, wanted: Topology, resizes: Mapping[str, Resize], forced: Collection[str], timeout_s: float
