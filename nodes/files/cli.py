@@ -14,7 +14,7 @@ import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Annotated, Any
+from typing import IO, Annotated, Any, NamedTuple
 
 import typer
 
@@ -22,12 +22,16 @@ from zactor.cli.common import (
     FAILED,
     OK,
     VIOLATION,
+    DirOption,
     JsonOption,
+    TopologyOption,
     find_running,
     print_json,
     say,
+    seconds,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.flags import Commands
+from zactor.cli.time_limit import time_limit
 from zactor.errors import Refused, UserError
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
@@ -59,8 +63,24 @@ LOOK_EVERY_S = 0.5
 CHECK_POLLS = 12
 """The number of times that `df` polls while a new server is being checked, which takes two surveys."""
 
+LATE = "the servers are slow, paused or away, or the work is large; a part may be done, and a change may still be made"
+
 STILL_S = 30.0
 """When no chunk has moved for so long, `drain` prints the possible cause. Copies that failed are tried sooner."""
+
+
+class FilesFlags(NamedTuple):
+    """The flags of each command."""
+
+    topology: TopologyOption = None
+    folder: DirOption = None
+    timeout: Annotated[
+        str | None,
+        typer.Option("--timeout", metavar="DURATION", help="Give up after this long; default: when nobody answers."),
+    ] = None
+
+
+ONLY = FilesFlags()
 
 
 # --- in and out
@@ -73,7 +93,7 @@ def put(
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Store files; one of the same name is replaced."""
     local_folders = {each for each in local if os.path.isdir(each)}
@@ -96,7 +116,7 @@ def get(
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Fetch files. A local file appears whole or not at all."""
     if len(path) > 1 and local != "-" and not Path(local).is_dir():
@@ -107,7 +127,7 @@ def get(
 
 
 @app.command()
-def cat(path: PathsArgument, flags: TopologyFlags = ONLY) -> None:
+def cat(path: PathsArgument, flags: FilesFlags = ONLY) -> None:
     """Write files to standard output, one after the other."""
     _run(lambda files: _show(files, path), *flags)
 
@@ -117,7 +137,7 @@ def save(
     file: Annotated[str, typer.Argument(help="The local archive, or - for standard output.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Write a folder with all that is in it to a tar archive."""
     if file == "-" and sys.stdout.isatty():
@@ -141,7 +161,7 @@ def restore(
     file: Annotated[str, typer.Argument(help="A local tar archive, compressed or not, or - for standard input.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Unpack a tar archive into a folder; files of the same name are replaced."""
 
@@ -159,7 +179,7 @@ def cp(
     path: PathsArgument,
     to: Annotated[str, typer.Argument(metavar="TO", help="The name of the copy, or a folder for copies.")],
     recursive: RecursiveOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Copy files within the file system."""
     _run(lambda files: cli_transfers.copy(files, path, to, CopyOptions(recursive)), *flags)
@@ -169,7 +189,7 @@ def cp(
 def mv(
     path: PathsArgument,
     to: Annotated[str, typer.Argument(metavar="TO", help="The new name, or a folder to go into.")],
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Rename files and folders, each in one step."""
     _run(lambda files: cli_transfers.move(files, path, to), *flags)
@@ -180,7 +200,7 @@ def rm(
     path: PathsArgument,
     recursive: RecursiveOption = False,
     yes: Annotated[bool, typer.Option("--yes", help="Allow removing / with all files.")] = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Remove files, and with -r folders."""
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
@@ -195,7 +215,7 @@ def mkdir(
     parents: Annotated[
         bool, typer.Option("-p", "--parents", help="Make missing parent folders; an existing folder is no error.")
     ] = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Make folders."""
     _run(lambda files: for_each(path, lambda each: files.mkdir(plain_path(each), parents=parents)), *flags)
@@ -206,7 +226,7 @@ def mkdir(
 def ls(
     path: PathArgument = "/",
     long: Annotated[bool, typer.Option("-l", help="With mode and time, and where links lead.")] = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """List a folder: sizes and names."""
@@ -222,7 +242,7 @@ def ls(
 
 
 @app.command()
-def tree(path: PathArgument = "/", flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
+def tree(path: PathArgument = "/", flags: FilesFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show a folder and all that is in it."""
 
     async def work(files: FilesClient) -> None:
@@ -239,7 +259,7 @@ def tree(path: PathArgument = "/", flags: TopologyFlags = ONLY, as_json: JsonOpt
 
 
 @app.command("stat")
-def stat_(path: PathArgument, flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
+def stat_(path: PathArgument, flags: FilesFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show a file, its chunks, and what each server holds of them; exit 3 if a copy is wrong or missing."""
 
     async def work(files: FilesClient) -> int:
@@ -269,7 +289,7 @@ def stat_(path: PathArgument, flags: TopologyFlags = ONLY, as_json: JsonOption =
 def du(
     path: PathArgument = "/",
     summary: Annotated[bool, typer.Option("-s", "--summary", help="Show only the total.")] = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Show the size of a folder, and of each folder in it."""
@@ -284,7 +304,7 @@ def du(
 
 
 @app.command()
-def df(flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
+def df(flags: FilesFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the file servers, how full they are, and what is missing; exit 3 if data is out of reach."""
 
     async def work(files: FilesClient) -> int:
@@ -307,7 +327,7 @@ def drain(
     server: ServerArgument,
     detach: Annotated[bool, typer.Option("-d", "--detach", help="Return at once; see `zactor fs df`.")] = False,
     quiet: QuietOption = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
 ) -> None:
     """Empty a file server, to take it away: its copies go to others, and it gets nothing new.
 
@@ -334,7 +354,7 @@ def drain(
 
 
 @app.command()
-def undrain(server: ServerArgument, flags: TopologyFlags = ONLY) -> None:
+def undrain(server: ServerArgument, flags: FilesFlags = ONLY) -> None:
     """Stop draining a file server: it gets files again."""
 
     async def work(files: FilesClient) -> None:
@@ -350,7 +370,7 @@ def undrain(server: ServerArgument, flags: TopologyFlags = ONLY) -> None:
 def fsck(
     path: PathArgument = "/",
     verify: Annotated[bool, typer.Option("--verify", help="Read every copy, and verify each block.")] = False,
-    flags: TopologyFlags = ONLY,
+    flags: FilesFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Check all files for copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
@@ -475,7 +495,9 @@ def _print_totals(done: str, moved: tar.Moved) -> int:
 app.command()(s3)
 
 
-def _run(work: Callable[[FilesClient], Awaitable[int | None]], topology: str | None, folder: Path | None) -> None:
+def _run(
+    work: Callable[[FilesClient], Awaitable[int | None]], topology: str | None, folder: Path | None, timeout: str | None
+) -> None:
     """Join the topology, do the work, and end with its exit code."""
     from .clients.connect import AsyncFiles  # not needed for help
 
@@ -488,7 +510,8 @@ def _run(work: Callable[[FilesClient], Awaitable[int | None]], topology: str | N
             return await work(files) or OK
 
     try:
-        code = asyncio.run(connected())
+        with time_limit(None if timeout is None else seconds(timeout), LATE):
+            code = asyncio.run(connected())
     except BrokenPipeError:
         raise
     except OSError as error:

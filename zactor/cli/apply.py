@@ -16,6 +16,7 @@ import msgspec
 
 from zactor.cli.checks import check_states, checked_at_a_start, warn
 from zactor.cli.common import DEADLINE, FAILED, OK, say
+from zactor.cli.time_limit import if_late
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile, Unreachable, command_name
 from zactor.launchers.changes import NodeChange, chosen, listing, new
@@ -59,7 +60,8 @@ def change_running(
         planned.extend((*plan.changes, *plan.following))
         _show(plan)
 
-    outcome = ask_launcher_of(home, lock, _apply(topology, False, timeout_s, consent), on_plan)
+    later = [each.node for each in reloads]
+    outcome = ask_launcher_of(home, lock, _apply(topology, False, timeout_s, consent), on_plan, after=later)
     if planned and (reloads or note):  # a process that is new has its new code
         reloads, note = new_code(home, topology)
     if reloads and not outcome.failed:
@@ -171,8 +173,13 @@ def ask_launcher_of(
     lock: LockFile,
     request: Nodes | FaultRequest | Heal | Apply,
     on_plan: Callable[[ChangePlan], None] = lambda _plan: None,
+    *,
+    after: Sequence[str] = (),
 ) -> RequestOutcome:
-    """Ask the launcher of a running topology. Raises what `ask_launcher` does, also for a change to or from inline."""
+    """Ask the launcher of a running topology. Raises what `ask_launcher` does, also for a change to or from inline.
+
+    `after` are the nodes that a later request restarts. They are named if the command's time ends before that.
+    """
     try:
         inline = is_inline(home.read_run(lock.run))
     except FileNotFoundError:  # it has just been started
@@ -182,6 +189,11 @@ def ask_launcher_of(
         raise Unreachable(f"{home.name} runs inline (pid {lock.pid}), which cannot be changed while it runs; {hint}")
     if isinstance(request, Apply) and is_inline(request.topology):
         raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {hint}")
+    if isinstance(request, Apply) and request.only_show:
+        if_late("nothing was changed, since the launcher or the checks took that long; give a longer --timeout")
+    else:
+        left_out = f"; not restarted: {listing(after)}" if after else ""
+        if_late(f"the launcher has the request, and may still carry it out{left_out}; see: {command_name()} ps")
     return ask_launcher(home, request, on_plan)
 
 

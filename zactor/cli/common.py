@@ -18,6 +18,7 @@ import typer
 
 from zactor.cli import meant, terminal
 from zactor.cli.invocation import CURRENT
+from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.home import discovery
 from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
@@ -98,6 +99,9 @@ StopTimeoutOption = Annotated[
 
 DEFAULT_TIMEOUT = "30s"
 
+LOAD_S_MAX = 300.0
+"""Seconds for the imports of a topology's kinds. The largest libraries take less on a cold disk."""
+
 
 def what_to_do(problem: AlreadyRunning) -> str:
     """Return the error for a topology that runs already, with the possible next steps."""
@@ -151,7 +155,17 @@ def load_file(file: Path, *, inline: bool = False, overrides: Sequence[str] = ()
 
     Code of users is imported in a throwaway process; with `inline`, in this one.
     """
-    return with_notices_said(given_file(file, overrides).load(inline=inline))
+    return loaded(given_file(file, overrides), inline=inline)
+
+
+def loaded(given: GivenTopology, *, inline: bool = False, limit_s: float | None = None) -> Topology:
+    """Load a topology, and show its notices. Raises `Late` after `limit_s`, or else after `LOAD_S_MAX`.
+
+    With `inline` there is no limit by default, since a debugger may halt in an import.
+    """
+    cause = "the import of a kind's file does not end; move slow or endless work from its top level into on_start"
+    with time_limit(LOAD_S_MAX if limit_s is None and not inline else limit_s, cause):
+        return with_notices_said(given.load(inline=inline))
 
 
 def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
@@ -196,6 +210,12 @@ def recorded(topology: Topology, record: str | None) -> Topology:
 def seconds(written: str) -> float:
     """A duration from the command line."""
     return parse_duration(written) / 1e9
+
+
+def given_timeout_s() -> float | None:
+    """Return the `--timeout` on the command line, or None if the command has its default."""
+    written = CURRENT.get().value("--timeout")
+    return None if written is None else seconds(written)
 
 
 def with_stops(timeout_s: float, running: Topology, names: Collection[str] | None = None) -> float:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.takeover import Left
+from zactor.cli.time_limit import SPARE_S
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange
@@ -259,7 +260,7 @@ async def _serve(
         caught = _signals(asked, lambda: os._exit(INTERRUPTED))  # what hangs here cannot be killed alone
     else:
         caught = _signals(asked, launcher.run.kill)
-    code = OK
+    code, overdue = OK, None
     try:
         if await launcher.start(startup_s):
             _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s)
@@ -281,6 +282,9 @@ async def _serve(
     except StartFailed as problem:
         sys.stderr.write(f"zactor: {harmless(problem.explained(topology.name, shown(home.run_folder(run))))}\n")
         code = FAILED
+        if not is_inline(topology):  # else a blocked `on_start` would hold this command for its `stop_timeout`
+            left_s = max(started_s + startup_s - time.monotonic(), 0.0)
+            overdue = asyncio.get_running_loop().call_later(left_s + SPARE_S, launcher.run.kill_unstarted)
     finally:
         if watcher is not None:
             watcher.stop()
@@ -289,6 +293,8 @@ async def _serve(
         elif asked.is_set():
             announce(f"{topology.name}: stopping")
         await launcher.stop()
+        if overdue is not None:
+            overdue.cancel()
         if apart is not None:
             home.release()  # others may run it before a host is back that did not answer
             await launcher.owe()

@@ -122,13 +122,14 @@ def restart_in_waves(
     if len(waves) == 1:
         return ask_launcher_of(home, lock, request)
     outcome = RequestOutcome()
-    for wave in waves:
+    for index, wave in enumerate(waves):
         if outcome.failed:
             because = f"it runs as before, since {next(iter(outcome.failed))} was not restarted well"
             outcome.failed |= dict.fromkeys(wave, because)
             continue
         renewed = tuple(each for each in request.renewed if any(one.name in wave for one in each.instances))
-        taken = ask_launcher_of(home, lock, replace(request, nodes=tuple(wave), renewed=renewed))
+        later = [name for each in waves[index + 1 :] for name in each]
+        taken = ask_launcher_of(home, lock, replace(request, nodes=tuple(wave), renewed=renewed), after=later)
         outcome = RequestOutcome(
             outcome.done | taken.done, taken.failed, taken.late, outcome.cut_short | taken.cut_short
         )

@@ -58,9 +58,14 @@ BACKLOG_S = 2.0
 GRACE_S = 5.0
 """Seconds for a reply after the request's own time is over: a launcher may hang."""
 
+STOPPING = "it is probably stopping the topology; try again when that has ended"
+
+REQUEST_TIMEOUT_S_MAX = 1e6
+"""The longest timeout of a request, about 11 days. A longer one is shortened to it."""
+
 Verb = Literal["start", "stop", "restart", "kill"]
 
-Seconds = Annotated[float, msgspec.Meta(ge=0.0, le=1e6)]
+Seconds = Annotated[float, msgspec.Meta(ge=0.0, le=REQUEST_TIMEOUT_S_MAX)]
 
 
 class Nodes(msgspec.Struct, frozen=True, tag="nodes", forbid_unknown_fields=True, omit_defaults=True):
@@ -380,6 +385,8 @@ def ask_launcher(
 
     Raises `UserError` for a request that is wrong, `Late` when its turn did not come in time, and `Unreachable`.
     """
+    if getattr(request, "timeout_s", 0.0) > REQUEST_TIMEOUT_S_MAX:
+        request = msgspec.structs.replace(request, timeout_s=REQUEST_TIMEOUT_S_MAX)
     line = encode_line(request)
     if len(line) > REQUEST_SIZE_MAX:
         raise UserError(f"this topology is too large to be changed while it runs; bring {home.name} down and up")
@@ -498,7 +505,7 @@ def _connected(home: Home) -> socket.socket:
             # The launcher is about to listen: its lock comes before everything else.
             if time.monotonic() > deadline_s or home.running() is None:
                 connection.close()
-                raise Unreachable(f"the launcher of {home.name} does not listen") from problem
+                raise Unreachable(f"the launcher of {home.name} does not listen: {STOPPING}") from problem
             time.sleep(0.01)
         except OSError as problem:
             connection.close()

@@ -294,6 +294,12 @@ class Processes:
         for member in self._members.values():
             self._kill(member)
 
+    def kill_unstarted(self) -> None:
+        """End the processes in which no node has got through its start. They have no work to finish."""
+        for member in self._members.values():
+            if all(node.state == "created" for node in member.nodes.values()):
+                self._kill(member)
+
     def _kill(self, member: LaunchedProcess) -> None:
         if member.handle is not None:
             self.say("process", member.process.name, "killed", "it did not stop in time")

@@ -11,6 +11,7 @@ from zactor.cli.apply import ask_launcher_of, exit_code
 from zactor.cli.commands.lifecycle import NodesArgument
 from zactor.cli.common import TimeoutOption, find_running, say, seconds
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.launchers.control import FaultRequest, Heal
 from zactor.live.faults import Kind
@@ -124,7 +125,8 @@ def _for(span: str | None) -> float:
 
 def _ask(request: FaultRequest | Heal, topology: str | None, folder: Path | None) -> None:
     home, lock = find_running(topology, folder)
-    outcome = ask_launcher_of(home, lock, request)
+    with time_limit(request.timeout_s, "nothing was changed"):
+        outcome = ask_launcher_of(home, lock, request)
     for node, word in outcome.done.items():
         typer.echo(f"{node}: {word}")
     for node, because in outcome.failed.items():

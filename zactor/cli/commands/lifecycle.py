@@ -16,6 +16,7 @@ from zactor.cli.common import (
     StopTimeoutOption,
     TimeoutOption,
     find_running,
+    given_timeout_s,
     say,
     seconds,
     with_stops,
@@ -23,6 +24,7 @@ from zactor.cli.common import (
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
+from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
@@ -94,15 +96,21 @@ def _operate(
     is_dry: bool = False,
 ) -> None:
     """Check and do a command. A restart without `nodes` is for those whose code has changed."""
-    timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
     if any(":" in word or "#" in word for word in nodes):
         from zactor.cli.shards import refuse_entities  # it brings the client along
 
         refuse_entities(nodes, verb)
-    home, lock = find_running(topology, folder)
+    with time_limit(given_timeout_s(), "nothing was changed, since the checks took that long; give a longer --timeout"):
+        _check_and_ask(verb, nodes, timeout, *find_running(topology, folder), is_dry=is_dry)
+
+
+def _check_and_ask(
+    verb: Verb, nodes: list[str], timeout: str | None, home: Home, lock: LockFile, *, is_dry: bool
+) -> None:
+    timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
     is_changed = not nodes
     if verb == "restart":
-        survey = survey_code(home, timeout_s) if is_changed else survey_code(home, min(timeout_s, PATIENCE_S))
+        survey = survey_code(home, timeout_s) if is_changed else survey_code(home, min(timeout_s / 4, PATIENCE_S))
     if is_changed:
         nodes = changed_nodes(home.read_run(lock.run), survey)
         if not nodes:

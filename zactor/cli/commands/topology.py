@@ -32,16 +32,17 @@ from zactor.cli.common import (
     home_of_file,
     is_given,
     load_file,
+    loaded,
     print_json,
     print_table,
     recorded,
     say,
     seconds,
     shown,
-    with_notices_said,
     with_stops,
     write_out,
 )
+from zactor.cli.time_limit import left_s, time_limit
 from zactor.errors import UserError
 from zactor.home.discovery import require_files, running
 from zactor.home.folders import (
@@ -128,7 +129,8 @@ def up(
         from zactor.launchers.forkserver import ForkServer
         from zactor.launchers.state.memory import Consent
 
-    startup_s = seconds(timeout or DEFAULT_TIMEOUT)
+    startup_s, began_s = seconds(timeout or DEFAULT_TIMEOUT), time.monotonic()
+    limit_s = None if timeout is None else startup_s
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
     is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
     if watch and (detach or inline or dry_run):
@@ -142,7 +144,7 @@ def up(
     # It gets ready while the topology is read.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
-        topology = with_notices_said(given_file(file, set_ or ()).load(inline=inline))
+        topology = loaded(given_file(file, set_ or ()), inline=inline, limit_s=limit_s)
     if topology.hosts and not inline and not dry_run:
         require_hosts()
     check_file_on_hosts(topology)
@@ -181,7 +183,8 @@ def up(
         check_stored_runs(home, topology, consent, say)
         check_stored_state(home, topology, consent, say)
     if dry_run:
-        raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent))
+        with time_limit(limit_s, "nothing was changed", began_s):
+            raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent))
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
@@ -190,10 +193,13 @@ def up(
         warn_of_launcher(home, lock, topology)
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
-        code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch)
+        with time_limit(limit_s, "nothing was changed", began_s):
+            code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch)
         raise typer.Exit(code if watcher is None else watcher.accompany(home, lock.run))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
+    if limit_s is not None:
+        startup_s = left_s(limit_s, began_s)
     raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent, watcher=watcher))
 
 
