@@ -14,6 +14,7 @@ from zactor.clients.httpconnection import HttpConnection
 from zactor.clients.httprules import DRAIN_S, HttpFault, busy
 from zactor.kernel.connections.progress import SECOND_NS, ReaderProgress
 
+NORMAL_CLOSURE = 1000
 POLICY_VIOLATION = 1008
 INTERNAL_ERROR = 1011
 TRY_AGAIN_LATER = 1013

@@ -23,6 +23,7 @@ from zactor.clients.httprules import HttpFault
 from zactor.clients.httpserver import ServerOptions
 from zactor.clients.httpwebsocket import (
     INTERNAL_ERROR,
+    NORMAL_CLOSURE,
     POLICY_VIOLATION,
     TRY_AGAIN_LATER,
     WebSocketConnection,
@@ -178,10 +179,13 @@ class AppServer:
             await self._application(scope, receive, send)
         except Exception as problem:
             failure = error_for(problem)
-            if failure is None:
+            if failure is None:  # uvicorn logs it
+                connection.end(INTERNAL_ERROR, "the route has failed; the log of the topology has the reason")
                 raise
             log_failure(failure)
             _end_websocket(connection, failure)
+        else:  # without a close frame, a page would take this end for a lost network
+            connection.end(NORMAL_CLOSURE, "")
 
     def _begin(self, scope: Any, call: _Call) -> None:
         scope["state"] = self.state | {"zactor_rights": self._admission.rights_of(call.key) if call.key else None}

@@ -23,7 +23,7 @@ from nodes.gateway.asgi.proxies import ProxySettings, proxy_errors
 from nodes.gateway.asgi.server import serve_application
 from nodes.gateway.http.settings import WebSettings
 from tests.live.running import PATIENCE_S
-from zactor import Overloaded, Refused
+from zactor import ActorFailed, Overloaded, Refused
 from zactor.clients import sidecar
 from zactor.clients.running import RunningServer
 from zactor.errors import UserError
@@ -225,6 +225,33 @@ def test_a_failure_in_a_websocket_is_its_status_or_its_close_code(events):
 
     assert (response.status_code, b"sold out" in response.body) == (409, True)
     assert (close.code, close.reason[:19]) == (1008, "Refused: sold out é")
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [(ActorFailed("KeyError: private"), 1011), (OSError("private"), 1011), (Overloaded("full"), 1013), (None, 1000)],
+)
+def test_each_end_of_a_route_has_a_close_code(events, error, code):
+    app = FastAPI()
+
+    @app.websocket("/")
+    async def socket(websocket: WebSocket):
+        await websocket.accept()
+        await websocket.send_text("last words")
+        if error is not None:
+            raise error
+
+    async def calls(http):
+        websocket = await connect(f"ws://{http.base_url.netloc.decode()}/", proxy=None)
+        assert await websocket.recv() == "last words"
+        with pytest.raises(ConnectionClosed) as closed:
+            await websocket.recv()
+        return closed.value.rcvd
+
+    close = calling(app, calls)
+
+    assert close.code == code
+    assert "private" not in close.reason
 
 
 # --- the start and the stop
