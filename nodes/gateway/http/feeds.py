@@ -47,6 +47,7 @@ async def serve_feed(service: GatewayService, request: WebRequest, address: str,
         await request.answer(204, b"cache-control: no-store\r\n")
         return
     after = int(last_id) if last_id else None
+    request.last_id = last_id.encode()
     request.reconnects = b"text/event-stream" in request.headers.get(b"accept", b"").lower()
     late = asyncio.get_running_loop().call_later(FIRST_ITEM_S, request.send_events, _RETRY)
     has_read = bool(after)

@@ -69,7 +69,20 @@ class MemoryBudget:
 class WebRequest:
     """A request and its answer. `lines` are the header lines that any answer to it has."""
 
-    __slots__ = ("budget", "ended", "exchange", "headers", "id", "key", "lines", "reconnects", "scope", "size", "task")
+    __slots__ = (
+        "budget",
+        "ended",
+        "exchange",
+        "headers",
+        "id",
+        "key",
+        "last_id",
+        "lines",
+        "reconnects",
+        "scope",
+        "size",
+        "task",
+    )
 
     def __init__(self, exchange: DirectExchange, scope: Any, headers: dict[bytes, bytes], budget: MemoryBudget) -> None:
         self.exchange, self.scope, self.headers, self.budget = exchange, scope, headers, budget
@@ -79,6 +92,7 @@ class WebRequest:
         self.key: str | None = None  # the hash of its token, once it was admitted
         self.ended: GatewayError | None = None
         self.reconnects = False  # the caller is an `EventSource` that follows a feed
+        self.last_id = b""  # of the last event that the reader of a feed has got on earlier connections
 
     def end(self, error: GatewayError) -> None:
         """End the request from outside of its task, which then gives the caller this error."""
@@ -132,6 +146,8 @@ class WebRequest:
     def send_events(self, events: bytes) -> None:
         """Send events or a comment, with the head unless that has left."""
         if not self.exchange.has_begun:
+            if self.last_id:  # HTML 9.2.6: each stream begins with an empty id, which its first block gives the reader
+                events = b"id: %b\n%b" % (self.last_id, events)
             self.exchange.send_head(200, self.lines + EVENTS, None, events)
         elif self.scope["method"] != "HEAD":
             self.exchange.push(events)

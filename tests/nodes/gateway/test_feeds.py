@@ -82,6 +82,16 @@ def test_each_item_is_one_event_and_a_reader_goes_on_after_its_id(http, address)
     assert read(http, address, 1, params=after, headers={"last-event-id": second["id"]})[0]["id"] == third["id"]
 
 
+@pytest.mark.parametrize("place", ["params", "headers"])
+def test_html_9_2_6_the_first_block_of_a_stream_repeats_the_last_id(http, place):
+    write(http, "diaries:idle", "one")
+    last_id = read(http, "diaries:idle", 1)[0]["id"]
+    options = {place: {"after" if place == "params" else "last-event-id": last_id}}
+
+    with http.stream("GET", "/v1/diaries:idle/feed", **options) as response:
+        assert list(islice(response.iter_lines(), 3)) == [f"id: {last_id}", "retry: 1000", ""]
+
+
 def test_an_item_has_the_same_json_as_an_answer(http):
     answer = http.post("/v1/diaries:prices/Quote").json()
 
@@ -134,7 +144,7 @@ def test_no_answer_has_the_exception_of_a_parked_run(http, message):
     [
         ("diary", 7, "WrongOffset", "7-end"),
         ("jobs:no", 7, "NoSuchEntity", "7-end"),
-        ("jobs:no", 0, "NoSuchEntity", None),
+        ("jobs:no", 0, "NoSuchEntity", "0"),
     ],
 )
 def test_an_event_source_is_told_of_a_lost_offset_and_waits_for_a_run_to_start(http, address, after, error, last_id):
