@@ -49,7 +49,7 @@ def test_a_reader_behind_a_full_feed_gets_the_count_of_what_it_missed(virtual: S
 
     assert list(behind.values()) == [Missed(7), *range(8, 58)]
     assert list(read(virtual, feed, min(behind)).values()) == list(range(8, 58))
-    assert list(read(virtual, feed).values()) == list(range(8, 58))
+    assert list(read(virtual, feed).values()) == [Missed(8), *range(8, 58)]
     assert next(virtual.follow(feed, after=0)) == (min(behind), Missed(8))
 
 

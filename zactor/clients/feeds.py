@@ -85,7 +85,7 @@ class FeedCursor:
         if address not in book.durable and not is_routed(book, address):
             raise UserError(f"{address} has no feed: only a run, an entity or a durable actor has one")
         self._client = client
-        self._place = _Place(address, after, 0)
+        self._place = _Place(address, after or 0, 0)  # from 0, the items that were dropped are `Missed`
         self._timeout_s = None if timeout_s is None else to_seconds(timeout_s)
         self._has_begun = False
         self._trouble = ""  # the last error after which the cursor has asked again
