@@ -117,8 +117,30 @@ def test_too_many_folders_are_refused(tmp_path: Path, monkeypatch: pytest.Monkey
         ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS)
 
 
+@pytest.mark.parametrize("error", [None, OSError("Too many open files"), RuntimeError("no UTF-8")])
+def test_a_save_is_found_without_any_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+    def deaf(*_folders: str, **_options: object) -> Iterator[set[object]]:
+        yield set()
+        write(tmp_path / "a.py")
+        if error is not None:
+            raise error
+        yield set()
+        pytest.fail("the save was missed")
+
+    class NoPause(threading.Event):
+        def wait(self, timeout: float | None = None) -> bool:
+            return False
+
+    monkeypatch.setattr(files.watchfiles, "watch", deaf)
+    monkeypatch.setattr(files, "POLL_S", 0)
+    monkeypatch.setattr(files, "POLL_FACTOR", 0)
+
+    assert next(ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS).saves(NoPause())) == [str(tmp_path / "a.py")]
+
+
 @pytest.mark.live
-def test_a_folder_that_is_new_or_made_again_is_watched(tmp_path: Path) -> None:
+def test_a_folder_that_is_new_or_made_again_is_watched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(files, "POLL_S", 2 * TIMEOUT_S)
     saves = ProjectFiles(tmp_path, tmp_path / "own", NEVER_NS).saves(stop := threading.Event())
     giving_up = threading.Timer(TIMEOUT_S, stop.set)
     giving_up.start()

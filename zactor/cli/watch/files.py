@@ -2,6 +2,7 @@
 
 Events of the system are a poor account of that: an editor renames and deletes, and events are lost while a new folder
 has no watch yet. So events only wake us. Saved are the files whose size or times differ from those of the last look.
+A network drive has no events, and a system may have no watch left. So we also look at intervals, without any event.
 
 Folders are watched one by one. A recursive watch would also cover environments, which use up the system's watches,
 and the topology's own state, which changes with each message.
@@ -9,7 +10,6 @@ and the topology's own state, which changes with each message.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import threading
 import time
@@ -23,6 +23,10 @@ from zactor.errors import UserError
 
 STEP_MS = 25
 """Milliseconds between two looks at the events."""
+
+POLL_S = 1.0
+POLL_FACTOR = 50
+"""Without events, the next look follows after so many seconds, or after so many times the CPU time of a look."""
 
 QUIET_S = 0.08
 """Seconds without a further change after which a save is complete."""
@@ -56,6 +60,7 @@ class ProjectFiles:
         self._named: set[str] = set()
         self._folders: set[str] = set()
         self._git_lock = _git_lock(self._folder)
+        self._poll_at_s = 0.0
         self._stamps = {path: stamp for path, stamp in self._look().items() if stamp.changed_ns < since_ns}
 
     def add(self, paths: Iterable[str], since_ns: int) -> None:
@@ -66,27 +71,16 @@ class ProjectFiles:
                 self._stamps.setdefault(path, stamp)
 
     def saves(self, stop: threading.Event) -> Iterator[list[str]]:
-        """Yield the files of each save, until `stop` is set. Raises OSError and `UserError`."""
+        """Yield the files of each save, until `stop` is set. Raises `UserError`."""
         while not stop.is_set():
             self._look()
-            with contextlib.suppress(FileNotFoundError):  # a folder has gone since that look
-                yield from self._saves_in(self._folders, stop)
+            yield from self._saves_in(self._folders, stop)
 
     def _saves_in(self, folders: set[str], stop: threading.Event) -> Iterator[list[str]]:
         """Yield saves until other folders have to be watched."""
         must_look = True  # at what was saved before the watch began
-        for events in watchfiles.watch(
-            *folders,
-            watch_filter=None,
-            debounce=STEP_MS,
-            step=STEP_MS,
-            stop_event=stop,
-            rust_timeout=10 * STEP_MS,
-            yield_on_timeout=True,
-            recursive=False,
-            ignore_permission_denied=True,
-        ):
-            if must_look or any(self._matters(path) for _, path in events):
+        for events in _events_in(folders, stop):
+            if must_look or time.monotonic() >= self._poll_at_s or any(self._matters(path) for _, path in events):
                 while saved := self.take_saved(stop):
                     yield saved
             must_look = False
@@ -116,6 +110,7 @@ class ProjectFiles:
         return is_known or _is_source(os.path.basename(path)) or os.path.isdir(path)
 
     def _look(self) -> dict[str, _Stamp]:
+        began_s = time.thread_time()
         paths = set(self._named)
         links: set[str] = set()  # to folders: with another target, a link brings other code
         folders = {each for each in set(map(os.path.dirname, paths)) if os.path.isdir(each)}
@@ -132,7 +127,28 @@ class ProjectFiles:
                 hint = "give the topology and its code a folder of their own"
                 raise UserError(f"--watch takes at most {FOLDERS_MAX:,} folders, and {self._folder} has more; {hint}")
         self._folders = folders
-        return {path: stamp for path in paths | links if (stamp := _stamp_of(path, is_link=path in links)) is not None}
+        stamps = {path: stamp for path in paths | links if (stamp := _stamp_of(path, is_link=path in links))}
+        self._poll_at_s = time.monotonic() + max(POLL_S, POLL_FACTOR * (time.thread_time() - began_s))
+        return stamps
+
+
+def _events_in(folders: set[str], stop: threading.Event) -> Iterator[set[tuple[watchfiles.Change, str]]]:
+    """Yield the events of the system four times a second or more, and empty sets where the system gives none."""
+    try:
+        yield from watchfiles.watch(
+            *folders,
+            watch_filter=None,
+            debounce=STEP_MS,
+            step=STEP_MS,
+            stop_event=stop,
+            rust_timeout=10 * STEP_MS,
+            yield_on_timeout=True,
+            recursive=False,
+            ignore_permission_denied=True,  # with this, watchfiles also passes over a folder that gets no watch
+        )
+    except (OSError, RuntimeError):  # no inotify instance is left, a folder has gone, or a name is no UTF-8
+        while not stop.wait(10 * STEP_MS / 1000):
+            yield set()
 
 
 def _is_source(name: str) -> bool:

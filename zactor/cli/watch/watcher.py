@@ -76,9 +76,8 @@ class ProjectWatcher:
     def _run(self) -> None:
         try:
             self._watch()
-        except (OSError, RuntimeError, UserError) as problem:  # watchfiles raises the first two
-            hint = "if the system has no watches left, set WATCHFILES_FORCE_POLLING=1"
-            announce(f"zactor: saves are no longer loaded: {problem}; {hint}")
+        except (OSError, UserError) as problem:
+            announce(f"zactor: saves are no longer loaded: {problem}")
         finally:
             if self._process is not None:
                 self._process.communicate()
