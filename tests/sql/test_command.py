@@ -73,7 +73,7 @@ def test_each_format_has_the_same_rows(running):
     first, _ = running.zactor(f"state query {ALL} --json").splitlines()
     assert json.loads(first) == {"key": "=1+1", "a": "-1.50", "at": "2026-01-02T00:00:00Z", "tags": ["x"], "pin": "***"}
     running.zactor(f"state query {ALL} -o t.csv")
-    assert (folder / "t.csv").read_text() == f'key,a,at,tags,pin\n\'=1+1,-1.50,{at},"[""x""]",***\n"b\x1b;=c",,,,\n'
+    assert (folder / "t.csv").read_text() == f'key,a,at,tags,pin\n\'=1+1,-1.50,{at},"[""x""]",***\n"b\x1b;\'=c",,,,\n'
     running.zactor("state query -o all.sqlite")
     with contextlib.closing(sqlite3.connect(folder / "all.sqlite")) as export:
         assert export.execute("select a, at, row_key from t natural join t_lines").fetchall() == [("-1.50", at, "tea")]

@@ -21,10 +21,16 @@ from zactor.values.words import plain, to_json
 ReadRows: TypeAlias = Callable[[], Iterable[Sequence[object]]]
 """Returns the rows of a result from their beginning, each time it is called."""
 
-_FORMULA = ("=", "+", "-", "@", "＝", "＋", "－", "＠")
+_FORMULA = "[-=+@＝＋－＠]"
 """The first characters by which a spreadsheet takes a text for a formula."""
 
-_SEPARATOR = re.compile(r'[",;\t\r\n]')  # some spreadsheets split at semicolons and tabs, too
+_PASSED_OVER = r'\s\x00-\x1f\x7f\u200b-\u200f\u2060\ufeff"'
+"""The characters that a spreadsheet may drop at the beginning of a cell."""
+
+_BEGINS_A_FORMULA = re.compile(rf"[\t\r]|[{_PASSED_OVER}]*+{_FORMULA}")
+_GAP_BEFORE_A_FORMULA = re.compile(rf"(?<![{_PASSED_OVER},;|])[{_PASSED_OVER},;|]++(?={_FORMULA})")
+_USUAL_SEPARATOR = re.compile(r"[;\t\r\n\v\f\x85\u2028\u2029]")
+_NEEDS_QUOTES = re.compile(r'[",;\t\r\n]')
 
 _PLACES_MAX = 100
 """Beyond so many zeros, a Decimal is written with an exponent."""
@@ -62,7 +68,7 @@ def _for_json(value: object) -> object:
 
 
 def csv_lines(columns: Sequence[str], rows: ReadRows) -> Iterator[str]:
-    """Yield the lines of RFC 4180. A text that begins like a formula gets an apostrophe, and a number never does."""
+    """Yield the lines of RFC 4180. A text gets an apostrophe where a formula could begin, and a number never does."""
     for row in itertools.chain([columns], rows()):
         yield ",".join(map(_for_csv, row)) + "\r\n" if list(row) != [None] else '""\r\n'  # readers skip an empty line
 
@@ -71,9 +77,22 @@ def _for_csv(value: object) -> str:
     if not isinstance(value, str | bytes):
         return "" if value is None else text_of(value)
     text = text_of(value)
-    if text.lstrip().startswith(_FORMULA) or text.startswith(("\t", "\r")):
+    if _BEGINS_A_FORMULA.match(text):
         text = f"'{text}"
-    return '"' + text.replace('"', '""') + '"' if not text or _SEPARATOR.search(text) else text
+    text = _GAP_BEFORE_A_FORMULA.sub(_guarded, text)
+    return '"' + text.replace('"', '""') + '"' if not text or _NEEDS_QUOTES.search(text) else text
+
+
+def _guarded(gap: re.Match[str]) -> str:
+    """Return the gap before a sign within a text, with an apostrophe if a cell could begin there.
+
+    A spreadsheet that splits at semicolons sees no quotes around a text, since these follow a comma. Commas, bars and
+    spaces count only before `=`: they are usual in JSON and prose, as in `[1,-2]` and `a = b`.
+    """
+    sign = gap.string[gap.end() : gap.end() + 2]
+    is_equation = sign == "= " and gap[0].isspace()
+    is_split = sign.startswith("=") and not is_equation and not set(gap[0]).isdisjoint(",| ")
+    return f"{gap[0]}'" if is_split or _USUAL_SEPARATOR.search(gap[0]) else gap[0]
 
 
 def add_table(database: sqlite3.Connection, name: str, columns: Sequence[str], rows: ReadRows) -> int:
