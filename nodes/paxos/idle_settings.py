@@ -1,4 +1,4 @@
-"""Finds the settings and links of Paxos's roles that are senseless or have no effect, for `zactor check`."""
+"""Finds the settings and links of Paxos's roles that are unsafe, senseless or have no effect, for `zactor check`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,20 @@ from zactor.replication.idle_settings import idle_settings_of_member, others_of
 from zactor.replication.member import ServingMember
 
 NEVER_LEAD = ("paxos.acceptor", "paxos.learner")
+
+
+def disjoint_quorums(placed: NodeConfig, acceptor_count: int) -> Iterator[str]:
+    """Yield a sentence for each proposer whose phase 2 need not intersect phase 1 of the proposer `placed`."""
+    majority = acceptor_count // 2 + 1
+    phase1 = _phases(placed)[0] or majority
+    for other in others_of(placed):
+        phase2 = _phases(other)[1] or majority
+        if other.kind not in NEVER_LEAD and phase1 + phase2 <= acceptor_count:
+            yield (
+                f"its phase1 of {phase1} and the phase2 of {phase2} of {other.name} need not intersect in "
+                f"{acceptor_count} acceptors, so two values could be chosen: expected the same phase1 and phase2 in "
+                "all roles; a node that has run with others must begin with an empty folder"
+            )
 
 
 def idle_settings_of_role(placed: NodeConfig, *, is_proposer: bool) -> Iterator[str]:
@@ -27,7 +41,7 @@ def idle_settings_of_role(placed: NodeConfig, *, is_proposer: bool) -> Iterator[
         yield f"its link peers lacks {', '.join(unknown)}, so its replicas get no heartbeats, and depose each other"
     for other in proposers:
         if _phases(other) != _phases(placed) and (is_proposer or any(_phases(placed))):
-            effect = "two values could be chosen" if is_proposer else "they have no effect"
+            effect = "the quorums depend on who leads" if is_proposer else "they have no effect"
             yield f"its phase1 and phase2 differ from those of {other.name}, so {effect}; write the same in all roles"
 
 

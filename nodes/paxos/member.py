@@ -27,7 +27,7 @@ from .configs import Config, Configs
 from .core import MultiPaxos, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
-from .idle_settings import idle_settings_of_role
+from .idle_settings import disjoint_quorums, idle_settings_of_role
 from .messages import (
     AcceptSlots,
     BallotPreempted,
@@ -105,6 +105,9 @@ class PaxosMember(member.Member[MultiPaxos]):
             flexible(acceptors, placed.settings["phase1"], placed.settings["phase2"])
         except UserError as error:
             yield ("phase1" if acceptors else role), str(error)
+        else:
+            if cls.is_proposer:
+                yield from (("phase1", text) for text in disjoint_quorums(placed, len(acceptors)))
         if not cls.is_proposer and not placed.links["peers"]:
             yield "peers", "expected a replica at least: nobody else proposes anything"
 

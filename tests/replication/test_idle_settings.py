@@ -61,7 +61,13 @@ def test_a_senseless_setting_of_a_role_is_named(file: str, before: str, after: s
 def test_proposers_with_different_quorums_are_named() -> None:
     text = TWO_NODES.replace("KIND", "paxos")
 
-    assert "two values could be chosen" in said(text, "lease: 30s", "phase1: 1, phase2: 3")
+    assert "the quorums depend on who leads" in said(text, "lease: 30s", "phase1: 3, phase2: 3")
+
+
+@pytest.mark.parametrize("phases", ["phase1: 1, phase2: 3", "phase1: 3, phase2: 1"])
+def test_proposers_whose_quorums_need_not_intersect_are_refused(phases: str) -> None:
+    with pytest.raises(TopologyError, match="two values could be chosen"):
+        said(TWO_NODES.replace("KIND", "paxos"), "lease: 30s", phases)
 
 
 def test_a_proposer_of_the_lesson_needs_patience() -> None:
