@@ -30,6 +30,8 @@ from .watches import Watches
 class Store:
     """The whole store. `apply` and `restore` change it; all other methods only read."""
 
+    takes_early_entries = True  # see `Timed`
+
     def __init__(self) -> None:
         self.revision = 0
         self.time_ns = 0

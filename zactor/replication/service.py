@@ -71,9 +71,11 @@ class Service:
         self.floor = 0
         """`applied` has to jump to this count before the next change; see `lineage.py`."""
         self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
-        self._stamps_time = not replays_rules_of_0_3(actor.disk)
+        is_new = not replays_rules_of_0_3(actor.disk)
+        # Other machines may take each empty entry for "due", so only one that asks for early entries gets them.
+        self._stamps_time = is_new and getattr_static(machine, "takes_early_entries", False) is True
         self._is_stamping = False  # an empty change with the time is on its way
-        if self._stamps_time and isinstance(machine, ShowsLogTime):
+        if is_new and isinstance(machine, ShowsLogTime):
             machine.show_log_time_by(self._time_now_ns)
 
     # --- after a snapshot was loaded
@@ -141,7 +143,7 @@ class Service:
     def keep_time(self) -> None:
         """Propose an empty change if a lease or the like is due: the machine learns the time only from entries.
 
-        While a lease is waiting for its end, also do so when the log has been quiet for `STAMP_NS`.
+        For a machine that `takes_early_entries`, also do so when the log has been quiet for `STAMP_NS`.
         """
         if not self.is_serving or self._timed is None or not (expiry_ns := self._timed.due_ns):
             return

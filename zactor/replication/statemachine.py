@@ -86,7 +86,12 @@ def frozen_snapshot(snapshot: F) -> F:
 
 @runtime_checkable
 class Timed(Protocol):
-    """A state machine in which things expire, such as leases. A lease expires with the first entry after its end."""
+    """A state machine in which things expire, such as leases. A lease expires with the first entry after its end.
+
+    A peer that restarts knows only the time of the last entry, so a quiet log expires things late. To avoid that, set
+    `takes_early_entries = True` in the class: while `due_ns` is not 0, the machine then gets an empty entry each
+    second, and must compare the entry's time with its own limits.
+    """
 
     @property
     def due_ns(self) -> int:
