@@ -2,7 +2,7 @@
 
 An actor that read the real clock or opened a socket could not be simulated or replayed. So time, randomness, disk,
 network and log come only through `self`. Each such method passes the call to the kernel, by way of `self._cell`, the
-kernel's record of this actor (`kernel/cell.py`). `declarations.py` reads the class once, when the class is made.
+kernel's record of this actor (`kernel/cell.py`). `declarations.py` and `classes/handlers.py` read the class.
 
 A user's class may already have an attribute with the name of a newer method, such as `count`. These `COMMON_NAMES` are
 defined apart from their types, under `TYPE_CHECKING`: see `kernel/signatures.py`.
@@ -18,34 +18,28 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 from zactor.classes.callables import check_hooks
 from zactor.classes.constructors import InitCall, slots_of
+from zactor.classes.handlers import ASYNC as ASYNC
+from zactor.classes.handlers import INTERLEAVED as INTERLEAVED
+from zactor.classes.handlers import SYNC as SYNC
+from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
+from zactor.classes.handlers import Handler as Handler
+from zactor.classes.handlers import OwnHandlers, check_durable_handlers, read_handlers, read_own_handlers
+from zactor.classes.handlers import on as on
 from zactor.classes.methods import classes_of, members_of
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
-from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
-from zactor.declarations import INTERLEAVED as INTERLEAVED
-from zactor.declarations import SYNC as SYNC
-from zactor.declarations import WITH_ENVELOPE as WITH_ENVELOPE
 from zactor.declarations import ActorLink as ActorLink
 from zactor.declarations import Description as Description
-from zactor.declarations import Handler as Handler
 from zactor.declarations import Need as Need
 from zactor.declarations import NodeConfig as NodeConfig
-from zactor.declarations import (
-    OwnHandlers,
-    check_durable_handlers,
-    has_following_link,
-    join_hook_names,
-    read_handlers,
-    read_own_handlers,
-)
 from zactor.declarations import Setting as Setting
 from zactor.declarations import Zone as Zone
 from zactor.declarations import assemble as assemble
 from zactor.declarations import describe as describe
+from zactor.declarations import has_following_link, join_hook_names
 from zactor.declarations import link as link
-from zactor.declarations import on as on
 from zactor.jobs.cron import Cron, check_due_field
 from zactor.message import Message, Opaque, Ref, Stream, decoder
 from zactor.storage.disk import Disk

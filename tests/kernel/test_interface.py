@@ -18,7 +18,7 @@ OWNERS = ("zactor/live/", "zactor/sim/", "zactor/recording/", "zactor/clients/")
 
 INSIDE = (
     "zactor/kernel/",
-    *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations")),
+    *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations", "classes/handlers")),
     *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "whatif")),
     "zactor/entities/replay.py",
 )

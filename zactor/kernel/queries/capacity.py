@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.actor import Actor
-from zactor.declarations import INTERLEAVED, SYNC, WITH_ENVELOPE, Handler
+from zactor.classes.handlers import INTERLEAVED, SYNC, WITH_ENVELOPE, Handler
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Unhandled
 from zactor.kernel.cell import RemoteAsk, Wait
 from zactor.kernel.formats.layouts import MARK

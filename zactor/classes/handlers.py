@@ -1,0 +1,438 @@
+"""The handlers of an actor's class: `on` marks a method, and `read_handlers` makes the kernel's table of them.
+
+Each method is checked against its message when the class is defined: parameters, answer, and options.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import itertools
+import sys
+import typing
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Sequence
+from typing import Any, TypeAlias, TypeVar, overload
+
+import msgspec
+
+from zactor.classes import constructors
+from zactor.classes.callables import is_async, never_runs, place_of
+from zactor.classes.methods import ClassMethod, classes_of, members_of
+from zactor.context import Later
+from zactor.errors import Failure
+from zactor.message import Message, bulk_fields, check_sendable, decoder, is_stream, item_type
+from zactor.units import TimeSpan, to_ns
+from zactor.values.hints import type_hints, written_annotations
+from zactor.values.shapes import arms_of
+
+if typing.TYPE_CHECKING:
+    from zactor.actor import Actor
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+SYNC, ASYNC, INTERLEAVED = 0, 1, 2
+WITH_ENVELOPE = 4
+
+COUNT_MAX = 100_000
+"""The highest `concurrency` and `batch`. It is ten times the default size of a mailbox."""
+
+WAIT_NS_MAX = 86_400_000_000_000
+
+_STREAM_FORM = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
+_NO_PROPERTY = "a handler is called with a message, so it cannot be a property; remove one of the two decorators"
+
+
+class Handler(msgspec.Struct):
+    """One entry of an actor's table: `mode` is SYNC, ASYNC or INTERLEAVED, plus WITH_ENVELOPE."""
+
+    function: Callable[..., Any]
+    mode: int
+    message: type[Message[Any]]
+    decode: Callable[[Any], Any]
+    is_bulk: bool
+    places: tuple[int | None, ...] | None = None
+    """The piece of bulk of each `Bulk` field, by its index, when another version of the class wrote the message."""
+    concurrency: int = 0
+    """Most messages, or batches, that it handles at a time; 0 if the class sets no limit."""
+    batch: int = 0
+    """Most messages in one call; 0 if it takes single messages."""
+    wait_ns: int = 0
+    """How long a batch that is not full waits for more messages."""
+    takes_laters: bool = False
+    """Whether a batch handler gets a `Later` for each message, and returns nothing."""
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether it has `concurrency` or `batch`."""
+        return bool(self.concurrency or self.batch)
+
+
+OwnHandlers: TypeAlias = dict[str, tuple[Any, list[Handler]]]
+"""The handlers in the body of one class, by name: the attribute that was read, and an entry for each message."""
+
+
+class _HandlerOptions(msgspec.Struct, frozen=True):
+    concurrency: Any = None
+    batch: Any = None
+    wait_s: Any = None
+
+
+@overload
+def on(function: F, /) -> F: ...
+@overload
+def on(
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    batch: int | None = None,
+    wait_s: TimeSpan | None = None,
+) -> Callable[[F], F]: ...
+def on(
+    function: Any = None,
+    /,
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    batch: int | None = None,
+    wait_s: TimeSpan | None = None,
+) -> Any:
+    """Mark a method of an actor as a handler. zactor finds the handler by the type of its message.
+
+        @on(concurrency=8)
+        async def fetch(self, message: Fetch) -> str: ...
+
+        @on(batch=32)
+        def embed(self, messages: list[Embed]) -> list[Vector | Refused]: ...
+
+    With `concurrency` or `batch`, an exception fails only the handler's own askers, and the actor goes on.
+
+    The rules of batches:
+
+    - A batch is the messages of one class at the head of the mailbox, so their order holds. Expired and cancelled
+      messages are left out. `wait_s` ends early when the batch is full, or another message follows it.
+    - An exception, or a list of another length, fails all askers of the batch, and counts as one failure. An array of
+      numpy with a row for each message counts as the list.
+    - The asks of the handler inherit the latest deadline of the batch, and the trace of its first message.
+    - A batch beyond `concurrency` holds up the messages behind it.
+    - A batch handler cannot stream. A durable actor has neither `batch` nor `concurrency`.
+
+    Args:
+        interleave: The actor handles other messages while this async handler waits.
+        concurrency: The same, with at most so many messages of this handler at a time. With `batch` it counts batches.
+        batch: The handler gets a list of at most so many messages, and returns a list with an answer for each. A
+            `Refused` in that list fails only its asker. A plain `def` may instead take a second parameter `laters`,
+            with a `Later` for each message, and return nothing.
+        wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
+
+    Raises:
+        TypeError: When the class is made, if the options do not fit each other or the method's signature.
+    """
+
+    def mark(handler: Any) -> Any:
+        if isinstance(handler, property):
+            raise TypeError(f"{place_of(handler.fget)}: {_NO_PROPERTY}")
+        handler.__zactor_interleave__ = interleave
+        handler.__zactor_options__ = _HandlerOptions(concurrency, batch, wait_s)
+        return handler
+
+    return mark if function is None else mark(function)
+
+
+def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
+    """Return the handlers that the body of a class marks with `on`. Those in `known` are not read again."""
+    own: OwnHandlers = {}
+    names: dict[type, str] = {}
+    for name, member in members_of(owner):
+        if name in known and known[name][0] is member:
+            own[name] = known[name]
+        elif member is not None and (method := ClassMethod(owner, name, member)).marked is not None:
+            if getattr(method.written, "__name__", name) != name and _is_alias(method):
+                continue
+            own[name] = member, read_handler(method)
+        for handler in own[name][1] if name in own else ():
+            if (other := names.setdefault(handler.message, name)) != name:
+                place = place_of(handler.function)
+                raise TypeError(
+                    f"{place}: {owner.__name__} handles {handler.message.__name__} twice: in {other} and in {name}"
+                )
+    return own
+
+
+def _is_alias(method: ClassMethod) -> bool:
+    """Return whether a method is a second name for a handler that its class has under the first name, too."""
+    first = method.written.__name__
+    members = [vars(each)[first] for each in method.owner.__mro__ if first in vars(each)]
+    if not members or members[0] is None:
+        return False
+    if first in vars(method.owner):  # the class may keep the method of its base for its own override to call
+        return any(each is method.member for each in members)
+    return members[0] is method.member
+
+
+def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
+    """Return the handlers of a class and its bases by the class of their message, and their names. Raises TypeError.
+
+    A handler replaces an inherited one of the same message. A method without `on` takes over the messages of the
+    handler with its name, and None removes that handler. Only the method that counts in the end has to fit.
+    """
+    handlers: dict[type, Handler] = {}
+    names: dict[type, str] = {}  # of the methods that can be overridden
+    overrides: dict[type, ClassMethod | None] = {}
+    for owner in classes_of(kind):
+        defined: OwnHandlers = vars(owner).get("_own_handlers", {})
+        marked = read_own_handlers(owner, defined)  # a decorator of the class, or a mock, may have replaced some
+        for name, (_, declared) in (defined | marked).items():
+            names = {message: each for message, each in names.items() if each != name}
+            for handler in declared:
+                handlers[handler.message] = handler
+                names[handler.message] = name
+                overrides.pop(handler.message, None)
+        for name, member in members_of(owner):
+            messages = [message for message, each in names.items() if each == name and name not in marked]
+            if not messages or constructors.is_computed(member):
+                continue
+            if member is not None:
+                overrides |= dict.fromkeys(messages, ClassMethod(owner, name, member))
+            elif name not in written_annotations(owner):  # else it is the default of a setting or a link
+                overrides |= dict.fromkeys(messages)
+    read: dict[ClassMethod, Callable[..., Any]] = {}  # the messages of a union share one function
+    for message, method in overrides.items():
+        if method is None:
+            del handlers[message]
+        else:
+            handlers[message] = _read_override(method, handlers[message])
+            handlers[message].function = read.setdefault(method, handlers[message].function)
+    return handlers, frozenset(name for message, name in names.items() if message in handlers)
+
+
+def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
+    """Return the entry for a method without `on`, which has the message and the options of the handler it overrides."""
+    kind = inherited.message
+    where = f"{method.where} overrides the handler of {kind.__name__}, and"
+    fix = "give it the parameters of that handler, or another name"
+    signature = method.signature(method.written)
+    parameters = list(signature.parameters.values())
+    is_variadic = any(each.kind is each.VAR_POSITIONAL for each in parameters)
+    has_envelope = [each.name for each in parameters[1:2]] == ["envelope"]
+    has_envelope = has_envelope or (is_variadic and bool(inherited.mode & WITH_ENVELOPE))
+    try:
+        signature.bind(*[None] * (2 if has_envelope or inherited.takes_laters else 1))
+    except TypeError:
+        raise TypeError(f"{where} takes {list(signature.parameters)}; {fix}") from None
+    try:
+        hints, returned = _hints_of(method, method.written)
+    except (NameError, TypeError):  # names of `TYPE_CHECKING`, or a mock: zactor needs no annotation of an override
+        hints, returned = {}, []
+    taken = hints.get(parameters[0].name, Any)
+    arms = arms_of(_element(taken) or taken)
+    if all(isinstance(each, type) and each is not Any for each in arms) and not any(
+        each in kind.__mro__ for each in arms
+    ):
+        raise TypeError(f"{where} takes {type_name(taken)}; write @on above it to handle that, or choose another name")
+    _check_form(where, method, kind)
+    if hints.get("return", Any) is not Any and not is_stream(kind) and not inherited.takes_laters:
+        (_check_answers if inherited.batch else _check_answer)(where, kind, *returned)
+    if inherited.takes_laters and method.is_async:
+        raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
+    mode = INTERLEAVED if inherited.mode & INTERLEAVED else ASYNC if method.is_async else SYNC
+    function = _function_of(method, kind, mode)
+    return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
+
+
+def check_durable_handlers(cls: type[Actor]) -> None:
+    """Raise TypeError for a handler that a durable class cannot have."""
+    for handler in cls._handlers.values():
+        if handler.is_pooled:
+            problem = "has concurrency or batch, but a durable actor handles one message at a time"
+        elif is_stream(handler.message):
+            problem = "yields, but a durable actor gives one answer; stream from a plain actor"
+        else:
+            continue
+        raise TypeError(f"{place_of(handler.function)}: {cls.__name__}.{handler.function.__name__} {problem}")
+
+
+def read_handler(method: ClassMethod) -> list[Handler]:
+    """Return an entry for each message that a method with `on` handles. Raises TypeError."""
+    if constructors.is_computed(method.member):
+        raise TypeError(f"{method.where}: {_NO_PROPERTY}")
+    if method.front is not method.written:
+        with contextlib.suppress(TypeError, ValueError):  # a decorator that does not tell the signature
+            return _read_as(method, method.front)
+    return _read_as(method, method.written)
+
+
+def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
+    """Do `read_handler` by the signature of `function`, which is the method itself or one of its decorators."""
+    where = method.where
+    concurrency, batch, wait_ns = _limits(where, getattr(method.marked, "__zactor_options__", _HandlerOptions()))
+    parameters = list(method.signature(function).parameters)
+    if batch and not (parameters and parameters[1:] in ([], ["laters"])):
+        raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
+    if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
+        raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
+    hints, returned = _hints_of(method, function)
+    mode, takes_laters = _mode(where, method, concurrency), parameters[1:] == ["laters"]
+    if takes_laters and (mode != SYNC or returned[0] is not type(None)):
+        raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
+    envelope = WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
+    handlers = []
+    called = None  # the messages of a union share one function
+    for kind in _message_classes(where, parameters[0], hints.get(parameters[0]), batch):
+        if is_stream(kind):
+            _check_stream(where, method, kind, batch, mode, returned)
+        _check_form(where, method, kind)
+        if not is_stream(kind) and not takes_laters:
+            (_check_answers if batch else _check_answer)(where, kind, *returned)
+        check_sendable(kind)
+        limits = (concurrency, batch, wait_ns, takes_laters)
+        called = called or _function_of(method, kind, mode)
+        handlers.append(Handler(called, mode | envelope, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
+    return handlers
+
+
+def _hints_of(method: ClassMethod, function: Any) -> tuple[dict[str, Any], list[Any]]:
+    """Return the annotations of a function, and that of its result: without and with the unit of a quantity."""
+    owner = method.owner
+    names = getattr(method.written, "__globals__", {}) | getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    names[owner.__name__] = owner
+    hints = type_hints(function, names, is_needed=_says_type_of_handler)
+    exact = type_hints(function, names, include_extras=True, is_needed=_says_type_of_handler)
+    return hints, [each.get("return", inspect.Signature.empty) for each in (hints, exact)]
+
+
+def _says_type_of_handler(parameter: str, _hint: Any) -> bool:
+    return parameter not in ("self", "envelope", "laters")
+
+
+def _function_of(method: ClassMethod, kind: type[Message[Any]], mode: int) -> Callable[..., Any]:
+    """Return the function that the kernel calls for a message."""
+    if is_stream(kind):
+        return _writing(method.function(is_awaited=False))
+    return method.function(is_awaited=mode != SYNC)
+
+
+def _check_form(where: str, method: ClassMethod, kind: type[Message[Any]]) -> None:
+    """Raise TypeError for a handler whose body would not run, or not each time."""
+    name = kind.__name__
+    if is_stream(kind):
+        if not method.yields and (method.is_async or never_runs(method.layers)):
+            raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+    elif method.yields or never_runs(method.layers):
+        stream = f"write class {name}(Stream[{type_name(kind.answer)}]) and `async def`"
+        raise TypeError(f"{where} yields, but {name} has one answer; {stream}, or use `return` in place of `yield`")
+    for outer, inner in itertools.pairwise(method.layers):
+        if isinstance(outer, functools._lru_cache_wrapper) and is_async(inner):
+            fix = "remove the cache, and keep the answers in an attribute"
+            raise TypeError(f"{where} is async, so its cache would keep a coroutine, which runs only once; {fix}")
+
+
+def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
+    """Return the concurrency, the batch size and the nanoseconds of `wait_s`; 0 for each that was not given."""
+    for name, value in (("concurrency", options.concurrency), ("batch", options.batch)):
+        if value is not None and (value.__class__ is not int or not 1 <= value <= COUNT_MAX):
+            raise TypeError(f"{where} has {name}={value!r}; expected a whole number from 1 to {COUNT_MAX:,}")
+    if options.wait_s is None:
+        return options.concurrency or 0, options.batch or 0, 0
+    if options.batch is None:
+        raise TypeError(f"{where} has wait_s, which is the time that a batch waits; add batch=, or remove wait_s")
+    try:
+        wait_ns = -1 if isinstance(options.wait_s, str) else to_ns(options.wait_s)
+    except (TypeError, ValueError, OverflowError):
+        wait_ns = -1
+    if not 0 <= wait_ns <= WAIT_NS_MAX:
+        raise TypeError(f"{where} has wait_s={options.wait_s!r}; expected seconds from 0 to a day, or a timedelta")
+    return options.concurrency or 0, options.batch, wait_ns
+
+
+def _mode(where: str, method: ClassMethod, concurrency: int) -> int:
+    if method.is_async:
+        return INTERLEAVED if method.marked.__zactor_interleave__ or concurrency else ASYNC
+    if concurrency:
+        fix = "write `async def`, and run code that blocks with `await self.in_thread(...)`"
+        raise TypeError(f"{where} has concurrency={concurrency}, but a plain def handles one message at a time; {fix}")
+    if method.marked.__zactor_interleave__:
+        raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
+    return SYNC
+
+
+def _message_classes(where: str, parameter: str, annotation: Any, batch: int) -> tuple[type[Message[Any]], ...]:
+    element = _element(annotation)
+    if batch and element is None:
+        raise TypeError(f"{where} has batch={batch}, so `{parameter}` needs a type like list[Embed], not {annotation}")
+    kinds = arms_of(element if batch else annotation)
+    for kind in kinds:
+        if not (isinstance(kind, type) and issubclass(kind, Message)):
+            fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
+            if isinstance(kind, TypeVar):
+                fix = "; write @on in the subclass that knows the class of the message"
+            raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
+    return kinds
+
+
+def _check_stream(
+    where: str, method: ClassMethod, kind: type[Message[Any]], batch: int, mode: int, returned: list[Any]
+) -> None:
+    """Check a handler whose message is a `Stream`."""
+    name = kind.__name__
+    if batch:
+        raise TypeError(f"{where} has batch={batch}, but a batch handler cannot stream; write @on(concurrency=8)")
+    if not method.yields:
+        raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+    if mode != INTERLEAVED:
+        fix = "write @on(interleave=True) or @on(concurrency=8)"
+        raise TypeError(f"{where} yields, so one slow reader would hold up all messages of its actor; {fix}")
+    expected = type(None) if item_type(kind) is None else item_type(kind)
+    iterators = [each for each in returned if typing.get_origin(each) in (AsyncIterator, AsyncGenerator, AsyncIterable)]
+    if expected not in [(*typing.get_args(each), Any)[0] or type(None) for each in iterators]:
+        raise TypeError(
+            f"{where} returns {type_name(returned[0])}, but {name} needs AsyncIterator[{type_name(expected)}]"
+        )
+
+
+def _writing(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a handler whose coroutine sends the items that `function` yields."""
+
+    @functools.wraps(function)
+    def write(actor: Any, *values: Any) -> Any:
+        return actor._cell.kernel.streams.write(actor._cell, function(actor, *values))
+
+    return write
+
+
+def _check_answer(where: str, kind: type[Message[Any]], returned: Any, with_unit: Any) -> None:
+    expected, given = type(None) if kind.answer is None else kind.answer, _answered(returned)
+    if expected not in (given, _answered(with_unit)):
+        raise TypeError(f"{where} returns {type_name(given)}, but {kind.__name__} is answered by {type_name(expected)}")
+
+
+def _check_answers(where: str, kind: type[Message[Any]], returned: Any, with_unit: Any) -> None:
+    """Check the return type of a batch handler: a list of answers and failures, or None where the answer is None."""
+    expected = type(None) if kind.answer is None else kind.answer
+    if returned is expected is type(None):
+        return
+    for element in (_element(returned), _element(with_unit)):
+        arms = [arm for arm in arms_of(element) if not (isinstance(arm, type) and issubclass(arm, Failure))]
+        if all(arm in arms_of(expected) for arm in arms) and all(arm in arms for arm in arms_of(expected)):
+            return
+    wanted = f"list[{type_name(expected)}] or list[{type_name(expected)} | Refused]"
+    raise TypeError(f"{where} returns {type_name(returned)}, but a batch of {kind.__name__} is answered by {wanted}")
+
+
+def _element(annotation: Any) -> Any:
+    """Return the type in the brackets of a list; None for another annotation."""
+    if typing.get_origin(annotation) not in (list, Sequence) or not typing.get_args(annotation):
+        return None
+    return typing.get_args(annotation)[0] or type(None)
+
+
+def _answered(annotation: Any) -> Any:
+    """The type of the answer that a handler returns, perhaps later."""
+    return typing.get_args(annotation)[0] if typing.get_origin(annotation) is Later else annotation
+
+
+def type_name(annotation: Any) -> str:
+    """Return an annotation as an error shows it."""
+    if annotation is inspect.Signature.empty:
+        return "nothing that is annotated"
+    return annotation.__name__ if isinstance(annotation, type) else str(annotation)
