@@ -48,6 +48,7 @@ doubled."""
 
 READY_AGAIN = "a plain worker that was idle when the balancer restarted must send READY again"
 BY_ROUTING_ID = ", or have a routing id"
+NO_ANSWER = "its request stays open: an answer has the tag that came with the request, and then a body"
 
 OWN_ERRORS = (ActorStopped, AskTimeout, NoService, Overloaded, TooLarge, WorkerLost)
 """The balancer's own refusals. A client of Majordomo would take one for its answer; without it, it asks again."""
@@ -241,11 +242,15 @@ class BalancerGateway:
         for number in sorted(self._clients.pop(name, ())):
             self._broker.on_given_up(number)
 
-    def _stranger(self, name: bytes, frames: Frames) -> None:
+    def _stranger(self, name: bytes, frames: Frames, hired: ExternalWorker | None = None) -> None:
+        """Count and log a message that is dropped. If its worker holds a request, it may have been the answer."""
         self.strangers += 1
-        if is_loud(self.strangers):
-            shown = b" ".join(frames[:4])[:100].decode("ascii", "backslashreplace")
-            self._broker.log.warning("not_understood", source=name.hex(), message=shown, count=self.strangers)
+        if not is_loud(self.strangers):
+            return
+        shown = b" ".join(frames[:4])[:100].decode("ascii", "backslashreplace")
+        worker = None if hired is None or self._broker._has_former_rules else hired.worker
+        fields = {"worker": worker.name, "because": NO_ANSWER} if worker is not None and worker.held else {}
+        self._broker.log.warning("not_understood", source=name.hex(), message=shown, count=self.strangers, **fields)
 
     # --- clients
     def _on_client(self, dialect: ClientDialect, address: Address, said: Frames, now_ns: int) -> None:
@@ -298,12 +303,14 @@ class BalancerGateway:
 
     # --- workers
     def _on_worker(self, dialect: WorkerDialect, address: Address, said: Frames) -> None:
+        if dialect is REQ and said[1:] and said[1] and not self._broker._has_former_rules:
+            said = [said[0], b"", *said[1:]]  # it has left out the empty frame behind the tag
         told = dialect.told(said)
+        hired = self._plain.get(address[0]) or self._hired.get(address[0], {}).get(address)
         if told is None:
-            self._stranger(address[0], said)
+            self._stranger(address[0], said, hired)
             return
         what, tag, body = told
-        hired = self._plain.get(address[0]) or self._hired.get(address[0], {}).get(address)
         is_new = hired is None
         if hired is None:
             hired = self._meet(dialect, address)
@@ -382,7 +389,10 @@ class BalancerGateway:
     def _on_answer(self, hired: ExternalWorker, address: Address, tag: bytes, body: Frames) -> None:
         found = self._tags.get(tag)
         if found is None or found[0] is not hired or hired.service is None:
-            return  # another worker has the request already
+            # With a tag of this balancer, another worker has the request already.
+            if not tag.startswith(self._tag_start) and not self._broker._has_former_rules:
+                self._stranger(address[0], [tag, *body], hired)
+            return
         del self._tags[tag]
         hired.free.append(address)
         if hired.is_kept and hired.dialect is REQ and not hired.has_answered:

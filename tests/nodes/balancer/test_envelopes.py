@@ -374,3 +374,33 @@ def test_a_reader_that_is_behind_is_refused_beyond_the_limits_of_the_queue(virtu
 
     assert (first, second, third[:2]) == ([], [], (b"slow", b"!error"))
     assert outside.say(b"other", b"four") == []
+
+
+@pytest.mark.parametrize("body", [(b"tea",), (b"tea", b"milk")])
+def test_a_req_worker_may_leave_out_the_empty_frame_behind_the_tag(outside: Outside, body: tuple[bytes, ...]) -> None:
+    outside.say(b"w", b"", b"READY")
+    ((_, _, tag, _, _),) = outside.say(b"c", b"order")
+
+    assert outside.say(b"w", b"", tag, *body) == [(b"c", *body)]
+
+
+@pytest.mark.parametrize(
+    ("ready", "answer"),
+    [
+        ((b"READY",), (b"ok", b"tea")),
+        ((b"READY",), (b"tea",)),
+        ((b"", b"READY"), (b"", b"ok", b"", b"tea")),
+        ((b"", WORKER, READY, b"plain"), (b"", WORKER, ANSWER, b"c", b"", b"tea")),
+    ],
+)
+def test_an_answer_without_its_tag_is_named(
+    outside: Outside, ready: tuple[bytes, ...], answer: tuple[bytes, ...]
+) -> None:
+    outside.say(b"w", *ready)
+    outside.say(b"c", b"order")
+
+    assert outside.say(b"w", *answer) == []
+
+    (event,) = outside.stage.logged("not_understood")
+    assert event["worker"] == "plain:w"
+    assert "the tag that came with the request" in event["because"]
