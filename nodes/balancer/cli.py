@@ -10,27 +10,30 @@ import msgspec
 import typer
 
 from zactor.cli import terminal
-from zactor.cli.common import JsonOption, TimeoutOption, print_json, print_table, seconds
+from zactor.cli.common import JsonOption, TimeoutOption, print_json, print_table, say, seconds
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import AskTimeout, Refused
 from zactor.units import format_duration
 
 from .messages import BalancerReport, Drain, Status, WorkerStatus
-from .status import has_routing_id
+from .status import has_routing_id, partial_drains
 from .workers import latency_text, state_text
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
     from zactor.clients.blocking import AsyncClient
     from zactor.message import Ref
+    from zactor.topology.model import Instance
 
 app = Commands(no_args_is_help=True, add_completion=False, help="A balancer: its workers, and rolling replacement.")
 
 BrokerOption = Annotated[
-    str | None, typer.Option("-n", "--node", metavar="NODE", help="The balancer, if there are several.")
+    str | None,
+    typer.Option("-n", "--node", metavar="NODE", help="The balancer, if there are several or it is a subclass."),
 ]
 WorkerArgument = Annotated[str, typer.Argument(metavar="WORKER", help="As `status` has it, such as store/0.")]
 
+KIND = "balancer.broker"
 BARS = " ▁▂▃▄▅▆▇█"
 
 
@@ -38,23 +41,39 @@ BARS = " ▁▂▃▄▅▆▇█"
 def status(node: BrokerOption = None, flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Show for each worker the requests that it holds, its rate, its latencies and its errors.
 
-    LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it.
+    LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it. Each replica
+    of the balancer has a table of its own.
     """
 
     async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:
-        report: BalancerReport = await client.ask(brokers[0], Status())
+        answers = await asyncio.gather(*(client.ask(broker, Status()) for broker in brokers), return_exceptions=True)
+        by_replica = dict(zip([broker.name for broker in brokers], answers, strict=True))
+        reports = {name: answer for name, answer in by_replica.items() if isinstance(answer, BalancerReport)}
+        if not reports and isinstance(answers[0], BaseException):
+            raise answers[0]
         if json:
-            print_json(msgspec.structs.asdict(report))
-            return
-        head = ("WORKER", "STATE", "SERVICE", "HELD", "RATE", "TAKES", "P50", "P99", "ERRORS", "LATENCY")
-        workers = sorted(report.workers, key=lambda worker: terminal.urgency(worker.state))
-        print_table(head, [_row(worker) for worker in workers])
-        typer.echo(
-            f"{report.policy}: {report.waiting} wait, {report.answered} were answered, {report.refused} refused"
-            + (f", {report.strangers} messages were of no dialect" if report.strangers else "")
-        )
+            replicas = {"replicas": reports} if len(brokers) > 1 else {}
+            print_json(msgspec.structs.asdict(next(iter(reports.values()))) | replicas)
+        else:
+            for name, report in reports.items():
+                _print_report(report, f"{name}, " if len(brokers) > 1 else "")
+        for name, answer in by_replica.items():
+            if name not in reports:
+                say(f"{name} is not shown: {answer}")
+        for line in partial_drains(reports):
+            say(line)
 
     _run(work, node, flags)
+
+
+def _print_report(report: BalancerReport, prefix: str) -> None:
+    head = ("WORKER", "STATE", "SERVICE", "HELD", "RATE", "TAKES", "P50", "P99", "ERRORS", "LATENCY")
+    workers = sorted(report.workers, key=lambda worker: terminal.urgency(worker.state))
+    print_table(head, [_row(worker) for worker in workers])
+    typer.echo(
+        f"{prefix}{report.policy}: {report.waiting} wait, {report.answered} were answered, {report.refused} refused"
+        + (f", {report.strangers} messages were of no dialect" if report.strangers else "")
+    )
 
 
 @app.command()
@@ -152,8 +171,12 @@ def _run(
     """Join the topology, and call `work` with the replicas of its balancer."""
     from zactor.cli.client import run  # not needed for help
 
+    def is_balancer(each: Instance) -> bool:
+        # A subclass has a kind of its own, so the user has to name its node.
+        has_workers = bool(each.links.get("workers") or each.settings.get("listen"))
+        return each.kind == KIND or (each.node == node and has_workers)
+
     async def joined(client: TopologyClient) -> None:
-        kind = "balancer.broker"
-        await work(client, client.replicas("balancer", f"of kind {kind}", lambda each: each.kind == kind, node))
+        await work(client, client.replicas("balancer", f"of kind {KIND}", is_balancer, node))
 
     run(joined, *flags)

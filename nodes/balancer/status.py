@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
-from .messages import WorkerStatus
+from .messages import BalancerReport, WorkerStatus
 from .policies.policy import PUSHED
 from .workers import PoolWorker, latency_text, state_text
+
+_IDLE = ("draining", "gone", "starting", "unused")
+"""The states in which a worker gets no requests, whatever it does."""
 
 _GENERATED_ID = re.compile(r"[^:]*:(?:[^/]*/)?00[0-9a-f]{8}(?:/.*)?")
 
@@ -58,3 +61,12 @@ def shown(worker: WorkerStatus) -> str:
     if worker.left:
         rest += f"; threads of ended requests keep {worker.left} of its places"
     return f"{worker.name} {state_text(worker.state)}: {rest}"
+
+
+def partial_drains(reports: Mapping[str, BalancerReport]) -> Iterator[str]:
+    """Name each worker that only some replicas of a balancer drain. A replica that was added later has no drains."""
+    states = [(replica, worker) for replica, report in reports.items() for worker in report.workers]
+    for name in sorted({worker.name for _, worker in states if worker.state == "draining"}):
+        users = [replica for replica, worker in states if worker.name == name and worker.state not in _IDLE]
+        if users:
+            yield f"{name} is drained, but gets requests from {', '.join(users)}; repeat: zactor balancer drain {name}"

@@ -11,6 +11,7 @@ from nodes.balancer import Broker
 from nodes.balancer.drains import FILE
 from nodes.balancer.messages import Drain, Status
 from nodes.balancer.policies import BY_NAME
+from nodes.balancer.status import partial_drains
 from tests.nodes.balancer.test_core import World
 from zactor import Actor, Message, on
 from zactor.errors import ActorFailed, Refused, UserError
@@ -97,6 +98,20 @@ def test_a_drain_outlives_a_kill_of_the_balancer_and_so_does_its_end(simulated):
     stage.ask("pool", Drain(worker="old", is_draining=False))
     stage.kill("pool")
     assert served(stage) == {"old", "new"}
+
+
+def test_a_drain_that_a_later_replica_lacks_is_named(virtual):
+    stage = pool(virtual)
+    stage.ask("pool", Drain(worker="old"))
+    stage.add("later", Broker, workers=["old", "new"])
+    stage.run(0.5)
+
+    def warnings() -> list[str]:
+        return list(partial_drains({name: stage.ask(name, Status()) for name in ("pool", "later")}))
+
+    assert warnings() == ["old is drained, but gets requests from later; repeat: zactor balancer drain old"]
+    stage.ask("later", Drain(worker="old"))
+    assert warnings() == []
 
 
 def test_a_drain_ends_with_a_word_if_its_worker_was_restarted_while_the_balancer_was_down(simulated):
