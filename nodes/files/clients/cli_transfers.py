@@ -71,6 +71,8 @@ async def _put_file(files: FilesClient, local: str, path: str, how: CopyOptions)
         mode = stat.S_IMODE(status.st_mode) if is_plain else None
         with progress_bar(path, size, quiet=how.quiet) as progress:
             await files.put(read_pieces(source), path, size=size, mode=mode, progress=progress)
+        if local != "-" and trees.was_written(source, status):
+            await trees.check_unmixed(files, Path(local), path)
 
 
 async def get(files: FilesClient, sources: Sequence[str], to: str, how: CopyOptions) -> int:

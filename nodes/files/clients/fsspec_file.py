@@ -7,6 +7,7 @@ import io
 import sys
 import tempfile
 import threading
+import warnings
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -93,6 +94,9 @@ class ZactorFile(AbstractBufferedFile):
         self._forget()
         if self._upload is not None:
             self._upload.give_up()
+        if not self._is_discarded:
+            text = f"{self.path} was written and never closed, so it is not stored; use `with`, or call close()"
+            warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def close(self) -> None:
         if self.closed:

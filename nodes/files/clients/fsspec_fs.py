@@ -39,9 +39,9 @@ from . import fsspec_transfers as transfers
 from .connect import Files
 from .fsspec_deferred import DeferredCalls, ZactorTransaction
 from .fsspec_file import Compressed, Text, ZactorFile, as_os_error, forgotten
-from .fsspec_pairs import MAGIC, MISSING, TransferCall, check_depth, paths_of
+from .fsspec_pairs import MAGIC, MISSING, TransferCall, check_depth, paths_of, removed_paths_of
 from .localfiles import PIECE_SIZE, read_pieces, whole_file
-from .trees import join
+from .trees import check_unmixed, join, was_written
 
 PROTOCOL = "zactor"
 URL = f"{PROTOCOL}://"
@@ -279,12 +279,12 @@ class ZactorFileSystem(AbstractFileSystem):
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         check_depth(maxdepth)
-        paths = paths_of(path)
+        paths = removed_paths_of(path)
         self.deferred.run(lambda: transfers.remove(self, paths, recursive=recursive, maxdepth=maxdepth), removes=paths)
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_options: Any) -> None:
         """Rename a single name in one step, and several names one by one."""
-        call = TransferCall(paths_of(path1), paths_of(path2), recursive, maxdepth, moves=True)
+        call = TransferCall(removed_paths_of(path1), paths_of(path2), recursive, maxdepth, moves=True)
         self.deferred.run(lambda: transfers.move(self, call), writes=call.targets, removes=call.sources)
 
     def copy(
@@ -398,10 +398,13 @@ class ZactorFileSystem(AbstractFileSystem):
             super().put_file(lpath, rpath, callback=callback, mode=mode, **options)
             return
         with open(lpath, "rb", buffering=0) as file, self.locate(rpath) as (files, there, _):
-            size = os.fstat(file.fileno()).st_size
+            before = os.fstat(file.fileno())
+            size = before.st_size
             callback.set_size(size)
             self.make_room(files, there)
             files.put(read_pieces(file), there, size=size, replace=mode != "create", progress=callback.absolute_update)
+            if was_written(file, before):
+                files.run(lambda client: check_unmixed(client, Path(lpath), there))
 
     def get(
         self,

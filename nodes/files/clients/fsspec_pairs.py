@@ -59,6 +59,14 @@ def paths_of(argument: Any) -> Paths:
     return [stringify_path(each) for each in argument]
 
 
+def removed_paths_of(argument: Any) -> Paths:
+    """Return the paths to remove or move. Raises FileNotFoundError for "", which fsspec takes for the root."""
+    paths = paths_of(argument)
+    if "" in ([paths] if isinstance(paths, str) else paths):
+        raise FileNotFoundError(errno.ENOENT, 'an empty path names no file; write "/" if all files are meant', "")
+    return paths
+
+
 def check_depth(maxdepth: int | None) -> None:
     """Raise ValueError for a depth that fsspec does not allow."""
     if maxdepth is not None and maxdepth < 1:

@@ -67,6 +67,8 @@ def move(fs: ZactorFileSystem, call: TransferCall) -> None:
     if isinstance(source, str) and isinstance(target, str) and not is_pattern(fs, source):
         name, to = fs._strip_protocol(source), fs._strip_protocol(target)
         if name == to:
+            if not fs.lexists(name):
+                raise missing(name)
             return
         if call.maxdepth is None and fs.find_files(name)[0] is fs.find_files(to)[0]:
             _rename(fs, name, to, has_slash=target.endswith("/"))

@@ -44,6 +44,8 @@ BAR_WIDTH = 30
 BAR_STEP_BYTES = 4 << 20
 """The bar is drawn again after so many bytes: a terminal is slower than a disk."""
 
+_NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
 
 class NobodyReads(Exception):
     """The reader of a feed has ended, so no more pieces are needed."""
@@ -215,10 +217,17 @@ def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
 
     Until then it lies beside it, under a name that nobody else uses. With `keep_part` that is `part_of(path)`: one that
     is there is gone on with, at its end, and it stays when the block fails. A link at `path` stays, and the file that
-    it leads to is replaced. Raises OSError.
+    it leads to is replaced. The new file has the mode of the one that it replaces. Raises OSError.
     """
-    if path.is_symlink():
+    try:
+        old = os.lstat(path)
+    except FileNotFoundError:
+        old = None
+    if old is not None and stat.S_ISLNK(old.st_mode):
         path = Path(os.path.realpath(path, strict=True))
+        old = os.stat(path)
+    if old is not None and stat.S_ISDIR(old.st_mode):
+        raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
     part = part_of(path) if keep_part else path.with_name(f".{secrets.token_hex(8)}.part")
     try:
         file = part.open("ab" if keep_part else "xb")
@@ -227,9 +236,14 @@ def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
         raise
     try:
         with file:
+            if old is not None:
+                with suppress(OSError):  # a file system without modes
+                    os.fchmod(file.fileno(), old.st_mode & 0o777 | (stat.S_IRUSR | stat.S_IWUSR if keep_part else 0))
             yield file
         os.replace(part, path)
-    except BaseException:
+    except BaseException as error:
+        if isinstance(error, OSError) and error.errno in _NO_SPACE and not error.filename:
+            error.filename = str(path)
         if not keep_part:
             with suppress(FileNotFoundError):  # it has its name already
                 part.unlink()

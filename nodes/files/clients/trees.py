@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import io
 import os
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -22,7 +23,7 @@ from zactor.errors import Failure, Refused
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, file_checksum, seal_crc
-from ..messages import READ_SIZE, AlreadyExists, BadPath, NotFound
+from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound
 from ..operations import Content, Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
@@ -357,8 +358,10 @@ class _Put(msgspec.Struct):
         if self.resume and await self._is_there():
             return False
         with self.local.open("rb") as source:
-            size = os.fstat(source.fileno()).st_size
-            await self.files.put(source, self.path, size=size, mode=self.mode, progress=_Meter(self.work))
+            before = os.fstat(source.fileno())
+            await self.files.put(source, self.path, size=before.st_size, mode=self.mode, progress=_Meter(self.work))
+            if was_written(source, before):
+                await check_unmixed(self.files, self.local, self.path)
         return True
 
     async def _is_there(self) -> bool:
@@ -431,6 +434,20 @@ async def link(files: FilesClient, path: str, target: str, *, replaces_file: boo
         for outcome in (made, renamed):
             if isinstance(outcome, Denied):
                 raise refusal(outcome) from None
+
+
+# --- a source that changes
+def was_written(source: IO[bytes] | io.RawIOBase, before: os.stat_result) -> bool:
+    """Whether a file was written to since `before`. One read takes all of a small file, so that one never counts."""
+    return before.st_size > SMALL_SIZE_MAX and os.fstat(source.fileno()).st_mtime_ns != before.st_mtime_ns
+
+
+async def check_unmixed(files: FilesClient, local: Path, path: str) -> None:
+    """Raise OSError unless a local file begins with the content that was put, as a log does that has only grown."""
+    content = await files.content(path)
+    if await asyncio.to_thread(_right_bytes, local, content) != content.stat.size:
+        text = f"it has changed while it was read, so {path} may mix old and new parts; put it again"
+        raise OSError(errno.EBUSY, text, os.fspath(local))
 
 
 # --- what is here already

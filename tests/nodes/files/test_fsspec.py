@@ -339,8 +339,9 @@ def test_a_write_that_fails_leaves_what_was_there(fs: ZactorFileSystem, how: str
 
     def fail() -> None:
         if how == "forgotten":
-            fs.open("/a", "wb").write(content)
-            gc.collect()
+            with pytest.warns(RuntimeWarning, match="/a was written and never closed"):  # noqa: PT031
+                fs.open("/a", "wb").write(content)
+                gc.collect()
             raise ValueError("half of it")
         options: dict[str, Any] = {"compression": "gzip"} if how == "gzip" else {}
         with fs.open("/a", "w" if how == "w" else "wb", **options) as file:

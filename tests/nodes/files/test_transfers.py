@@ -17,7 +17,8 @@ import pytest
 
 from nodes.files.clients import cli_transfers, fsspec_transfers
 from nodes.files.clients.cli_transfers import CopyOptions
-from nodes.files.clients.localfiles import read_pieces
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.localfiles import read_pieces, whole_file
 from nodes.files.clients.plans import TransferPlanner
 from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree, run_seed
 from zactor.errors import Refused
@@ -368,3 +369,79 @@ def test_a_file_that_is_open_at_the_end_of_its_transaction_is_an_error(fs: Any) 
         fs.open("/a", "wb").write(b"1")
 
     assert fs.find("/") == []
+
+
+@pytest.mark.parametrize("paths", ["", ["/a", ""]])
+def test_an_empty_path_does_not_remove_or_move_all_files(files: MemoryFiles, fs: Any, paths: Any) -> None:
+    files.fill({"/a": b"a", "/b": None})
+
+    with pytest.raises(FileNotFoundError, match="an empty path"):
+        fs.rm(paths, recursive=True)
+    with pytest.raises(FileNotFoundError, match="an empty path"):
+        fs.mv(paths, "/b", recursive=True)
+
+    assert files.tree() == {"/a": b"a", "/b": None}
+
+
+def test_a_missing_name_is_not_moved_onto_itself(fs: Any) -> None:
+    with pytest.raises(FileNotFoundError):
+        fs.mv("/missing", "/missing")
+
+
+# --- local files
+@pytest.mark.parametrize("how", ["file", "folder", "fsspec"])
+@pytest.mark.parametrize("mode", ["r+b", "ab"], ids=["overwritten", "grown"])
+def test_a_file_that_is_overwritten_during_its_put_is_named(
+    files: MemoryFiles,
+    fs: Any,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    how: str,
+    mode: str,
+) -> None:
+    local, put = tmp_path / "table", FilesClient.put
+    local.write_bytes(bytes(100_000))
+    os.utime(local, (1, 1))
+
+    async def put_beside_a_writer(*arguments: Any, **options: Any) -> Any:
+        stored = await put(*arguments, **options)
+        with local.open(mode) as file:
+            file.write(b"new")
+        return stored
+
+    monkeypatch.setattr(FilesClient, "put", put_beside_a_writer)
+    said = ""
+
+    if how == "fsspec":
+        try:
+            fs.put(local, "/copy")
+        except OSError as error:
+            said = str(error)
+    else:
+        source = str(local if how == "file" else tmp_path)
+        code = files.run(lambda client: cli_transfers.put(client, [source], "/copy", RECURSIVE))
+        said = capsys.readouterr().err
+        assert bool(code) == bool(said)
+
+    assert "has changed while it was read" in said if mode == "r+b" else not said
+
+
+def test_a_private_file_is_replaced_by_a_private_one(tmp_path: Path) -> None:
+    archive = tmp_path / "a.tar"
+    archive.touch(0o600)
+
+    with whole_file(archive) as file:
+        assert os.fstat(file.fileno()).st_mode & 0o777 == 0o600
+
+
+def test_a_full_local_disk_is_an_error_that_names_the_file(tmp_path: Path) -> None:
+    with pytest.raises(OSError, match=r"a\.tar"), whole_file(tmp_path / "a.tar"):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_local_folder_is_refused_before_anything_is_written() -> None:
+    with pytest.raises(IsADirectoryError), whole_file(Path()):
+        pytest.fail("the block has begun")
