@@ -252,7 +252,10 @@ def hindrance(space: Space, leaving: ServerSpace) -> str:
     room = sum(each.room for each in staying)
     if len(staying) < space.copies:
         missing = count(space.copies - len(staying), "more file server")
-        return f"{count(space.copies, 'copy', 'copies')} of each file need {missing}: add that to the topology"
+        others = [each for each in space.servers if each.server != leaving.server and each not in staying]
+        ways = [f", or {'undrain' if each.is_up else 'start'} {each.server}" for each in others]
+        fix = "".join(["add that to the topology", *ways])
+        return f"{count(space.copies, 'copy', 'copies')} of each file need {missing}: {fix}"
     if leaving.zone not in zones and len(zones) < space.copies:
         return f"it is the last one in zone {leaving.zone}, and copies stay in different zones: add a file server there"
     if room < leaving.used:

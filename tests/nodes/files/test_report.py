@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
 from nodes.files import cli
 from nodes.files.cli_output import hindrance, left, space_lines
+from nodes.files.metaserver.health import Health, ServerHealth
 from nodes.files.operations import ServerSpace, Space
 
 MIB = 1 << 20
@@ -35,7 +38,11 @@ def space(*servers: ServerSpace, copies: int = 2) -> Space:
         ([server("a")], "2 copies of each file need 1 more file server: add that to the topology"),
         (
             [server("a"), server("b", up=False)],
-            "2 copies of each file need 1 more file server: add that to the topology",
+            "2 copies of each file need 1 more file server: add that to the topology, or start b",
+        ),
+        (
+            [server("a"), leaving("b")],
+            "2 copies of each file need 1 more file server: add that to the topology, or undrain b",
         ),
         (
             [server("a", room=0), server("b", room=MIB // 2)],
@@ -93,6 +100,9 @@ class Looks:
     async def space(self) -> Space:
         return self._spaces.pop(0)
 
+    async def health(self) -> Health | None:
+        return None
+
 
 def emptied(*looks: ServerSpace, monkeypatch: pytest.MonkeyPatch) -> tuple[int, list[int]]:
     """The exit code of `drain`, and the bytes that its bar was told."""
@@ -120,3 +130,30 @@ def test_drain_ends_when_somebody_takes_it_back(monkeypatch: pytest.MonkeyPatch)
     code, _ = emptied(leaving("c"), server("c"), monkeypatch=monkeypatch)
 
     assert code == 1
+
+
+@pytest.mark.parametrize(
+    ("own", "words"),
+    [
+        (ServerHealth("c", "lost"), "the last copies of /only are on c, out of service; first zactor start c"),
+        (ServerHealth("c", "incomplete", lacking=1), "it lacks chunks that no server has"),
+    ],
+)
+def test_drain_gives_up_when_last_copies_get_out_of_reach(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], own: ServerHealth, words: str
+) -> None:
+    healths = [Health((ServerHealth("c", "up"),), 0, 0, 2), Health((own,), 1, 1, 2)]
+
+    async def health(_self: Looks) -> Health:
+        return healths.pop(0)
+
+    async def problems(_self: Looks) -> AsyncIterator[Any]:
+        yield SimpleNamespace(path="/only", chunk=SimpleNamespace(servers=("c",)), up=())
+
+    monkeypatch.setattr(Looks, "health", health)
+    monkeypatch.setattr(Looks, "problems", problems, raising=False)
+
+    code, _ = emptied(leaving("c"), leaving("c"), monkeypatch=monkeypatch)
+
+    assert code == 1
+    assert f"c is not empty, and stays leaving: {words}" in capsys.readouterr().err
