@@ -20,6 +20,7 @@ from zactor.message import Message, Refs
 from zactor.replication.client import OutcomeUnknown
 from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, Renew, Submit
 
+from . import slips
 from .clients.client import FilesClient
 from .messages import (
     BLOCK_SIZE,
@@ -86,13 +87,15 @@ class FilesWorkload(Workload):
     """One user of `folders` folders with two names in each. Between two operations it rests up to `rest_ms`.
 
     `rewinds`: operators go back in time. Then it never asks for files of its own, which it might miss, and it removes
-    a file that has come back without its content, as the manual says.
+    a file that has come back without its content, as the manual says. `slips`: it also gives wrong commands, and
+    checks that they lose no file.
     """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
     folders: int = 3
     rest_ms: int = 100
     rewinds: bool = False
+    slips: bool = False
 
     model = "names"
 
@@ -109,7 +112,9 @@ class FilesWorkload(Workload):
             dice = self.rng.getrandbits(8)
             folder = f"/{self.rng.getrandbits(16) % self.folders}"
             name, other = ("a", "b") if self.rng.getrandbits(1) else ("b", "a")
-            if dice < 76:
+            if self.slips and dice < 24:
+                await self._slip()
+            elif dice < 76:
                 await self._put(folder, name)
             elif dice < 90:
                 await self._create(folder, name)
@@ -274,6 +279,25 @@ class FilesWorkload(Workload):
                 self.bad_answer(f"{first}: nobody else is there, and yet {type(error).__name__}: {error}")
         except Failure as error:
             self.log.info("house_left", path=first, because=str(error))
+
+    async def _slip(self) -> None:
+        """Give a wrong command in a folder of one's own. Each file must still be somewhere afterwards."""
+        self._own += 1
+        top = f"/slip-{self.number}-{self._own}"
+        contents = {f"{top}/{folder}/log": content_of(self._size()) for folder in slips.FOLDERS}
+        try:
+            await slips.prepare(self._files, top, contents)
+            name, was_refused = await slips.make_one(self._files, top, self.rng)
+            missing = await slips.missing_files(self._files, top, contents)
+        except Failure as error:
+            self.log.info("slip_left", path=top, because=str(error))
+            return
+        if missing:
+            self.bad_answer(f"{name} has lost {', '.join(missing)}")
+        elif was_refused:
+            self.log.info("slip_refused", slip=name)
+        else:
+            self.bad_answer(f"{name} was not refused")
 
     async def _put_for_good(self) -> None:
         """A file that nobody touches again, so that it has to outlive all that operators do. Invariants check it."""

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from nodes.files.clients.plans import TransferPlanner
 from nodes.files.metaserver.repair import RepairPlanner
 from tests.nodes.files.mutants import LEFT_BEHIND, MOVING, MUTANTS, Mutant
 from tests.support.mutants import mistaken
@@ -178,3 +179,17 @@ def test_a_place_that_is_never_given_back_is_found_by_a_client_that_lives_long()
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_a_mistake_can_still_be_made(mutant: Mutant) -> None:
     compile(patched(mutant), mutant.file, "exec")
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("check", ["", "_check_others", "_replaces_source"])
+def test_wrong_commands_lose_a_file_only_if_the_planner_lacks_a_check(
+    monkeypatch: pytest.MonkeyPatch, check: str
+) -> None:
+    if check:
+        monkeypatch.setattr(TransferPlanner, check, lambda *_: None)
+    topology = load(TRIAL.with_name("files-slips-trial.yaml"))
+
+    result = run(topology, plan_of(topology, 2))
+
+    assert "has lost" in result.because if check else result.verdict == "ok"
