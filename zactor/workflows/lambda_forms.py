@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import inspect
 from collections.abc import Iterator
 from types import CodeType
 from typing import Any, Literal, NamedTuple
@@ -58,6 +59,11 @@ def portable_form(codes: tuple[CodeType, ...]) -> PortableForm:
     return PortableForm(crc32c(repr(constants).encode()), crc32c(repr(variables).encode()))
 
 
+def has_loop(code: CodeType) -> bool:
+    """Return whether a lambda has a comprehension, whose variables Python 3.11 reads in another order."""
+    return any(each.opname == "GET_ITER" for each in dis.get_instructions(code))
+
+
 def former_constants(code: CodeType) -> list[list[Any]]:
     """Return the constants that fingerprints of Python 3.13 and 3.14 most likely have for a lambda."""
     with_key_tuples: list[Any] = []
@@ -81,6 +87,12 @@ def _parts_of(code: CodeType) -> list[_Part]:
     depth_at: dict[int, int] = {}  # by the offset of a jump's target
     depth = 0
     for each in dis.get_instructions(code):
+        if (
+            each.opname == "RETURN_VALUE"
+            and code.co_flags & inspect.CO_GENERATOR
+            and constant_at.get(depth) is not None
+        ):
+            parts[-1] = parts[-1]._replace(place=dis.Positions())  # its None has the place of the code before it
         depth = depth_at.get(each.offset, depth)
         if each.opcode in _JUMPS:
             depth_at[each.argval] = depth + dis.stack_effect(each.opcode, each.arg, jump=True)
@@ -98,6 +110,8 @@ def _parts_in(instruction: dis.Instruction, code: CodeType) -> Iterator[_Part]:
     name = instruction.opname
     value = code.co_consts[instruction.arg or 0] if name == "KW_NAMES" else instruction.argval
     place = instruction.positions or dis.Positions()
+    if name == "RETURN_CONST" and code.co_flags & inspect.CO_GENERATOR:
+        return
     if name == "LOAD_COMMON_CONSTANT" and instruction.argrepr != repr(value):  # a builtin, which Python 3.14 numbers
         return
     if isinstance(value, CodeType):

@@ -18,7 +18,7 @@ import msgspec
 
 from zactor.durability.step_functions import RealCall, constants_of
 from zactor.workflows.history import PATCH, WRITER_MARK, RunCommand, stored
-from zactor.workflows.lambda_forms import PortableForm, former_constants, portable_form
+from zactor.workflows.lambda_forms import PortableForm, former_constants, has_loop, portable_form
 
 THIS_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -80,15 +80,17 @@ class PythonMarks:
         constants = {position: codes[id(value)] for position, value in enumerate(values) if id(value) in codes}
         old = (self._stored_forms or {}).get(number)
         new = portable_form(real.lambdas)
+        has_other_order = (self._version == "3.11") != (THIS_VERSION == "3.11") and any(map(has_loop, real.lambdas))
         same: list[int] = []
         if old is None:
             candidates = ((position, each) for position, code in constants.items() for each in former_constants(code))
             same = [position for position, each in candidates if differing.get(position) and had(each, position)]
-        elif old.constants != new.constants:  # a fingerprint of Python 3.14 lacks slices, and one of 3.15 lacks True
+        elif old.constants != new.constants or (has_other_order and old.variables != new.variables):
+            # The fingerprints may be equal: that of Python 3.14 lacks slices, and that of 3.15 lacks True and None.
             differing.update(dict.fromkeys(constants.keys() - differing.keys(), new.constants))
         elif self._version != THIS_VERSION:
             same = list(constants)
-            if old.variables == new.variables:  # Python 3.11 reads those of a comprehension in another order
+            if has_other_order:
                 same += _reordered(differing, len(real.values) + len(real.named), constants, values, had)
         for position in same:
             if differing.get(position) is not None:
