@@ -16,7 +16,8 @@ import pytest
 from tests.workflows import kinds
 from tests.workflows.kinds import Go, calls
 from zactor import Attempt
-from zactor.sim.escapes import SimulationEscape
+from zactor.sim.escapes import SimulationEscape, guarded
+from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
 
 PACKAGE = """
@@ -51,6 +52,21 @@ def stamp():
 async def stamp_later():
     await asyncio.sleep(60)
     return await asyncio.to_thread(stamp)
+
+
+@pytest.mark.parametrize(("file", "module"), [("eggclock/__init__.py", "eggclock"), ("sandglass.py", "sandglass")])
+def test_a_package_of_a_target_folder_may_have_another_name_than_its_distribution(tmp_path, monkeypatch, file, module):
+    files = {"egg_timer-1.0.dist-info/RECORD": f"{file},,\n", file: PACKAGE, f"{module}_of_mine.py": PACKAGE}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.syspath_prepend(tmp_path)
+    installed, own = importlib.import_module(module), importlib.import_module(f"{module}_of_mine")
+
+    with guarded():
+        assert installed.stamp()[0] == pytest.approx(WALL_NS / 1e9)
+        with pytest.raises(SimulationEscape, match="_of_mine"):
+            own.stamp()
 
 
 @pytest.mark.parametrize("is_imported_before", [True, False])

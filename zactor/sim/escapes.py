@@ -28,7 +28,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import ClassMethodDescriptorType, FrameType, FunctionType, MethodType
 from typing import Any, NamedTuple
@@ -243,13 +243,20 @@ def _is_installed(file: str) -> bool:
 
 
 def _is_recorded(folder: str, file: str) -> bool:
-    package = file.partition(os.sep)[0].removesuffix(".py")
-    return package.endswith(".dist-info") or package.lower() in _distributions_in(folder)
+    top = file.partition(os.sep)[0]
+    return top.endswith(".dist-info") or top.removesuffix(".py").lower() in _packages_in(folder)
 
 
 @functools.cache
-def _distributions_in(folder: str) -> frozenset[str]:
-    return frozenset(each.name.partition("-")[0].lower() for each in Path(folder).glob("*.dist-info"))
+def _packages_in(folder: str) -> frozenset[str]:
+    """Return the names of the distributions in a folder, and of the packages in them, such as `yaml` of PyYAML."""
+    found = set()
+    for distribution in Path(folder).glob("*.dist-info"):
+        found.add(distribution.name.partition("-")[0])
+        with suppress(OSError):  # an installer need not write this list
+            paths = (line.partition(",")[0] for line in (distribution / "RECORD").read_text("utf-8").splitlines())
+            found.update(path.partition("/")[0].removesuffix(".py") for path in paths)
+    return frozenset(map(str.lower, found))
 
 
 # --- putting the guards in place
