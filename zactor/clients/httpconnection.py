@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Protocol, TypeAlias
 
 import httptools
 import msgspec
-from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from zactor.clients.httpreaders import HttpReaders, TcpWire
 from zactor.clients.httprules import (
@@ -25,6 +25,7 @@ from zactor.clients.httprules import (
     HEAD_BYTES_MAX,
     NOT_HTTP,
     PIPELINE_MAX,
+    STATUS_LINE,
     HttpFault,
     Wording,
     busy,
@@ -143,6 +144,7 @@ class HttpConnection(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin to wait for a request."""
         super().connection_made(transport)
+        self.app = self._run_application
         read_at_most(transport, SMALL_READS)
         if not hasattr(self, "wire"):  # with TLS it has one
             self.wire = TcpWire(transport)
@@ -162,6 +164,7 @@ class HttpConnection(HttpToolsProtocol):
         self.leave_tables()
         self.tables.readers.forget(self.wire)
         super().connection_lost(exc)
+        self.app = self.config.loaded_app  # else the connection would wait for the collector of cycles
         self._disconnect_running()
 
     def leave_tables(self) -> None:
@@ -502,32 +505,28 @@ class HttpConnection(HttpToolsProtocol):
         self.scope["headers"] = self.headers
         self.scope["state"] = {"transport": self.transport, "connection": self}
         try:
-            super().on_headers_complete()
+            # The present context may be that of the last request, if its task has resumed the reading (CPython 140947).
+            self.tables.context.copy().run(super().on_headers_complete)
         except (httptools.HttpParserError, ValueError, AttributeError):  # the URL is none
             self._refuse_in_turn(HttpFault("not_http", NOT_HTTP))
             return
+        if not self.pipeline:
+            self.running = self.cycle
+            self._is_held_back = True
         if body:
             super().on_body(body)
 
-    def _start_asgi_task(self, cycle: Any, app: Any) -> None:
-        """Do as uvicorn does, but without a callback at the end of the task, which costs a pass of the loop."""
-
-        async def run() -> None:
+    async def _run_application(self, scope: Any, receive: Any, send: Send) -> None:
+        """Call the application for the running request, as soon as there is room for an answer."""
+        if self.flow.write_paused or self.tables.readers.is_full:
             try:
-                if self.flow.write_paused or self.tables.readers.is_full:
-                    await self._wait_for_room(cycle)
-                self._is_held_back = False
-                if not self._is_ending:
-                    self.wire.path = cycle.scope["raw_path"].removeprefix(self.root_path.encode())
-                    await cycle.run_asgi(app)
-            finally:
-                self.tasks.discard(task)
-
-        self.running = cycle
-        self._is_held_back = True
-        # The present context may be that of the last request, if its task has resumed the reading (CPython 140947).
-        task = self.loop.create_task(run(), context=self.tables.context.copy())
-        self.tasks.add(task)
+                await self._wait_for_room(self.running)
+            except asyncio.CancelledError:  # the server has given up, and has refused the request
+                return
+        self._is_held_back = False
+        if not self._is_ending:
+            self.wire.path = scope["raw_path"].removeprefix(self.root_path.encode())
+            await self.config.loaded_app(scope, receive, send)
 
     async def _wait_for_room(self, cycle: Any) -> None:
         """Wait until this client has read its last answer, and the answers for all clients leave room for another."""
@@ -571,7 +570,9 @@ class HttpConnection(HttpToolsProtocol):
         if self.transport.is_closing():
             self.tables.idle.setdefault(self, self.loop.time())
         elif self.pipeline:
-            super().on_response_complete()
+            self.running, _ = self.pipeline[-1]
+            self._is_held_back = True
+            self.tables.context.copy().run(super().on_response_complete)
         elif self._fault is not None:
             self._refuse(self._fault)
         else:

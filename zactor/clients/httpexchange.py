@@ -7,10 +7,8 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
-from uvicorn.protocols.http.httptools_impl import STATUS_LINE
-
 from zactor.clients.httpconnection import HttpConnection
-from zactor.clients.httprules import DRAIN_S, SILENT_S, HttpFault
+from zactor.clients.httprules import DRAIN_S, SILENT_S, STATUS_LINE, HttpFault
 from zactor.system.sockets import cork
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Literal, TypeAlias
 
 HEAD_BYTES_MAX = 32 << 10
@@ -26,6 +27,10 @@ DRAIN_S = 2.0
 NOT_HTTP = "this is no HTTP, or a body is longer than Content-Length"
 CR_TWICE = "a header ends with CR twice; if its value is from a file, remove the line end of Windows there"
 LONG_HEAD = f"a head has at most {HEAD_BYTES_MAX} bytes"
+
+STATUS_LINE = {code: b"HTTP/1.1 %d \r\n" % code for code in range(100, 600)}
+"""The first line of an answer. The phrase may be empty (RFC 9112 4)."""
+STATUS_LINE |= {each.value: b"HTTP/1.1 %d %b\r\n" % (each.value, each.phrase.encode()) for each in HTTPStatus}
 
 HeaderPairs: TypeAlias = list[tuple[bytes, bytes]]
 
