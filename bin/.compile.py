@@ -18,10 +18,9 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version != "editable":  # file by file: state folders and caches beside them stay out
-            configs = Path(self.root) / "configs"
-            for example in configs.rglob("*"):
-                if example.suffix in (".yaml", ".py", ".md") and ".zactor" not in example.relative_to(configs).parts:
-                    build_data["force_include"][str(example)] = f"zactor/{example.relative_to(self.root)}"
+            example_files = runpy.run_path(str(Path(self.root) / "zactor/cli/examples.py"))["example_files"]
+            for example in example_files(Path(self.root) / "configs"):
+                build_data["force_include"][str(example)] = f"zactor/{example.relative_to(self.root)}"
         compile_ = runpy.run_path(str(Path(self.root) / "zactor/recording/compile.py"))
         try:
             if version == "editable":

@@ -223,4 +223,4 @@ def test_without_numpy_a_verb_says_what_to_install(words: str) -> None:
 
     done = subprocess.run([sys.executable, "-c", program, *words.split()], capture_output=True, text=True)
 
-    assert (done.returncode, "pip install numpy" in done.stderr) == (2, True)
+    assert (done.returncode, "pip install 'numpy>=" in done.stderr) == (2, True)

@@ -6,7 +6,6 @@ import contextlib
 import os
 import sys
 from collections.abc import Iterable
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.plugins.apart import quietly
+from zactor.plugins.libraries import require_libraries
 from zactor.storage.atomic import write_output
 
 if TYPE_CHECKING:
@@ -23,10 +23,9 @@ if TYPE_CHECKING:
 
 
 def need_numpy() -> None:
-    """Raise `UserError` if numpy is missing. Call this before anything imports it."""
+    """Raise `UserError` if numpy is missing or too old. Call this before anything imports it."""
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts idle threads that use CPU
-    if find_spec("numpy") is None:
-        raise UserError("this command needs the package numpy: pip install numpy")
+    require_libraries("this command", "view")
 
 
 def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home | None, Path]:

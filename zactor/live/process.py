@@ -36,6 +36,7 @@ from zactor.live.watchdog import LoopWatchdog
 from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.plugins import registry
+from zactor.plugins.libraries import require_libraries
 from zactor.plugins.loaded_code import checksums, listed_folders, loaded_files
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.firstfailure import put_aside, sibling
@@ -260,7 +261,11 @@ class NodeProcess:
     def _kind_of(self, instance: Instance) -> type[Actor]:
         """Return the class of a node. To find it takes longer than to start an actor, so replicas share the result."""
         key = instance.kind, instance.folder
-        return self._kinds.get(key) or self._kinds.setdefault(key, registry.find(instance.kind, Path(instance.folder)))
+        if key not in self._kinds:
+            kind = registry.find(instance.kind, Path(instance.folder))
+            require_libraries(instance.node, getattr(kind, "__zactor_extra__", ""))
+            self._kinds[key] = kind
+        return self._kinds[key]
 
     def _about_code(self, started_ns: int) -> dict[str, Any]:
         """Return the code of this process, with which `up` and `restart` compare the source: see `zactor.upgrades`."""

@@ -52,6 +52,7 @@ class S3Actor(Actor):
 
     needs_own_process: ClassVar[bool] = True
     secret_files: ClassVar[tuple[str, ...]] = ("keys", "certificate", "private_key")
+    __zactor_extra__ = "s3"
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:

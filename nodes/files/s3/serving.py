@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.clients import sidecar
 from zactor.clients.running import Ready, RunningServer, ServerReport
-from zactor.errors import UserError
 from zactor.message import Ref
+from zactor.plugins.libraries import require_libraries
 
 from ..clients.client import FilesClient
 from ..clients.connect import keep_renewing
@@ -27,11 +27,9 @@ COUNT_S = 1.0
 
 def new_gateway(settings: S3Settings, folder: Path, log: Log) -> S3Gateway:
     """Return a gateway. Raises `UserError`, also if its packages are not installed."""
-    try:
-        from .gateway import S3Gateway
-    except ModuleNotFoundError as problem:
-        fix = "pip install anycrc httptools uvicorn"
-        raise UserError(f"the S3 gateway needs the package {problem.name}: {fix}") from None
+    require_libraries("the S3 gateway", "s3")
+    from .gateway import S3Gateway
+
     return S3Gateway(settings, folder, log)
 
 

@@ -10,9 +10,9 @@ from zactor.actor import NodeConfig, link
 from zactor.errors import UserError
 from zactor.message import Opaque, Refs
 from zactor.plugins import registry
+from zactor.plugins.libraries import require_libraries
 
 from ..actor import ServerActor
-from ..http.actor import needing_http
 from ..http.settings import WebSettings
 from .interfaces import interface_of
 from .proxies import ProxySettings, proxy_errors, trusted_proxies
@@ -36,6 +36,7 @@ class AsgiGateway(WebSettings, ServerActor):
     forwarded_allow_ips: str | tuple[str, ...] | None = None
 
     addresses_entities: ClassVar[tuple[str, ...]] = ("nodes",)  # the app brings the keys, so this link needs none
+    __zactor_extra__ = "http"
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
@@ -54,15 +55,15 @@ class AsgiGateway(WebSettings, ServerActor):
 
     async def serve(self, report: ServerReport, ready: Ready) -> None:
         """Run the app until cancelled. Raises `UserError`."""
-        with needing_http():
-            from .server import serve_application
+        require_libraries("this gateway", "http")
+        from .server import serve_application
 
         await serve_application(application_of(self.app), self, self._proxy(), report, ready)
 
     def _on_stage(self, client: AsyncClient) -> AbstractAsyncContextManager[Any]:
         """Return a context in which the app runs for `Stage.asgi`. Raises `UserError`."""
-        with needing_http():
-            from .staged import staged_application
+        require_libraries("this gateway", "http")
+        from .staged import staged_application
 
         return staged_application(application_of(self.app), self._proxy(), client)
 

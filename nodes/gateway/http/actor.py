@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 
 from zactor.actor import NodeConfig
-from zactor.errors import UserError
+from zactor.plugins.libraries import require_libraries
 
 from ..actor import GatewayActor, Serve
 from .settings import WebSettings
@@ -18,6 +17,8 @@ class HttpGateway(WebSettings, GatewayActor):
     `timeout`: the time for an answer, and for each item of a stream. `zactor help gateways` has the other settings.
     """
 
+    __zactor_extra__ = "http"
+
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse wrong patterns, and an address that is not safe."""
@@ -26,17 +27,7 @@ class HttpGateway(WebSettings, GatewayActor):
 
     def server(self) -> Serve:
         """Return the HTTP server. Raises `UserError` if its packages are not installed."""
-        with needing_http():
-            from .server import WebGateway
+        require_libraries("this gateway", "http")
+        from .server import WebGateway
 
         return lambda service, ready: WebGateway(self, service).run(ready)
-
-
-@contextlib.contextmanager
-def needing_http() -> Iterator[None]:
-    """Raise `UserError` for an import that fails without the extra `http`."""
-    try:
-        yield
-    except ModuleNotFoundError as problem:
-        fix = "pip install httptools uvicorn websockets"
-        raise UserError(f"this gateway needs the package {problem.name}: {fix}") from None

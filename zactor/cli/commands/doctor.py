@@ -12,6 +12,7 @@ import mmap
 import os
 import platform
 import resource
+import shlex
 import shutil
 import sys
 import tempfile
@@ -34,6 +35,14 @@ from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.net.zmq_info import library
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
+from zactor.plugins.libraries import (
+    LIBRARIES,
+    install_command,
+    installed_version,
+    installer,
+    is_newer_than_tested,
+    lack_of,
+)
 from zactor.recording.file import RING_BYTES
 from zactor.recording.tape import not_compiled
 from zactor.system.files import OPEN_FILES_MAX, file_system_name
@@ -46,6 +55,7 @@ from zactor.version import VERSION
 app = typer.Typer()
 
 PYTHON_MIN = (3, 11)
+PYTHON_TESTED = (3, 15)
 PYZMQ_MIN, LIBZMQ_MIN = (27,), (4, 2)
 """The pyzmq that pyproject.toml asks for, and the first libzmq that has heartbeats."""
 
@@ -123,6 +133,9 @@ def _python(_folder: Path) -> Iterator[Finding]:
     said = f"{platform.python_implementation()} {platform.python_version()}, {sys.executable}"
     if sys.version_info < PYTHON_MIN:
         yield Finding("python", "wrong", said, "install Python 3.11 or newer")
+    elif sys.version_info[:2] > PYTHON_TESTED:
+        tested = _dotted(PYTHON_TESTED)
+        yield Finding("python", "note", f"{said}; zactor is tested up to {tested}", f"if it fails, use Python {tested}")
     else:
         yield Finding("python", "ok", said)
 
@@ -149,6 +162,23 @@ def _zeromq(_folder: Path) -> Iterator[Finding]:
         yield Finding("zeromq", "note", f"{said}, built without CURVE: it stays on this computer", mend)
     else:
         yield Finding("zeromq", "ok", f"{said}, with ipc and CURVE")
+
+
+def _libraries(_folder: Path) -> Iterator[Finding]:
+    """A library of an extra may be absent. One that is there must fit."""
+    present = [each for each in LIBRARIES if not each.extras or installed_version(each) is not None]
+    found = []
+    for each in present:
+        if lack := lack_of(each):
+            user = f"the extra `{each.extras[0]}`" if each.extras else "zactor"
+            found.append(Finding("libraries", "wrong", f"{user} needs {lack}", install_command([each])))
+        elif is_newer_than_tested(each):
+            text = f"{each.name} {installed_version(each)} is newer than {each.tested}, with which zactor is tested"
+            command = f"{installer(shlex.quote(sys.executable))} '{each.name}=={each.tested}.*'"
+            found.append(Finding("libraries", "note", text, f"if it fails: {command}"))
+    absent = sorted({extra for each in LIBRARIES if each not in present for extra in each.extras})
+    said = f"{len(present)} in tested versions" + (f"; without the extras {', '.join(absent)}" if absent else "")
+    yield from found or [Finding("libraries", "ok", said)]
 
 
 def _installs(_folder: Path) -> Iterator[Finding]:
@@ -365,6 +395,7 @@ def _tried(name: str, claim: str | None, experiment: Callable[[], None]) -> Find
 CHECKS: tuple[Callable[[Path], Iterator[Finding]], ...] = (
     _python,
     _zeromq,
+    _libraries,
     _installs,
     _sockets,
     _open_files,

@@ -15,19 +15,21 @@ from typing import Annotated
 import typer
 
 from zactor.cli.common import shown
+from zactor.cli.examples import example_files
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
+from zactor.plugins.libraries import LIBRARIES, installer, lack_of
 
 app = typer.Typer()
 
 _NAME = re.compile(r"[a-z]([a-z0-9_-]{0,30}[a-z0-9])?")
 _WORD = re.compile("NAME|MODULE|PYTHON|ZACTOR|INSTALL|PACKAGES")
 
-FOR_TESTS = {name: name for name in ("pytest", "fastapi", "httpx", "httptools", "websockets")}
+FOR_TESTS = {name: name for name in ("pytest", "fastapi", "httpx")}
 """The packages that the tests of a new project need, by their modules."""
-FOR_TESTS["uvicorn"] = "uvicorn>=0.58,<0.59"  # as in the extra `http`
+FOR_TESTS |= {each.module: each.requirement for each in LIBRARIES if "http" in each.extras}
 
 
 @app.command()
@@ -52,7 +54,7 @@ def new(
         "PYTHON": "python" if _python() == "python" else shlex.quote(sys.executable),
         "ZACTOR": shlex.quote(os.path.abspath(command)) if os.sep in command else command,
     }
-    words["INSTALL"] = _installer(words["PYTHON"])
+    words["INSTALL"] = installer(words["PYTHON"])
     try:
         for file, text in FILES.items():
             path = folder / file.replace("MODULE", module)
@@ -64,31 +66,23 @@ def new(
         typer.echo(f"{folder / file.replace('MODULE', module)}")
     python = shlex.quote(_python())
     typer.echo("try:")
-    if missing := [each for each in FOR_TESTS if importlib.util.find_spec(each) is None]:
-        typer.echo(f"  {_installer(python)} {shlex.join(FOR_TESTS[each] for each in missing)}")
+    too_old = {each.module for each in LIBRARIES if lack_of(each)}
+    if missing := [each for each in FOR_TESTS if each in too_old or importlib.util.find_spec(each) is None]:
+        typer.echo(f"  {installer(python)} {shlex.join(FOR_TESTS[each] for each in missing)}")
     typer.echo(f"  {python} -m pytest {folder}\n  {command} up {folder}/topology.yaml")
-
-
-def _installer(python: str) -> str:
-    """The command that installs a package beside zactor. An environment that uv has made has no pip."""
-    if importlib.util.find_spec("pip") is None and shutil.which("uv"):
-        return f"uv pip install --python {python}"
-    return f"{python} -m pip install"
 
 
 def _copy_examples(folder: Path) -> None:
     """Copy `configs`, which a wheel has inside the package, and a checkout beside it."""
     package = Path(__file__).parents[2]
     source = package / "configs" if (package / "configs").is_dir() else package.with_name("configs")
-    found = (path for path in source.rglob("*") if ".zactor" not in path.relative_to(source).parts)
-    examples = sorted(path for path in found if path.suffix in (".yaml", ".py", ".md"))
     quickstart = shlex.quote(str(folder / "quickstart.yaml"))
     folder.mkdir(parents=True)
-    for path in examples:
+    for path in example_files(source):
         copy = folder / path.relative_to(source)
         copy.parent.mkdir(parents=True, exist_ok=True)
         # Their suggested commands put the README of a checkout, which is not here.
-        copy.write_bytes(path.read_bytes().replace(b"README.md", os.fsencode(quickstart)))
+        copy.write_bytes(path.read_bytes().replace(b"fs put README.md", b"fs put " + os.fsencode(quickstart)))
         typer.echo(copy)
     typer.echo(f"try:\n  {command_name()} up -d {quickstart}")
 

@@ -147,6 +147,7 @@ def up(
         topology = loaded(given_file(file, set_ or ()), inline=inline, limit_s=limit_s)
     if topology.hosts and not inline and not dry_run:
         require_hosts()
+    _check_libraries(topology, is_inline=inline, is_watched=watch)
     check_file_on_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
@@ -464,6 +465,16 @@ def graph(
     if form not in FORMATS:
         raise UserError(f"--format takes {', '.join(FORMATS)}, not {form!r}")
     write_out(FORMATS[form](load_file(file)), output)
+
+
+def _check_libraries(topology: Topology, *, is_inline: bool, is_watched: bool) -> None:
+    """Raise `UserError` for a library that is missing or too old here. Each process checks its own again."""
+    from zactor.plugins.libraries import EXTRA_OF_KIND, require_libraries
+
+    require_libraries(topology.name, modules=("zmq", "watchfiles") if is_watched else ("zmq",))
+    for node in topology.nodes.values():
+        if node.kind in EXTRA_OF_KIND and (is_inline or not topology.hosts):
+            require_libraries(node.name, EXTRA_OF_KIND[node.kind])
 
 
 def check_file_on_hosts(topology: Topology) -> None:
