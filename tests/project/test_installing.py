@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tomllib
@@ -11,13 +12,17 @@ from contextlib import contextmanager
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from packaging.version import Version
+from ruamel.yaml import YAML
 
-from tests.bench.peers.newer import pythons
 from tests.cli.transcript import Place
 from tests.docs.pages import DOCS, ROOT, examples
 from tests.docs.reader import Reader, commands, edit, fits
 from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
+from tests.support.pythons import by_version
+from zactor.cli.examples import example_files
+from zactor.plugins.libraries import LIBRARIES
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = FILE["project"]
@@ -30,23 +35,51 @@ def required(*extras):
 
 
 def test_each_dependency_is_pinned_within_its_range():
-    lines = (ROOT / "bin" / "constraints.txt").read_text().splitlines()
-    pins = [Requirement(line) for line in lines if not line.startswith("#")]
+    pinned = pins()
 
     for wanted in required("http", "s3", "view", "test", "bench"):
-        found = [each.version for pin in pins if pin.name == canonicalize_name(wanted.name) for each in pin.specifier]
+        name = canonicalize_name(wanted.name)
+        found = [each.version for pin in pinned if pin.name == name for each in pin.specifier]
         assert found, f"{wanted} is not pinned: run bin/pin"
         assert all(version in wanted.specifier for version in found), f"{wanted} is pinned at {found}: run bin/pin"
 
 
-def by_version():
-    """One Python of each version from 3.11 on that runs here."""
-    found = {}
-    for python in pythons():
-        said = subprocess.run([python, "-c", "import sys, venv; print(*sys.version_info[:2])"], capture_output=True)
-        if said.returncode == 0:
-            found.setdefault(tuple(map(int, said.stdout.split())), python)
+def pins():
+    lines = (ROOT / "bin" / "constraints.txt").read_text().splitlines()
+    return [Requirement(line) for line in lines if not line.startswith("#")]
+
+
+def lowest(*extras):
+    wanted = required(*extras)
+    found = [f"{each.name}=={bound.version}" for each in wanted for bound in each.specifier if bound.operator == ">="]
+    assert len(found) == len(wanted)
     return found
+
+
+def test_the_table_of_libraries_has_the_ranges_and_extras_of_the_package():
+    extras = [name for name in PROJECT["optional-dependencies"] if name != "test"]
+    declared = {(Requirement(line), extra) for extra in extras for line in GROUPS[extra]}
+    declared |= {(each, "") for each in required()}
+
+    assert {(Requirement(each.requirement), extra) for each in LIBRARIES for extra in each.extras or [""]} == declared
+
+
+def test_each_pinned_library_counts_as_tested():
+    tested = {canonicalize_name(each.name): Version(each.tested) for each in LIBRARIES if each.tested}
+
+    for pin in (each for each in pins() if each.name in tested):
+        (version,) = (Version(each.version) for each in pin.specifier)
+        assert version.release[:2] <= tested[pin.name].release, f"raise `tested` of {pin.name} in plugins/libraries.py"
+
+
+def test_each_file_of_the_examples_is_installed():
+    listed = subprocess.run(["git", "ls-files", "configs"], cwd=ROOT, capture_output=True, text=True)
+    if listed.returncode:
+        pytest.skip("this is no checkout of git")
+
+    left_out = {ROOT / name for name in listed.stdout.splitlines()} - set(example_files(ROOT / "configs"))
+
+    assert left_out == {ROOT / "configs" / "Containerfile"}  # it builds a checkout
 
 
 def run(*words, **options):
@@ -151,11 +184,35 @@ def test_with_a_wheel_of_zactor_the_page_on_plugins_leads_to_an_installed_kind(t
 @pytest.mark.extra
 @pytest.mark.live
 def test_the_wheel_works_with_the_lowest_dependencies(tmp_path):
-    wanted = required("fsspec", "http", "s3", "view")
-    lowest = [f"{each.name}=={bound.version}" for each in wanted for bound in each.specifier if bound.operator == ">="]
-    assert len(lowest) == len(wanted)
+    try_wheel(min(by_version().items())[1], tmp_path, *lowest("fsspec", "http", "s3", "view"))
 
-    try_wheel(min(by_version().items())[1], tmp_path, *lowest)
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_each_example_starts_from_a_wheel(tmp_path):
+    pip = pip_in(sys.executable, tmp_path)
+    run(*pip, "install", f"{wheel_by(pip, tmp_path)}[http,s3,pydantic-ai]", *GROUPS["jobs"])
+
+    with empty_place(tmp_path) as place:
+        said(place, "zactor new configs --examples")
+        copies = {path.relative_to(place.folder) for path in example_files(place.folder / "configs")}
+        assert copies == {path.relative_to(ROOT) for path in example_files(ROOT / "configs")}
+        for topology in sorted(path for path in copies if path.suffix == ".yaml"):
+            if topology.parent.name == "trials":  # they are for `sim` and `chaos`
+                said(place, f"zactor check {topology}")
+                continue
+            said(place, f"zactor up -d {topology} {on_free_ports(place.folder / topology)} --timeout 120s")
+            said(place, f"zactor down -t {topology} --delete-state --yes")
+
+
+def on_free_ports(topology):
+    """Return the flags that move the ports of a topology: its variables with `port` in their names, and fixed ones."""
+    written = YAML(typ="safe").load(topology)
+    words = [f"{name}={free_port()}" for name in written.get("vars", {}) if "port" in name.split("_")]
+    for name, node in written.get("nodes", {}).items():
+        if re.fullmatch(r"127\.0\.0\.1:\d+", node.get("settings", {}).get("listen", "")):
+            words.append(f"{name}.listen=127.0.0.1:{free_port()}")
+    return " ".join(f"--set {word}" for word in words)
 
 
 @pytest.mark.extra
