@@ -32,6 +32,7 @@ from zactor.workflows.messages import (
     StartRunAgain,
 )
 from zactor.workflows.rewriting import rewrite_run
+from zactor.workflows.run_events import note_ignored_start
 from zactor.workflows.run_state import RunState
 
 if TYPE_CHECKING:
@@ -45,8 +46,9 @@ def take_message(entity: Any, message: Message[object]) -> Any:
     if kind in entity._signal_classes and (kind not in entity._first or driver.run.header.status != UNSTARTED):
         return driver.signal(message)
     ask = entity._cell.kernel.current.ask
-    if ask is None or (WAITING, 0) not in chain_of(ask):  # else it has started a run, which may be erased by now
-        driver.start(message)
+    has_waited = ask is not None and (WAITING, 0) in chain_of(ask)  # it has started a run, which may be erased by now
+    if not has_waited and not driver.start(message):
+        note_ignored_start(driver.run, message)
     is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.transaction().is_asked
     return result_of(driver.run, kind) if is_awaited else None
 
@@ -58,6 +60,8 @@ def _start(entity: Workflow, message: StartRun | StartRunAgain) -> RunStatus:
     except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
         raise Refused(str(problem)) from None
     is_new = driver.start(first, again=isinstance(message, StartRunAgain))
+    if not is_new and not driver.run.context.is_asked:  # else the answer says so
+        note_ignored_start(driver.run, first)
     return dataclasses.replace(driver.run.status(), is_new=is_new)
 
 

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from zactor.kernel.cell import sender_name
 from zactor.kernel.events import stamps
+from zactor.message import Message
 from zactor.values.secret import Secret
 from zactor.values.text import readable
 from zactor.workflows.execution import Execution
-from zactor.workflows.history import RAISED, RETURNED, SIGNALS, STEP, RunTurn
+from zactor.workflows.history import ENDED, RAISED, RETURNED, SIGNALS, STEP, RunTurn
 from zactor.workflows.run_state import ERROR_LENGTH_MAX, RunState
 
 TURN_COMMITTED = "run_went_on"
 """The debug event after the commit of each turn."""
+
+IGNORED_STARTS_NS = 60_000_000_000
+"""The least time between two events `start_ignored` of one node and level in a process. Webhooks repeat in bursts."""
 
 
 def log_commit(run: RunState, execution: Execution, turn: RunTurn) -> None:
@@ -40,6 +45,33 @@ def log_refusal(run: RunState, error: BaseException) -> None:
     reason = readable(Secret.masked(f"{type(error).__name__}: {error}"))[:ERROR_LENGTH_MAX]
     fields = stamps(kernel.hlc, kernel.current) | {"key": context.key, "error": reason}
     context.effect(context.hold, kernel.world.log, "info", context.cell.name, "run_refused", fields)
+
+
+def note_ignored_start(run: RunState, message: Message[object]) -> None:
+    """Count and log a first message for a run that has ended, such as that of a schedule with a fixed key.
+
+    An asker gets the old result, so only a told message is a warning. The event does not pass the tap: whether it is
+    logged depends on other runs, which a replay lacks.
+    """
+    if run.header.status not in ENDED:
+        return
+    context = run.context
+    cell = context.cell
+    kernel = cell.kernel
+    cell.measured().count("starts_ignored", 1)
+    level = "info" if context.is_asked and message.answer not in (None, type(None)) else "warning"
+    quiet_until_ns: dict[tuple[str, str], int] = vars(kernel).setdefault("ignored_starts", {})
+    if kernel.now_ns < quiet_until_ns.get((cell.name, level), 0):
+        return
+    quiet_until_ns[cell.name, level] = kernel.now_ns + IGNORED_STARTS_NS
+    fields = {
+        "key": context.key,
+        "message": type(message).__name__,
+        "sender": sender_name(kernel.current),
+        "because": "the run of this key has ended, and is kept for its retention",
+        "fix": "give each run its own key, or send start_of(message, again=True)",
+    }
+    kernel.world.log(level, cell.name, "start_ignored", stamps(kernel.hlc, kernel.current) | fields)
 
 
 def warn_of_signals(run: RunState) -> None:
