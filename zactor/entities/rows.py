@@ -61,6 +61,9 @@ ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was eras
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
+RETENTION = "R"  # the longest `retention` that the timer of a run may have, see `lowered_retention.py`
+
+RETENTION_NS_MAX = (1 << 63) - 1
 
 _OF_A_SLOT = (
     RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET

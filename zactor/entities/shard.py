@@ -34,6 +34,7 @@ from zactor.entities.erased_steps import ErasedSteps
 from zactor.entities.erasures import ShardErasures
 from zactor.entities.feeds import BatchRequest, ShardFeeds
 from zactor.entities.keyless import KeylessStart
+from zactor.entities.lowered_retention import LoweredRetention
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
 from zactor.entities.outboxes import ChannelRows, ShardOutboxes
@@ -162,6 +163,8 @@ class Shard:
             self.runtime.subscriber.take_over(self)
         self.start.soon()
         OldRuns(self).begin()
+        if self.runtime.has_runs:
+            LoweredRetention(self).begin()
 
     def end(self, because: str) -> None:
         """End the term. Waiting asks go back to the routers, which try the next leader."""

@@ -36,6 +36,7 @@ from zactor.workflows.history import (
 )
 from zactor.workflows.limits import ASK_OVERHEAD, ASKERS_MAX, SentAmounts
 from zactor.workflows.messages import GetResult, RunCancelled, RunParked
+from zactor.workflows.retention import expiry_ns
 from zactor.workflows.run_state import RunState
 
 ANSWERS_MAX = 1_000
@@ -98,7 +99,7 @@ def answer_askers(run: RunState) -> None:
         _answer_some(run, askers)
     if not askers:
         run.attributes.pop(ASKERS, None)
-    run.set_alarm(run.now_ns if askers else max(run.now_ns, run.header.ended_ns + run.entity.retention))
+    run.set_alarm(run.now_ns if askers else max(run.now_ns, expiry_ns(run.header, run.entity.retention)))
 
 
 def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> object:

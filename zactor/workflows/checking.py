@@ -21,6 +21,7 @@ from zactor.workflows.calls import AGENT_MODULE, ChangedArguments, RunCalls
 from zactor.workflows.execution import Execution, RunDiffers, UnreadableRun
 from zactor.workflows.history import ENDED, PARKED, STEP, UNSTARTED
 from zactor.workflows.python_marks import THIS_VERSION
+from zactor.workflows.retention import RetentionLoss
 from zactor.workflows.run_state import DIFFERS, new_execution
 from zactor.workflows.run_values import RunTables, migrated
 from zactor.workflows.stored_runs import StoredRun
@@ -47,12 +48,14 @@ class RunCheck:
         self._counts: Counter[tuple[Any, ...]] = Counter()
         self._examples: dict[tuple[Any, ...], tuple[str, RunDiffers]] = {}
         self.checked = 0
+        self.retention = RetentionLoss(node, entity.retention, time.time_ns())
         self._unshaped = 0  # runs of the version before
         self.only_parked = True  # of the runs that differ
 
     def add(self, run: StoredRun) -> None:
         """Try the code on a run. A run that a difference has parked already holds up no new code."""
         header = run.header
+        self.retention.add(header, run.retention_ns)
         if header.status == PARKED and header.error.startswith(DIFFERS):
             return
         is_waiting = header.status not in (UNSTARTED, *ENDED)

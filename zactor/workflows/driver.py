@@ -29,6 +29,8 @@ from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Forbidden, Overloaded, Refused
 from zactor.kernel.cell import sender_name
 from zactor.message import Message, Ref
+from zactor.replication.former_rules import replays_rules_of_0_3
+from zactor.storage.disk import Disk
 from zactor.workflows.arrivals import (
     AnswerArrival,
     AskAgainArrival,
@@ -71,6 +73,7 @@ from zactor.workflows.limits import ARRIVALS_SIZE_MAX, FULL, SIGNALS_SIZE_MAX, H
 from zactor.workflows.messages import ResumeRun, RunAlarm, RunEnded
 from zactor.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
 from zactor.workflows.queued_steps import unqueue_all, unqueue_step
+from zactor.workflows.retention import RETAINED, expiry_ns
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
 from zactor.workflows.run_feed import end_attempt, take_back_if_failed
@@ -198,23 +201,43 @@ class RunDriver:
         """Take the run's timer, which ends sleeps, is the watchdog of steps, and erases a run after the `retention`."""
         run = self.run
         header = run.header
-        if run.context.timers.cancel(header.alarm):  # this one was parked, and the run has set another one since
+        # The timer is still set if this alarm was parked, or if the shard has posted it for a lowered retention.
+        is_early = run.context.timers.cancel(header.alarm)
+        is_retained = header.status in RETAINED and ASKERS not in run.attributes
+        if is_early and not is_retained:
             header.alarm = run.context.timers.after(header.alarm_ns - run.now_ns, RunAlarm())
             run.attributes[HEADER] = stored(header)
             return
-        run.now_ns = max(run.now_ns, header.alarm_ns)  # the wall clock may have been set back
+        if not is_early:
+            run.now_ns = max(run.now_ns, header.alarm_ns)  # the wall clock may have been set back
+        if is_retained:
+            self._erase_if_expired()
+            return
         header.alarm = 0
         header.alarm_ns = 0
-        if header.status in ENDED and ASKERS in run.attributes:
+        if header.status in ENDED:
             answer_askers(run)
             run.attributes[HEADER] = stored(header)
-        elif header.status in (UNSTARTED, *ENDED):
-            if header.status == UNSTARTED:
-                warn_of_signals(run)
-            run.unload()
-            run.context.erase()
         else:
             self.take(is_watchdog=True)
+
+    def _erase_if_expired(self) -> None:
+        """Erase a run whose `retention` is over, or set the timer again: the setting may have changed."""
+        run = self.run
+        header = run.header
+        has_old_rule = replays_rules_of_0_3(Disk(run.context.cell))
+        due_ns = header.alarm_ns if has_old_rule else expiry_ns(header, run.entity.retention)
+        header.alarm = 0
+        header.alarm_ns = 0
+        run.unload()
+        if due_ns > run.now_ns:
+            run.set_alarm(due_ns)
+            run.attributes[HEADER] = stored(header)
+            run.context.release()
+            return
+        if header.status == UNSTARTED:
+            warn_of_signals(run)
+        run.context.erase()
 
     def resume(self) -> None:
         """Retry a parked run. If no turn succeeds, the error is raised, so the command `retry` can show the error."""

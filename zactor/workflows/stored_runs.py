@@ -61,6 +61,7 @@ class StoredRun(msgspec.Struct):
     arrivals: list[bytes] = []
     shapes: bytes | None = None
     limit: str = ""  # the node of a limit at which a step is queued
+    retention_ns: int = 0  # with which its node last ran; 0 if that is unknown
 
     def status(self) -> RunStatus:
         """Return the same status as `GetStatus`."""

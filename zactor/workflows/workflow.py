@@ -36,6 +36,7 @@ from zactor.workflows.limits import RUN_SIZE_MAX
 from zactor.workflows.outputs import ToldMessage
 from zactor.workflows.queries import query_handler
 from zactor.workflows.recorded_state import state_without_places
+from zactor.workflows.retention import has_late_alarm
 from zactor.workflows.run_columns import WorkflowColumns
 from zactor.workflows.signals import message_classes, signals_in
 from zactor.workflows.user_code import file_of_user
@@ -136,13 +137,17 @@ class Workflow(Actor):
     """
 
     retention: Duration = 7 * 86_400 * 10**9
-    """The time for which a run that has ended keeps its result. Then it is erased, and its key is free."""
+    """The time for which a run that has ended keeps its result. Then it is erased, and its key is free.
+
+    A change counts for all runs, also for those that have ended before.
+    """
 
     signals: ClassVar[tuple[type[Message[Any]], ...]] = ()
     """Signals besides those that the code names in its calls of `receive`."""
 
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
+    _has_late_alarm = staticmethod(has_late_alarm)
     _has_step = staticmethod(run_feed.has_step)
     _feed_owner = staticmethod(run_feed.feed_owner)
     _first: ClassVar[tuple[type[Message[Any]], ...]] = ()

@@ -196,7 +196,7 @@ def _each_stay(project: Project, where: Path, address: str, options: tuple[Any, 
         kind = project.kind_of(head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
         with fields.listening():
-            outcome = _run(functools.partial(trial.run, kind, own), as_json)
+            outcome = _run(functools.partial(trial.run, kind, own, *head.head[5:6]), as_json)
         mark_seen(where / name)
         code = max(code, _show(Recording(name, [], True), outcome, as_json, fields.take_report()))
         _say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
