@@ -50,7 +50,7 @@ def _in_order(names: tuple[str, ...]) -> tuple[str, ...]:
     return names
 
 
-def _differs(value: object, given: object) -> bool:
+def differs(value: object, given: object) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
     with contextlib.suppress(ValueError):  # arrays compare by item
         if value == given and not is_array(value):
@@ -58,7 +58,7 @@ def _differs(value: object, given: object) -> bool:
     return not same(value, given)
 
 
-def _own(value: object) -> object:
+def own_copy(value: object) -> object:
     """Return a setting or a default for one object."""
     return Table(copied(dict(value))) if value.__class__ is Table else copied(value, shares_handles=True)
 
@@ -101,7 +101,8 @@ class Attributes:
     def reset(self, defaults: dict[str, object]) -> None:
         """Replace all attributes of the object by these defaults and the unchanged settings and links."""
         self._actor.__dict__ = {
-            name: value if value.__class__ in PLAIN else _own(value) for name, value in (defaults | self._fixed).items()
+            name: value if value.__class__ in PLAIN else own_copy(value)
+            for name, value in (defaults | self._fixed).items()
         }
 
     def note_defaults(self) -> None:
@@ -277,7 +278,7 @@ class Attributes:
         return {
             name: value
             for name, value in self._actor.__dict__.items()
-            if name not in fixed or (value is not fixed[name] and _differs(value, fixed[name]))
+            if name not in fixed or (value is not fixed[name] and differs(value, fixed[name]))
         }
 
     def _note_flat(self, state: dict[str, Any]) -> None:

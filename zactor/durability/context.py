@@ -29,6 +29,7 @@ from zactor.durability.feeds.messages import FeedOwner, ReadFeed, stored_item
 from zactor.durability.feeds.writing import append_items, fit_feed
 from zactor.durability.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
+from zactor.durability.outdated_schedules import ScheduleWatch
 from zactor.durability.step_jobs import step_options
 from zactor.durability.step_runner import StepRunner
 from zactor.durability.steps import STEPS, begin_step
@@ -90,6 +91,7 @@ class DurableContext:
     is_asked = False
     may_refuse = False  # the current message can come again, so the outbox of a keyed node may refuse it
     _large_attributes: LargeAttributes | None = None
+    _schedules: ScheduleWatch | None = None  # if `on_start` computes a schedule from attributes
     _actor: Any
     _attributes: Attributes
     _store: MarkerFile
@@ -160,6 +162,8 @@ class DurableContext:
         self.variables.run(initialize, self._actor, self.cell.given)
         check_result(self.variables.run(self._actor.on_start), "the on_start of a durable actor")
         attributes.note_defaults()
+        if self._about.schedule_inputs:
+            self._schedules = ScheduleWatch(self._actor, self._about.schedule_inputs)
         self.must_write |= self.timers.declare(source)
 
     def _take_over(self, attributes: Attributes, source: Entries) -> bool:
@@ -290,6 +294,8 @@ class DurableContext:
             self._effects = []
             self._amounts = {}
             self.must_write = True
+        if self._schedules is not None:
+            self._schedules.compare(self, self._actor)
 
     def _undo(self) -> None:
         self._in_transaction = False

@@ -30,6 +30,7 @@ from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListA
 from zactor.durability.permits.messages import PermitsWait, StepDueByPermit
 from zactor.durability.permits.process import permits_wait
 from zactor.durability.scans.messages import ScanState
+from zactor.durability.schedule_inputs import schedule_inputs
 from zactor.durability.shell import HELD
 from zactor.durability.step_jobs import StepEnded, StepsInterrupted
 from zactor.durability.steps import StepDue, step_due, step_ended, step_permitted, steps_interrupted
@@ -79,6 +80,7 @@ class Durable:
         self.is_keyed = is_keyed
         self.feed_items = feed_items
         self.handlers = kind._handlers
+        self.schedule_inputs = schedule_inputs(kind)  # now, while the file is the one that was imported
 
     def prepare(self, cell: Cell) -> None:
         """Let a new cell take the messages for shards, if the node has keys or copies."""

@@ -25,6 +25,7 @@ class DurableClass(Protocol):
     version: int
     snapshot_bytes: int
     feed_items: int
+    schedule_inputs: tuple[Any, ...]
     is_keyed: bool
     handlers: dict[type, Handler]
 
