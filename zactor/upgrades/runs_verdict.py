@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
+from zactor.home.folders import command_name
+
 
 class RunsVerdict(msgspec.Struct, frozen=True):
     """The result of replaying the waiting runs of a node. `unread` says why they could not be read.
 
-    `only_parked` says that the objection concerns no run that could go on now.
+    `only_parked` says that the objection concerns no run that could go on now. `loss` says how many runs a lower
+    `retention` erases at once.
     """
 
     node: str
@@ -17,6 +20,7 @@ class RunsVerdict(msgspec.Struct, frozen=True):
     unread: str = ""
     warning: str = ""
     only_parked: bool = False
+    loss: str = ""
 
     def with_damage(self, damage: list[str]) -> RunsVerdict:
         """Return the verdict with a warning that names the damaged blocks whose runs were left out, if any."""
@@ -30,3 +34,8 @@ class RunsVerdict(msgspec.Struct, frozen=True):
     def note(self) -> str:
         """The warning for runs that could not be read."""
         return f"the runs of {self.node} cannot be read, so its code was not tried on them: {self.unread}"
+
+
+def refusal_of_losses(losses: list[str], command: str) -> str:
+    """Return why a command, such as `up`, does not go on without `--yes`."""
+    return "\n".join([*losses, f"put the old retention back; or erase them: {command_name()} {command} --yes"])

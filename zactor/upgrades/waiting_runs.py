@@ -14,7 +14,7 @@ from zactor.clients.topology_client import TopologyClient
 from zactor.durability.export import read_copy
 from zactor.durability.messages import GetCopy
 from zactor.entities.messages import NoSuchEntity, ReadEntities
-from zactor.entities.rows import OWN, SHARED
+from zactor.entities.rows import OWN, RETENTION, SHARED
 from zactor.entities.store import ENTITY
 from zactor.errors import Failure
 from zactor.sim.virtual import Virtual
@@ -27,6 +27,7 @@ from zactor.workflows.stored_runs import StoredRun, run_of, runs_in
 from zactor.workflows.workflow import Workflow
 
 _SHARED_ROWS = OWN + SHARED.encode()
+_RETENTION_ROW = OWN + RETENTION.encode()
 
 
 def is_workflow(client: TopologyClient, node: str) -> bool:
@@ -95,17 +96,26 @@ def verdict_of(instance: Instance, runs: Iterable[StoredRun]) -> RunsVerdict:
 
 
 def _verdict(node: str, check: RunCheck, unread: str = "") -> RunsVerdict:
-    return RunsVerdict(node, check.checked, check.objection(), unread, check.warning(), check.only_parked)
+    warning = f"{check.warning()}\n{check.retention.warning()}".strip()
+    loss = check.retention.loss()
+    return RunsVerdict(node, check.checked, check.objection(), unread, warning, check.only_parked, loss)
 
 
 def runs_in_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[StoredRun]:
     """Yield the runs in the rows of a node, of which those of the shards themselves come first."""
     shared: dict[str, bytes] = {}
+    retention_ns = 0
     for is_entity, found in itertools.groupby(rows, lambda row: row[0].startswith(ENTITY)):
         if is_entity:
-            yield from runs_in(found, shared)
-        else:
-            shared |= {row[1:].decode(): decode_any(value) for row, value in found if row.startswith(_SHARED_ROWS)}
+            for run in runs_in(found, shared):
+                run.retention_ns = retention_ns
+                yield run
+            continue
+        for row, value in found:
+            if row.startswith(_SHARED_ROWS):
+                shared[row[1:].decode()] = decode_any(value)
+            elif row == _RETENTION_ROW:
+                retention_ns = max(retention_ns, decode_any(value))
 
 
 def _check_of(instance: Instance) -> RunCheck | None:
