@@ -295,7 +295,7 @@ class DurableContext:
             self._amounts = {}
             self.must_write = True
         if self._schedules is not None:
-            self._schedules.compare(self, self._actor)
+            self._schedules.compare(self.cell, self.name, self._actor, self.entries)
 
     def _undo(self) -> None:
         self._in_transaction = False

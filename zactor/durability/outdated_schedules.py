@@ -10,8 +10,8 @@ from zactor.durability.timers import CANCELLED, PERIODIC, Timer
 from zactor.table import Table
 
 if TYPE_CHECKING:
-    from zactor.durability.context import DurableContext
     from zactor.durability.schedule_inputs import ScheduleInput
+    from zactor.kernel.cell import Cell
 
 
 class ScheduleWatch:
@@ -29,15 +29,15 @@ class ScheduleWatch:
             else:
                 self._defaults[each] = getattr(type(actor), each.attribute, None)
 
-    def compare(self, context: DurableContext, actor: object) -> None:
+    def compare(self, cell: Cell, name: str, actor: object, entries: Entries) -> None:
         """Warn of each input that has another value now. Such an input is not looked at again."""
         own = vars(actor)
         for each, default in tuple(self._defaults.items()):
             value = own.get(each.attribute, default)
             if value is not default and _has_changed(value, default):
                 del self._defaults[each]
-                if not _is_set_by_handlers(context.entries, each.message):
-                    _warn(context, each)
+                if not _is_set_by_handlers(entries, each.message):
+                    _warn(cell, name, each)
 
 
 def _has_changed(value: Any, default: Any) -> bool:
@@ -58,14 +58,13 @@ def _is_set_by_handlers(entries: Entries, message: str) -> bool:
     return False
 
 
-def _warn(context: DurableContext, changed: ScheduleInput) -> None:
+def _warn(cell: Cell, name: str, changed: ScheduleInput) -> None:
     """Log once in a process, since a node may have millions of entities. So the event must not pass the tap."""
-    cell = context.cell
     warned: set[tuple[str, ScheduleInput]] = vars(cell.kernel).setdefault("outdated_schedules", set())
     if (cell.name, changed) in warned:
         return
     warned.add((cell.name, changed))
-    _, _, key = context.name.partition(":")
+    _, _, key = name.partition(":")
     fields: dict[str, object] = {"key": key} if key else {}
     fields["attribute"] = changed.attribute
     fields["place"] = changed.place
