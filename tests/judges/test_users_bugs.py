@@ -80,6 +80,7 @@ MANY = 'Verdict("violation", "many") if len(x) > 5 else None'
         f"def f(x: 'list[Unknown]') -> 'judges.Verdict': return {MANY}",
         f"V = Verdict\ndef f(x) -> 'V': return {MANY}",
         f"def f(x: Sequence[Operation]): return {MANY}",
+        f"def f(x: list[dict]) -> Verdict: return {MANY}",
         f"def f(operations):\n x = operations\n return {MANY}",
         f"@wrapped\ndef f(x) -> Verdict: return {MANY}",
         f"def g(x, most) -> Verdict: return {MANY}\nf = functools.partial(g, most=5)",
@@ -96,7 +97,8 @@ def test_a_judge_gets_the_operations(write: Write, source: str) -> None:
     "source",
     [
         "def f(actors): return None",
-        "def f(x) -> str | None: return None",
+        "def f(nodes) -> str | None: return None",
+        "def f(x) -> str | None: return None if x.get('idle') else 'gone'",
         "def f(x: Mapping[str, Actor]): return None",
         "f = lambda x: None if 'idle' in x else 'gone'",
         "def f(x):\n for name in x: x[name].status()",
@@ -108,12 +110,21 @@ def test_an_invariant_needs_no_annotations(write: Write, source: str) -> None:
     assert not is_judge(write(source), None)
 
 
+def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> None:
+    source = "def f(x):\n for name in x:\n  if name.startswith('idle') and x[name]: return 'seen'"
+
+    assert "seen" in simulate(write(source)).because
+
+
 @pytest.mark.parametrize(
     ("source", "said"),
     [
         (f"def f(x): return {MANY}", "may be a judge or an invariant"),
         ("def f(x): assert all(each.outcome == 'ok' for each in x[1:])", "may be a judge or an invariant"),
         ("def f(operations) -> str | None: pass", "takes operations as a judge does, and returns a text"),
+        ("def f(x) -> str | None: return 'many' if len(x) > 5 else None", "may be a judge or an invariant"),
+        ("def f(x: Sequence) -> str | None: pass", "takes a sequence as a judge does, and returns a text"),
+        ("def f(x: list[dict]): pass", "returned None; expected a Verdict"),
         ("def f(actors) -> Verdict: pass", "returns a Verdict as a judge does, and takes actors"),
         ("f = 3", "cannot be called"),
         ("async def f(x) -> Verdict: pass", r"is async.*users_rules.py:20"),

@@ -52,14 +52,17 @@ def judge_named(name: str, steps_max: int | None = None, base: Path | None = Non
     raise UserError(f"there is no judge {name!r}.{hint}")
 
 
-def is_judge(name: str, base: Path | None) -> bool:
-    """Return whether `./file.py:name` is a judge, and no invariant. Raises `UserError` if that is not certain."""
+def is_judge(name: str, base: Path | None, actors: Sequence[str] = ()) -> bool:
+    """Return whether `./file.py:name` is a judge, and no invariant. Raises `UserError` if that is not certain.
+
+    `actors` are the names of the topology's actors: an invariant may look up only some of them.
+    """
     found = roles.made(registry.load(name, base), repr(name))
     if not callable(found):
         raise UserError(f"{name!r} cannot be called; {roles.FORMS}")
     roles.check_plain(found, repr(name))
     role = roles.declared_role(found, name)
-    if role is None and not roles.looks_up_actors(found):
+    if role is None and not roles.looks_up_actors(found, actors):
         raise UserError(f"{name!r} may be a judge or an invariant, so annotate it: {roles.FORMS}")
     return role == "judge"
 

@@ -12,7 +12,7 @@ import functools
 import inspect
 import re
 import reprlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from zactor.errors import UserError
@@ -31,7 +31,13 @@ BUGS = (Exception, SystemExit)
 
 INVARIANT_METHODS = ("hear", "see_files", "see_folders")
 
-_PARAMETER_ROLES: dict[str, Role] = {"operations": "judge", "history": "judge", "actors": "invariant"}
+_PARAMETER_ROLES: dict[str, Role] = {
+    "operations": "judge",
+    "ops": "judge",
+    "history": "judge",
+    "actors": "invariant",
+    "nodes": "invariant",
+}
 
 
 def made(found: Any, what: str) -> Any:
@@ -56,10 +62,17 @@ def check_plain(function: Any, what: str) -> None:
 def declared_role(function: Any, name: str) -> Role | None:
     """Return the role that a callable's signature shows, or None. Raises `UserError` if it shows both."""
     signs = dict(_signs(function))
+    if "judge" in signs and _returns_text(function):  # alone it is no sign: a judge may be written so by mistake
+        signs.setdefault("invariant", "returns a text")
     if len(signs) > 1:
         both = f"{signs['judge']} as a judge does, and {signs['invariant']} as an invariant does"
         raise UserError(f"{name!r} {both}; {FORMS}")
     return next(iter(signs), None)
+
+
+def _returns_text(function: Any) -> bool:
+    returned = _text(evaluated_signature(function).return_annotation)
+    return re.search(r"\bstr\b", returned) is not None and re.search(r"\bVerdict\b", returned) is None
 
 
 def may_return_none(function: Any) -> bool:
@@ -69,9 +82,9 @@ def may_return_none(function: Any) -> bool:
     return False
 
 
-def looks_up_actors(function: Callable[[Any], object]) -> bool:
-    """Return whether a function uses its argument as a mapping. The call ends at the first such use."""
-    actors = _NoActors()
+def looks_up_actors(function: Callable[[Any], object], names: Sequence[str] = ()) -> bool:
+    """Return whether a function uses its argument as a mapping of these names. The call ends at such a use."""
+    actors = _NoActors(names or [""])
     with contextlib.suppress(_LookedUp, *BUGS):  # a judge fails, since the names of actors are no operations
         discard(function(actors))
     return actors.is_used
@@ -105,11 +118,11 @@ def _signs(function: Any) -> Iterator[tuple[Role, str]]:
     returned = _text(signature.return_annotation)
     if re.search(r"\bVerdict\b", returned):
         yield "judge", "returns a Verdict"
-    elif re.search(r"\bstr\b", returned):
-        yield "invariant", "returns a text"
     for parameter in list(signature.parameters.values())[:1]:
         taken = _text(parameter.annotation)
-        if re.search(r"\b(Actors?|Mapping|[dD]ict)\b", taken):
+        if re.match(r"(<class ')?([\w.]*\.)?(Sequence|[lL]ist|[tT]uple)\b", taken):
+            yield "judge", "takes a sequence"
+        elif re.search(r"\b(Actors?|Mapping|[dD]ict)\b", taken):
             yield "invariant", "takes actors"
         elif re.search(r"\bOperation\b", taken):
             yield "judge", "takes operations"
@@ -138,9 +151,11 @@ class _LookedUp(BaseException):
 
 
 class _NoActors(Mapping[str, Any]):
-    """A mapping with one name, which notes whether anybody looks for an actor in it."""
+    """A mapping with names alone, which notes whether anybody looks for an actor in it."""
 
-    is_used = False
+    def __init__(self, names: Sequence[str]) -> None:
+        self._names = names
+        self.is_used = False
 
     def __getitem__(self, name: str) -> Any:
         if not isinstance(name, str):  # an index or a slice of operations
@@ -149,10 +164,10 @@ class _NoActors(Mapping[str, Any]):
         raise _LookedUp
 
     def __iter__(self) -> Iterator[str]:
-        return iter([""])
+        return iter(self._names)
 
     def __len__(self) -> int:
-        return 1
+        return len(self._names)
 
     def keys(self) -> Any:
         return self[""]

@@ -589,15 +589,20 @@ def last_client_of(topology: Topology, number: int) -> Instance | None:
 def invariants_of(topology: Topology, names: Sequence[str]) -> dict[str, Invariant]:
     """Return the invariants among the judges of a topology. Raises `UserError`."""
     known, folder = registry.invariants(), Path(topology.folder)
-    found = [name for name in names if name in known or (registry.is_file(name) and not is_judge(name, folder))]
+    found = [name for name in names if name in known or (registry.is_file(name) and not _is_judge(name, topology))]
     return {name: invariant_named(name, folder) for name in found}
+
+
+def _is_judge(name: str, topology: Topology) -> bool:
+    actors = [each for node in topology.nodes.values() for each in node.instances()]
+    return is_judge(name, Path(topology.folder), actors)
 
 
 def settles_of(topology: Topology) -> dict[str, Invariant]:
     """Return the invariants that must hold at the end. Raises `UserError` for each name that is none."""
     names, folder = trial_of(topology).settles, Path(topology.folder)
     for name in names:
-        if name in registry.judges() or (registry.is_file(name) and is_judge(name, folder)):
+        if name in registry.judges() or (registry.is_file(name) and _is_judge(name, topology)):
             raise UserError(f"{name!r} is a judge of operations, and no invariant: name it under `judges`")
     return {name: invariant_named(name, folder) for name in names}
 
