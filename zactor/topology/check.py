@@ -43,6 +43,7 @@ def find_kinds(
         if node.kind not in found:
             try:
                 kind = imports.find(node.kind, folder, environments[node.name], is_alone=node.kind not in mixed)
+                _check_is_concrete(kind)
                 found[node.kind] = kind
                 secrets[node.kind] = secrets_of(kind)
             except UserError as error:
@@ -53,6 +54,12 @@ def find_kinds(
         else:
             kinds[node.name] = each
     return kinds
+
+
+def _check_is_concrete(kind: type[Actor]) -> None:
+    """Raise `UserError` for an abstract class. A keyed node of it would be ready, and fail at each message."""
+    if missing := sorted(getattr(kind, "__abstractmethods__", ())):
+        raise UserError(f"{kind.__name__} is abstract; write its {' and '.join(missing)}, or name a subclass")
 
 
 def _mixed(nodes: dict[str, NodeSpec], homes: Mapping[str, str]) -> set[str]:
