@@ -13,6 +13,7 @@ import inspect
 import itertools
 import random
 import typing
+from collections import deque
 from collections.abc import Iterator
 from types import CodeType
 from typing import Any
@@ -304,6 +305,11 @@ def _check(kind: type[Actor], version: int) -> None:
         where = f"{place_of_class(kind)}: {kind.__name__}"
         fix = "remove them, or write slots=False at @dataclass or @define"
         raise TypeError(f"{where} has __slots__, which a durable actor would not keep; {fix}")
+    for container in (dict, list, set, deque, bytearray):
+        if container in kind.__mro__:
+            where = f"{place_of_class(kind)}: {kind.__name__}"
+            fix = "keep them in an attribute, and remove that base"
+            raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not keep; {fix}")
     if "upgrade" in kind.__zactor_handler_names__:
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:
