@@ -16,8 +16,8 @@ import typing
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
-from zactor.classes.callables import check_hooks
-from zactor.classes.constructors import InitCall, slots_of
+from zactor.classes.callables import check_hooks, place_of, slots_of
+from zactor.classes.constructors import InitCall
 from zactor.classes.handlers import ASYNC as ASYNC
 from zactor.classes.handlers import INTERLEAVED as INTERLEAVED
 from zactor.classes.handlers import SYNC as SYNC
@@ -25,7 +25,7 @@ from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
 from zactor.classes.handlers import Handler as Handler
 from zactor.classes.handlers import OwnHandlers, check_durable_handlers, read_handlers, read_own_handlers
 from zactor.classes.handlers import on as on
-from zactor.classes.methods import classes_of, members_of
+from zactor.classes.methods import check_super_calls, classes_of, members_of
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
@@ -141,6 +141,16 @@ def _keep_names_of_mixins(kind: type[Actor]) -> None:
                 setattr(kind, name, vars(base)[name])
 
 
+def _check_hooks_of_mixins(kind: type[Actor]) -> None:
+    """Raise TypeError for a mixin whose handlers would run without its hooks, since those of `Actor` come first."""
+    for base in _bases_after_actor(kind)[:-1]:
+        for name in ("on_start", "on_stop", "on_turn_end"):
+            if name in vars(base) and getattr(kind, name) is getattr(Actor, name) and read_own_handlers(base, {}):
+                where = f"{place_of(vars(base)[name])}: {base.__name__}.{name}"
+                fix = f"write {base.__name__} first among the bases of {kind.__name__}"
+                raise TypeError(f"{where} would never run, since Actor.{name} hides it; {fix}")
+
+
 def _collect_handlers(kind: type[Actor]) -> None:
     """Give a new class the tables in which the kernel finds handlers. The class's own handlers override inherited."""
     handlers, kind.__zactor_handler_names__ = read_handlers(kind)
@@ -174,6 +184,8 @@ def _read_class(kind: type[Actor], durable_options: dict[str, Any] | None) -> No
         make_durable(kind, durable_options)
     methods = _methods_of(kind)
     check_hooks(kind, {name: each for name, each in methods.items() if name not in kind.__zactor_handler_names__})
+    check_super_calls(kind, sorted({"on_start", "on_stop", *kind.__zactor_handler_names__}))
+    _check_hooks_of_mixins(kind)
     kind.__zactor_methods__ = methods
     kind.__zactor_used__ = None
 

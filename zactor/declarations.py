@@ -200,10 +200,14 @@ def _is_method_of_actor(default: object) -> bool:
 
 
 def _default_with_init(kind: type, name: str, default: object) -> object:
-    """Return the default of a setting. That of a parameter of `__init__` wins, unless it only means "not given"."""
+    """Return the default of a setting. That of a parameter of `__init__` wins if `__init__` assigns the setting."""
     written = constructors.written_default(kind, name)
-    is_placeholder = written is None or type(written) is object
-    return default if written is msgspec.UNSET or (is_placeholder and default is not msgspec.UNSET) else written
+    if written is msgspec.UNSET:
+        return default
+    if default is msgspec.UNSET:
+        return written
+    means_not_given = written is None or type(written) is object
+    return default if means_not_given or not constructors.is_assigned_by_init(kind, name) else written
 
 
 def _needs_own_default(kind: type[Actor], setting: Setting) -> bool:

@@ -12,7 +12,7 @@ import contextlib
 import functools
 import inspect
 from collections.abc import Iterator
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MemberDescriptorType
 from typing import Any
 
 from zactor.values.hints import signature_of
@@ -72,6 +72,8 @@ def unrun_error(result: Any, what: str) -> TypeError:
             return TypeError(f"{where} was called without `await`, so its body did not run; write `return await ...`")
         fix = "write a plain def, and do what has to wait in a handler"
         return TypeError(f"{where} is async, but {what} cannot wait, so its body did not run; {fix}")
+    if code.co_name == "<genexpr>":
+        return TypeError(f"{where} is a generator expression, and nobody iterates over {what}; write a list")
     return TypeError(f"{where} has `yield`, but nobody iterates over {what}, so its body did not run; remove `yield`")
 
 
@@ -144,7 +146,23 @@ def _is_written_as(function: Any, name: str) -> bool:
     if not inspect.isfunction(function):
         return False
     outer, _, last = function.__code__.co_qualname.rpartition(".")
-    return last == name and outer != "" and not outer.endswith("<locals>")
+    return is_same_name(last, name) and outer != "" and not outer.endswith("<locals>")
+
+
+def is_same_name(written: str, name: str) -> bool:
+    """Return whether a `def` of the name `written` makes the attribute `name`: `__quote` makes `_Shop__quote`."""
+    return written == name or (written.startswith("__") and name.startswith("_") and name.endswith(written))
+
+
+def is_marked(layer: Any) -> bool:
+    """Return whether `on` has marked a callable, or one that it declares to wrap.
+
+    No `__getattr__` is called: a proxy among the attributes of a class may have each attribute, or raise, or connect.
+    """
+    if layer.__class__ is FunctionType:
+        return hasattr(layer, MARK)
+    wrappers = wrappers_of(layer.__func__ if inspect.ismethod(layer) else layer)
+    return any(inspect.getattr_static(each, MARK, None) is not None for each in wrappers)
 
 
 def _held_by(wrapper: Any) -> list[Any]:
@@ -154,12 +172,23 @@ def _held_by(wrapper: Any) -> list[Any]:
         for cell in wrapper.__closure__ or ():
             with contextlib.suppress(ValueError):  # the variable has no value yet
                 values.append(cell.cell_contents)
+        values += wrapper.__defaults__ or ()
         values += (wrapper.__kwdefaults__ or {}).values()
     elif isinstance(wrapper, property):
         values.append(wrapper.fget)
     else:
-        values += getattr(wrapper, "__dict__", {}).values()
+        with contextlib.suppress(AttributeError):
+            values += object.__getattribute__(wrapper, "__dict__").values()
+        for slot in slots_of(type(wrapper)):
+            with contextlib.suppress(AttributeError):
+                values.append(object.__getattribute__(wrapper, slot))
     return [each for each in values if is_method(each)]
+
+
+def slots_of(kind: type) -> list[str]:
+    """Return the attributes that the objects of a class keep outside of their `__dict__`."""
+    members = (each for owner in kind.__mro__ if "__slots__" in vars(owner) for each in vars(owner).items())
+    return [name for name, member in members if isinstance(member, MemberDescriptorType)]
 
 
 def is_async(function: Any) -> bool:

@@ -11,19 +11,18 @@ zactor does not import attrs: it reads the attributes that the library documents
 from __future__ import annotations
 
 import dataclasses
-import dis
 import functools
 import inspect
-import itertools
 import sys
 import typing
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from types import MemberDescriptorType
 from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
-from zactor.classes.callables import place_of, place_of_class
+from zactor.classes import bytecode
+from zactor.classes.callables import place_of, place_of_class, slots_of
 from zactor.values.comparing import same
 from zactor.values.hints import signature_of, written_annotations
 
@@ -126,12 +125,6 @@ def check_decorator(kind: type) -> None:
         )
 
 
-def slots_of(kind: type) -> list[str]:
-    """Return the attributes that the objects of a class keep outside of their `__dict__`."""
-    members = (each for owner in kind.__mro__ if "__slots__" in vars(owner) for each in vars(owner).items())
-    return [name for name, member in members if isinstance(member, MemberDescriptorType)]
-
-
 # --- generic bases
 def with_type_arguments(kind: type, hints: dict[str, Any]) -> dict[str, Any]:
     """Return the annotations of a class with the arguments of its generic bases: `int` for the `T` of `Box[int]`."""
@@ -160,7 +153,7 @@ def _substituted(annotation: Any, arguments: dict[Any, Any]) -> Any:
 # --- the call
 def read_init(kind: type, names: Collection[str]) -> InitCall | None:
     """Return how to call `__init__`, or None without one. zactor fills the attributes `names`. Raises TypeError."""
-    owners = [each for each in kind.__mro__ if "__init__" in vars(each) and each is not object]
+    owners = _owners_of_init(kind)
     if not owners:
         return None
     aliases = {field.parameter: name for owner in kind.__mro__ for name, field in own_fields(owner).items()}
@@ -176,12 +169,26 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
                 raise TypeError(f"{_place_of_init(owner)} needs `{each.name}`, which no topology can give; {fix}")
         if all(each.kind is not each.VAR_KEYWORD for each in parameters):
             break
-    first_uses: dict[str, type | None] = dict.fromkeys(passed.values())
-    for owner in owners:
-        for name, is_assigned in _uses_of_self(inspect.unwrap(vars(owner)["__init__"])):
-            first_uses.setdefault(name, owner if is_assigned else None)
+    first_init = vars(owners[0])["__init__"]
+    first_parameters = _parameters_of(owners[0])
+    # A parameter that `__init__` takes and then ignores does not protect the setting.
+    got = [
+        name for each, name in passed.items() if not (each in first_parameters and bytecode.ignores(first_init, each))
+    ]
+    first_uses: dict[str, type | None] = dict.fromkeys(got)
+    for use in bytecode.uses_in_init(kind, owners):
+        first_uses.setdefault(use.name, use.owner if use.is_assigned else None)
     assigned = {name: _place_of_init(owner) for name, owner in first_uses.items() if owner and name in names}
     return InitCall(passed, assigned)
+
+
+def is_assigned_by_init(kind: type, name: str) -> bool:
+    """Return whether the `__init__` of a class, or a method that it calls, assigns an attribute."""
+    return any(use.is_assigned and use.name == name for use in bytecode.uses_in_init(kind, _owners_of_init(kind)))
+
+
+def _owners_of_init(kind: type) -> list[type]:
+    return [each for each in kind.__mro__ if "__init__" in vars(each) and each is not object]
 
 
 def _parameters_of(owner: type) -> dict[str, inspect.Parameter]:
@@ -198,18 +205,6 @@ def _place_of_init(owner: type) -> str:
     return f"{place}: {owner.__name__}.__init__"
 
 
-def _uses_of_self(function: Any) -> Iterator[tuple[str, bool]]:
-    """Yield each attribute of `self` that a method names, and whether it assigns the attribute there."""
-    code = getattr(function, "__code__", None)
-    if code is None or not code.co_argcount:
-        return
-    for load, use in itertools.pairwise(dis.get_instructions(code)):
-        if ("LOAD_FAST" in load.opname or load.opname == "LOAD_DEREF") and use.opname in ("LOAD_ATTR", "STORE_ATTR"):
-            variable = load.argval if isinstance(load.argval, str) else load.argval[-1]
-            if variable == code.co_varnames[0]:
-                yield use.argval, use.opname == "STORE_ATTR"
-
-
 def initialize(actor: Any, given: Collection[str]) -> None:
     """Call `__init__` on an object that has its settings and links. Raises TypeError if it drops one of `given`."""
     call: InitCall | None = actor.__zactor_init__
@@ -222,5 +217,6 @@ def initialize(actor: Any, given: Collection[str]) -> None:
     for name, value in before.items():
         now = getattr(actor, name)
         if now is not value and not same(now, value):
-            fix = f"give {type(actor).__name__}.__init__ a parameter `{name}`, or write the default in the class"
+            kind_name = type(actor).__name__
+            fix = f"let {kind_name}.__init__ take and use a parameter `{name}`, or write the default in the class"
             raise TypeError(f"{call.assigned[name]} overwrites `{name}`, which the topology has set; {fix}")

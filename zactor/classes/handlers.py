@@ -215,7 +215,8 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     parameters = list(signature.parameters.values())
     is_variadic = any(each.kind is each.VAR_POSITIONAL for each in parameters)
     has_envelope = [each.name for each in parameters[1:2]] == ["envelope"]
-    has_envelope = has_envelope or (is_variadic and bool(inherited.mode & WITH_ENVELOPE))
+    has_second = is_variadic or any(each.kind is each.POSITIONAL_OR_KEYWORD for each in parameters[1:2])
+    has_envelope = has_envelope or (has_second and bool(inherited.mode & WITH_ENVELOPE))
     try:
         signature.bind(*[None] * (2 if has_envelope or inherited.takes_laters else 1))
     except TypeError:
@@ -266,11 +267,14 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     """Do `read_handler` by the signature of `function`, which is the method itself or one of its decorators."""
     where = method.where
     concurrency, batch, wait_ns = _limits(where, getattr(method.marked, "__zactor_options__", _HandlerOptions()))
-    parameters = list(method.signature(function).parameters)
+    signature = method.signature(function)
+    parameters = list(signature.parameters)
     if batch and not (parameters and parameters[1:] in ([], ["laters"])):
         raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
     if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
         raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
+    if any(each.kind is each.KEYWORD_ONLY for each in signature.parameters.values()):
+        raise TypeError(f"{where} has a parameter after `*`, but a handler gets its values by position; remove the `*`")
     hints, returned = _hints_of(method, function)
     mode, takes_laters = _mode(where, method, concurrency), parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned[0] is not type(None)):

@@ -9,11 +9,22 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterator
+import itertools
+from collections.abc import Callable, Iterable, Iterator
 from types import FunctionType
 from typing import Any
 
-from zactor.classes.callables import MARK, is_async, is_method, layers_of, place_of, place_of_class
+from zactor.classes.bytecode import line_of_dropped_super_call
+from zactor.classes.callables import (
+    MARK,
+    is_async,
+    is_marked,
+    is_method,
+    is_same_name,
+    layers_of,
+    place_of,
+    place_of_class,
+)
 from zactor.classes.pauses import pause_by_actor, retried_actor
 from zactor.values.hints import signature_of
 
@@ -46,8 +57,10 @@ class ClassMethod:
     @property
     def marked(self) -> Any:
         """The layer that `on` has marked, or None. A method that merely wraps another handler is no handler itself."""
-        is_own = getattr(self.written, "__name__", None) == self.name
-        return next((each for each in (self.layers if is_own else self.layers[:1]) if hasattr(each, MARK)), None)
+        is_own = inspect.isfunction(self.written) and is_same_name(self.written.__name__, self.name)
+        marked = [each for each in (self.layers if is_own else self.layers[:1]) if is_marked(each)]
+        # A wrapper such as `staticmethod` has not got the attributes of the function in it.
+        return next((each for each in marked if hasattr(each, MARK)), None)
 
     @property
     def is_async(self) -> bool:
@@ -127,5 +140,32 @@ def members_of(owner: type) -> Iterator[tuple[str, Any]]:
     for name, member in vars(owner).items():
         if name in _CACHES or (inspect.isfunction(member) and member.__module__ in _OWN_MODULES):
             continue
-        if member is None or is_method(member) or isinstance(member, property | functools.cached_property):
+        if (
+            member is None
+            or is_method(member)
+            or isinstance(member, property | functools.cached_property)
+            or _binds_a_method(member, name)
+        ):
             yield name, member
+
+
+def _binds_a_method(member: Any, name: str) -> bool:
+    """Return whether an attribute is a decorator that has `__get__` and no `__call__`, around a method with values."""
+    if not hasattr(type(member), "__get__") or hasattr(type(member), "__set__"):
+        return False
+    written = layers_of(member, name)[-1]
+    return inspect.isfunction(written) and written.__code__.co_argcount > 1
+
+
+def check_super_calls(kind: type, names: Iterable[str]) -> None:
+    """Raise TypeError if one of these methods calls the async method that it overrides, and drops the coroutine."""
+    for name in names:
+        owners = [each for each in kind.__mro__ if name in vars(each)]
+        for owner, base in itertools.pairwise(owners):
+            if not inspect.iscoroutinefunction(vars(base)[name]):
+                continue
+            written = layers_of(vars(owner)[name], name)[-1]
+            if line := line_of_dropped_super_call(written, name):
+                where = f"{written.__code__.co_filename}:{line}: {owner.__name__}.{name}"
+                fix = f"write `async def {name}` and `await super().{name}(...)`"
+                raise TypeError(f"{where} does not await {base.__name__}.{name}, so that body would not run; {fix}")

@@ -15,8 +15,8 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeVar, overload
 
 from zactor.actor import SYNC, WITH_ENVELOPE, Actor, Handler
-from zactor.classes.callables import layers_of, place_of_class
-from zactor.classes.constructors import has_generated_init, own_fields, slots_of
+from zactor.classes.callables import layers_of, place_of_class, slots_of
+from zactor.classes.constructors import has_generated_init, own_fields
 from zactor.context import BoundLog
 from zactor.declarations import place_of
 from zactor.durability.outcomes import stored_value
