@@ -112,9 +112,9 @@ class NodeConfig(msgspec.Struct):
     linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
     messages: tuple[str, ...] = ()
+    """The wire names of the messages that its kind handles."""
     kind: str = ""
     """The name of the node's kind, as the topology has it."""
-    """The wire names of the messages that its kind handles."""
 
 
 class Need(msgspec.Struct, frozen=True):
