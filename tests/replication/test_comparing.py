@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import importlib
 import itertools
+import random
 import sys
 import threading
+import zlib
 from collections import deque
 from decimal import Decimal
 
@@ -217,6 +219,46 @@ def test_an_unstable_digest_is_no_difference_and_no_failed_restore(group_of, kin
     group.stage.run(5.0)
 
     assert (group.do(b"1"), group.degraded(), group.stage.logged("state_differs")) == (b"2", [], [])
+
+
+class Members(Tally):
+    """Has no fingerprint, and writes its set in another order in each process."""
+
+    orders = itertools.count()
+
+    def __init__(self):
+        self.lock = threading.Lock()
+        self.members = set()
+        self.order = next(self.orders)
+
+    def add(self, body):
+        self.members.update(f"user {number}" for number in range(int(body)))
+        return b"%d" % len(self.members)
+
+    def _listed(self):
+        return " + ".join(random.Random(self.order).sample(sorted(self.members), len(self.members))).encode()
+
+    def snapshot(self):
+        return zlib.compress(self._listed())
+
+    def restore(self, parts):
+        self.members = set(zlib.decompress(b"".join(parts)).decode().split(" + "))
+
+    def digest(self):
+        return zlib.crc32(self._listed())
+
+
+@pytest.mark.parametrize("loses_state", [False, True])
+def test_a_compressed_set_in_another_order_is_no_failed_restore(group_of, loses_state):
+    methods = {"restore": lambda self, parts: None} if loses_state else {}
+    group = group_of(Peers, type("Mine", (Members,), methods), count=1)
+    group.do(b"200")
+    group.snapshot("kv/0")
+
+    group.restart()
+
+    assert bool(group.stage.logged("machine_halted")) == loses_state
+    assert bool(group.stage.logged("snapshot_unchecked")) != loses_state
 
 
 def holding(value):

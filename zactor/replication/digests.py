@@ -21,9 +21,9 @@ from zactor.message import Message
 from zactor.units import format_duration
 
 from .comparing import Comparison, DigestReport, StateDigest
-from .fingerprints import fingerprint
+from .fingerprints import fingerprint, invites_unstable_digest
 from .former_rules import replays_rules_of_0_3
-from .machine_guard import ByteSum, MachineBug, Seal
+from .machine_guard import BUGS, ByteSum, MachineBug, Seal
 from .reads import NEVER_NS
 
 if TYPE_CHECKING:
@@ -42,6 +42,9 @@ PERIOD_COSTS = 256
 
 SLOW_SHARE = 4
 """Two digests in a row that take this part of the election timeout are too slow; so is one that takes all of it."""
+
+SIZE_SHARE = 8
+"""The order of a set changes the size of a pickled or compressed snapshot by less than this part."""
 
 REPEAT_LOOKS = 8
 """Reports that have not changed are sent again after so many looks at the group: a heartbeat may be lost."""
@@ -87,7 +90,7 @@ class Digests:
     def _time_empty_machine(self) -> None:
         """Find a digest that is always slow, before the member is in a group."""
         began_ns = self._clock.raw_ns()
-        with suppress(Exception):  # some machines have no state before their first command
+        with suppress(*BUGS):  # some machines have no state before their first command
             self._guard.machine.digest()
         self._note_time(self._clock.raw_ns() - began_ns, is_sure=True)
 
@@ -202,16 +205,18 @@ class Digests:
             return
         machine = self._guard.machine
         are_known = seal.fingerprint is not None and restored.fingerprint is not None
+        may_be_unstable = not are_known and invites_unstable_digest(machine)
         if are_known and seal.fingerprint == restored.fingerprint:
             self.comparison.give_up()
             self._log_unstable("a restored state has the saved attributes, and another digest")
-        elif self._is_shipped or not self._gives_again(read):
+        elif self._is_shipped or not self._gives_again(read, roughly=may_be_unstable):
             finding = "did not bring back the state of the snapshot: the digest is not the saved one"
             self._guard.halt_for(MachineBug(machine, "restore", finding))
         elif are_known:
             self.snapshot_doubt = (
                 f"its restored state has not the saved digest: {type(machine).__name__}.snapshot leaves out something "
-                "that digest counts; correct the code, and restart the peers"
+                "that digest counts, or digest depends on hash(), an order or a type that restore changes; correct the "
+                "code, and restart the peers"
             )
             self._member.log.error("snapshot_incomplete", because=self.snapshot_doubt)
         else:
@@ -219,9 +224,13 @@ class Digests:
             because = "a restored state has not the saved digest: snapshot leaves something out, or digest is unstable"
             self._member.log.warning("snapshot_unchecked", because=f"{because}; states are not compared")
 
-    def _gives_again(self, read: ByteSum) -> bool:
-        """Return whether a snapshot of the restored state has the bytes that were read, in any order."""
+    def _gives_again(self, read: ByteSum, *, roughly: bool) -> bool:
+        """Return whether a snapshot of the restored state has the bytes that were read, in any order.
+
+        `roughly`: about as many bytes are enough. Pickle and zlib write other bytes for a set in another order.
+        """
         try:
-            return self._guard.byte_sum() == read
+            again = self._guard.byte_sum()
         except MachineBug:
             return False
+        return abs(again[0] - read[0]) <= read[0] // SIZE_SHARE if roughly else again == read

@@ -26,6 +26,9 @@ from .statemachine import Entry, StateMachine, WatchAnswer
 
 METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "digest", "watch", "unwatch", "rewound")
 
+BUGS = (Exception, SystemExit)
+"""The exceptions that are bugs of a machine. Libraries such as argparse raise `SystemExit`."""
+
 PART_SIZE_MAX = RECORD_SIZE_MAX - 1
 """The largest part of a snapshot. Its record has one more byte."""
 
@@ -95,14 +98,14 @@ class MachineGuard:
             if answers.__class__ is list and len(answers) == count and {*map(type, answers)} == _ONLY_BYTES:
                 return cast("list[bytes]", answers)
             return _answers_to(entries, answers)
-        except Exception as error:
+        except BUGS as error:
             raise self.halt_for(self._bug("apply", error)) from error
 
     def change(self, method: str, argument: object) -> None:
         """Call `end_session` or `rewound`. Raises `MachineBug`, and halts."""
         try:
             _finish(getattr(self.machine, method)(argument))
-        except Exception as error:
+        except BUGS as error:
             raise self.halt_for(self._bug(method, error)) from error
 
     def restore(self, parts: Iterable[bytes], seal: Seal | None) -> None:
@@ -112,7 +115,7 @@ class MachineGuard:
             _finish(self.machine.restore(read))
         except Corrupt:
             raise
-        except Exception as error:
+        except BUGS as error:
             bug = self.halt_for(self._bug("restore", error))
             if self.on_bug is None:
                 raise bug from error
@@ -136,7 +139,7 @@ class MachineGuard:
             return answer if answer.__class__ is bytes else _bytes_of(answer, "returned")
         except Refused:
             raise
-        except Exception as error:
+        except BUGS as error:
             raise self._failure("query", error) from error
 
     def watch(self, token: int, body: bytes) -> bytes | None:
@@ -148,14 +151,14 @@ class MachineGuard:
             return None if answer is None else _bytes_of(answer, "returned")
         except Refused:
             raise
-        except Exception as error:
+        except BUGS as error:
             raise self._failure("watch", error) from error
 
     def unavailable(self) -> Unavailable:
         """Return the error that sends a reader on to another peer, after a halt."""
         return Unavailable(f"the state machine has halted here: {self.halt}")
 
-    def _failure(self, method: str, error: Exception) -> MachineFailed:
+    def _failure(self, method: str, error: BaseException) -> MachineFailed:
         bug = self._bug(method, error)
         self._report(bug)
         return MachineFailed(str(bug), bug.trace)
@@ -169,7 +172,7 @@ class MachineGuard:
             events = self.machine.events()
             if events.__class__ is not list or events:
                 events = [_checked_event(event) for event in _items_of(events, "a list of events")]
-        except Exception as error:
+        except BUGS as error:
             self._note(self._bug("events", error))
             return []
         if self.bugs:
@@ -187,7 +190,7 @@ class MachineGuard:
             return
         try:
             _finish(self.machine.unwatch(token))
-        except Exception as error:
+        except BUGS as error:
             self._note(self._bug("unwatch", error))
         else:
             self.bugs.pop("unwatch", None)
@@ -201,7 +204,7 @@ class MachineGuard:
             due_ns = self.machine.due_ns
             if due_ns.__class__ is not int:
                 due_ns = _time_of(due_ns)
-        except Exception as error:
+        except BUGS as error:
             self._note(self._bug("due_ns", error))
             return 0
         if self.bugs:
@@ -259,7 +262,7 @@ class MachineGuard:
     def _noting(self, method: str) -> Iterator[None]:
         try:
             yield
-        except Exception as error:
+        except BUGS as error:
             raise self._note(self._bug(method, error)) from error
 
     def _note(self, bug: MachineBug) -> MachineBug:
@@ -271,11 +274,12 @@ class MachineGuard:
         if self.on_bug is not None:
             self.on_bug(bug)
 
-    def _bug(self, method: str, error: Exception) -> MachineBug:
+    def _bug(self, method: str, error: BaseException) -> MachineBug:
         if isinstance(error, _WrongResult):
             return MachineBug(self.machine, method, str(error))
         text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
-        return MachineBug(self.machine, method, f"raised {text}", "".join(traceback.format_exception(error)))
+        trace = "".join(traceback.format_exception(error))
+        return MachineBug(self.machine, method, f"raised {_sendable(text)}", _sendable(trace))
 
 
 class _SummedParts:
@@ -300,6 +304,11 @@ class _SummedParts:
         for _ in self:
             pass
         return self._size, self._adler & 0xFFFF  # RFC 1950: the lower half is the plain sum
+
+
+def _sendable(text: str) -> str:
+    """Escape half surrogate pairs, as in a command that is no UTF-8: no status could be sent with one."""
+    return text.encode(errors="backslashreplace").decode()
 
 
 def _wrong(verb: str, value: object, expected: str) -> _WrongResult:
