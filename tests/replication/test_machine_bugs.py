@@ -9,9 +9,9 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Await, Peers, Unknown
 from tests.replication.machines import Group, Tally, both
 from zactor import Entry, Refused, UserError
-from zactor.replication.machine_guard import MachineBug, MachineGuard
-from zactor.replication.messages import MachineFailed, Query, Unavailable
-from zactor.replication.sessions import Sessions
+from zactor.replication.machine_guard import PART_SIZE_MAX, MachineBug, MachineGuard
+from zactor.replication.messages import MachineFailed, Query, Submit, Unavailable
+from zactor.replication.sessions import Sessions, encode_change, encode_open
 from zactor.replication.statemachine import WatchAnswer, frozen_snapshot
 from zactor.testing.faults import Simulated
 from zactor.topology.read import load
@@ -122,6 +122,46 @@ def test_a_bug_that_has_no_caller_is_kept_for_operators(method, body, call):
 
     assert not call(guard)
     assert (list(guard.bugs), guard.halt) == ([method], None)
+
+
+@pytest.mark.parametrize("error", [SystemExit(2), ValueError("no UTF-8: \udcff")])
+def test_any_exception_of_a_machine_is_named_and_restarts_nothing(group_of, error):
+    def raising(*_):
+        raise error
+
+    group = group_of(Peers, tally_with(add=raising, query=raising, digest=raising, snapshot=raising))
+    with pytest.raises(MachineFailed):
+        group.query(b"")
+    with pytest.raises(Refused, match=r"Mine\.snapshot raised"):
+        group.snapshot("kv/0")
+    leader = group.peers.leader()
+
+    with pytest.raises(Unknown):
+        group.do(b"1")
+
+    assert "Mine.apply raised" in group.status(leader).trouble
+    assert not group.stage.logged("supervised")
+
+
+def test_answers_that_fit_into_no_part_do_not_fail_a_snapshot():
+    kind = tally_with(add=lambda self, body: bytes(9 << 20))
+    sessions, other = Sessions(kind()), Sessions(kind())
+    submit = encode_change(Submit(session=1, sequence=1, acknowledged_below=1, bodies=(b"1", b"2")))
+    sessions.apply(1, 0, [encode_open(), submit])
+
+    parts = list(sessions.snapshot())
+    other.restore(parts)
+
+    assert max(map(len, parts)) <= PART_SIZE_MAX
+    assert other.digest() == sessions.digest()
+    assert other.apply(4, 0, [submit])[0] == [()], "it is not made again"
+
+
+def test_a_client_learns_that_a_change_with_too_large_an_answer_was_made(group_of):
+    group = group_of(Peers, tally_with(add=lambda self, body: bytes(9 << 20)), count=1)
+
+    with pytest.raises(Unknown, match="TooLarge: the change was made"):
+        group.do(b"1")
 
 
 @pytest.mark.parametrize("digest", [-5, 1 << 200])

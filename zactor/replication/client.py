@@ -16,7 +16,17 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, Protocol, TypeVar, cast
 
 from zactor.backoff import Backoff
-from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Corrupt, Failure, Overloaded, Refused
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Corrupt,
+    Failure,
+    Overloaded,
+    Refused,
+    TooLarge,
+)
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
 from zactor.units import TimeSpan, to_seconds
@@ -56,6 +66,11 @@ TURN_S = 0.002
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""
+
+ANSWERS_TOO_LARGE = (
+    "the change was made, but its answer is lost: changes that are begun together share one answer of at most 8 MiB; "
+    "await a change with a large answer before you begin the next"
+)
 
 RETRIED = (ConnectionLost, AskTimeout, ActorFailed, ActorStopped, Overloaded, NotLeader, Unavailable)
 """The failures after which a request is repeated. None of them is an answer of the state machine."""
@@ -460,6 +475,10 @@ class _Change:
                     backoff = backoff or client._new_backoff()
                     yield from client._failed(attempt.target, error, backoff, outcome).__await__()
                     submit.again(attempt)
+                except TooLarge as error:
+                    if "its answer cannot be sent" not in str(error):  # the request was too large
+                        raise
+                    raise TooLarge(ANSWERS_TOO_LARGE) from error
                 except Refused as error:
                     if submit.may_be_done:  # this attempt was refused, but an earlier attempt may have succeeded
                         raise _unknown(error) from error
@@ -469,6 +488,8 @@ class _Change:
 
     def _own(self, answers: tuple[bytes, ...]) -> bytes:
         if self._place >= len(answers):
+            if not answers:  # a snapshot has left them out
+                raise TooLarge(ANSWERS_TOO_LARGE)
             raise Corrupt(f"{len(answers)} answers came, to change {self._place + 1} of a submit none")
         return answers[self._place]
 

@@ -25,7 +25,7 @@ from zactor.message import decoder, encode
 from zactor.replication.parts import decoded
 from zactor.replication.statemachine import Entry, Rewindable, StateMachine
 
-from .machine_guard import MachineGuard, Seal
+from .machine_guard import PART_SIZE_MAX, MachineGuard, Seal
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
 
 LEADER_SESSION = 0
@@ -34,6 +34,8 @@ LEADER_SESSION = 0
 PART_SIZE = 256 << 10
 """Bytes of answers in one part of a snapshot, unless a single one is larger."""
 
+ANSWERS_SIZE_MAX = PART_SIZE_MAX - 2 * PART_SIZE
+"""Larger answers to one submit fit into no part or message. A snapshot keeps only that the submit was made."""
 
 ANSWER_SIZE = 16
 """About the bytes that an answer takes in a snapshot beside its content."""
@@ -382,7 +384,8 @@ def _encode_sessions(held: list[SessionPart], seal: Seal | None = None) -> Itera
                 yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
                 part = {}
                 size = 0
-            part[sequence] = some
-            size += sum(map(len, some)) + ANSWER_SIZE * len(some)
+            some_size = sum(map(len, some)) + ANSWER_SIZE * len(some)
+            part[sequence] = some if some_size <= ANSWERS_SIZE_MAX else ()
+            size += some_size
         yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
     yield encode(Rest() if seal is None else SealedRest(seal))
