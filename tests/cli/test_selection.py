@@ -87,6 +87,28 @@ def test_a_time_of_day_is_on_a_day_of_the_run(tmp_path: Path, began: str, ended:
     assert RunTimes(run).span(written, None).first_ns == ns_of(meant)
 
 
+@pytest.mark.parametrize(
+    ("began", "until", "follows", "meant"),
+    [
+        ("2024-03-06T10:00", "10:35", False, "2024-03-06T10:35"),
+        ("2024-03-06T10:00", "23:50", False, "2024-03-05T23:50"),
+        ("2024-03-01T10:00", "10:35", False, "2024-03-05T10:35"),
+        ("2024-03-01T10:00", "10:35", True, "2024-03-06T10:35"),
+        ("2024-03-06T10:00", "5m ago", False, "2024-03-06T10:25"),
+    ],
+)
+def test_a_time_of_day_that_is_about_to_come_is_not_that_of_yesterday(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, began: str, until: str, follows: bool, meant: str
+) -> None:
+    now_ns = ns_of("2024-03-06T10:30")
+    run = tmp_path / "runs" / f"{datetime.fromtimestamp(ns_of(began) / 1e9, UTC):%Y%m%d-%H%M%S}-0000"
+    write_log(run)
+    os.utime(run / "sim.jsonl", ns=(now_ns, now_ns))
+    monkeypatch.setattr("zactor.cli.selection.time.time_ns", lambda: now_ns)
+
+    assert RunTimes(run).span(None, until, follows=follows).last_ns == ns_of(meant)
+
+
 @pytest.mark.parametrize("written", ["10", "20261123", "noon", "", "-5m", "25:00", "0001-01-01T00:00"])
 def test_a_text_that_is_no_time_is_refused(tmp_path: Path, written: str) -> None:
     with pytest.raises(UserError, match="expected a time such as"):

@@ -59,10 +59,10 @@ class RunTimes:
         self.origin_ns = None if note.seed is None else note.wall_ns
         """The start of a simulated run; None for a real one."""
 
-    def span(self, since: str | None, until: str | None) -> TimeSpan:
-        """Return what `--since` and `--until` select. Raises `UserError`."""
+    def span(self, since: str | None, until: str | None, *, follows: bool = False) -> TimeSpan:
+        """Return what `--since` and `--until` select. With `follows`, `until` may be to come. Raises `UserError`."""
         first_ns = 0 if since is None else self._moment_ns(since)
-        last_ns = sys.maxsize if until is None else self._moment_ns(until) + _rest_ns(until)
+        last_ns = sys.maxsize if until is None else self._moment_ns(until, may_come=follows) + _rest_ns(until)
         if first_ns > last_ns:
             counts = "" if self.origin_ns is None else "; in a simulation, a duration counts from the start"
             raise UserError(f"--since {since} is later than --until {until}{counts}")
@@ -82,15 +82,15 @@ class RunTimes:
         """Return an event whose stamp shows `at_ns`."""
         return event if self.origin_ns is None else event | {"hlc": self.at_ns(event) + COUNTER_MASK}
 
-    def _moment_ns(self, written: str) -> int:
+    def _moment_ns(self, written: str, *, may_come: bool = False) -> int:
         with contextlib.suppress(UserError):
-            duration_ns = parse_duration(written)
+            duration_ns = parse_duration(written.removesuffix(" ago") if self.origin_ns is None else written)
             return time.time_ns() - duration_ns if self.origin_ns is None else self.origin_ns + duration_ns
         try:
             if "-" in written.partition(":")[0]:
                 found = datetime.fromisoformat(written).astimezone()
             elif not written.isdigit() or len(written) in (4, 6):  # 10 may mean seconds, and 20261123 a day
-                found = self._on_its_day(time_of_day.fromisoformat(written))
+                found = self._on_its_day(time_of_day.fromisoformat(written), may_come=may_come)
             else:
                 raise ValueError(written)
         except (ValueError, OverflowError):
@@ -99,7 +99,7 @@ class RunTimes:
             raise UserError(f"expected {forms}, found {written!r}") from None
         return (found - _EPOCH) // timedelta(microseconds=1) * 1_000
 
-    def _on_its_day(self, clock: time_of_day) -> datetime:
+    def _on_its_day(self, clock: time_of_day, *, may_come: bool) -> datetime:
         """Return the moment that a time of day means in this run."""
         began = _local(self._began_ns())
         if self.origin_ns is not None:
@@ -107,9 +107,10 @@ class RunTimes:
             return found if found > began - _DAY / 2 else datetime.combine(began + _DAY, clock).astimezone()
         ended = _local(self._ended_ns())
         found = datetime.combine(ended, clock).astimezone()
-        if found > _local(time.time_ns()) or (found > ended and began.date() < ended.date()):
-            return datetime.combine(ended - _DAY, clock).astimezone()
-        return found
+        before, now = datetime.combine(ended - _DAY, clock).astimezone(), _local(time.time_ns())
+        if found > now:  # it is yesterday's, unless today's is nearer to the run
+            return found if may_come or found - now < began - before else before
+        return before if found > ended and began.date() < ended.date() else found
 
     def _began_ns(self) -> int:
         """Return the start of the run, or 0 if its folder was renamed."""
