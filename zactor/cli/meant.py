@@ -22,6 +22,8 @@ HEAD_BYTES = 1 << 16
 
 _HAS_NAME = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?name["']? *:""", re.MULTILINE)
 _HAS_NODES = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?(nodes|include)["']? *:""", re.MULTILINE)
+_IS_OF_ANOTHER_TOOL = re.compile(rb"^(services|apiVersion|kind):", re.MULTILINE)
+"""Files of Docker Compose and of Kubernetes may have a `name`, too, and `include` or `nodes`."""
 
 
 def rivals(home: Home, lock: LockFile, name: str | None, folder: Path | None) -> list[Path]:
@@ -79,7 +81,9 @@ def _is_topology(file: Path) -> bool:
             head = opened.read(HEAD_BYTES)
     except OSError:
         return False
-    return file.name == DEFAULT_NAME or bool(_HAS_NAME.search(head) and _HAS_NODES.search(head))
+    if file.name == DEFAULT_NAME:
+        return True
+    return bool(_HAS_NAME.search(head) and _HAS_NODES.search(head) and not _IS_OF_ANOTHER_TOOL.search(head))
 
 
 def _home_of(file: Path, folder: Path | None) -> Home | None:
