@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import shutil
 import socket
@@ -12,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from tests.cli.transcript import Place
+from tests.launchers.story import pair
 from zactor.home import book_signal, discovery
 from zactor.home.folders import Home, Unreachable
 from zactor.home.runfiles import RunFiles
 from zactor.launchers import control
+from zactor.launchers.launcher import occupied
 
 RUN = "20240306-100000-0000"
 
@@ -58,6 +61,31 @@ def test_down_ends_a_topology_whose_folder_was_removed(alone: Place) -> None:
     assert alone.command("zactor down")[:2] == (0, "hello: stopped\n")
     assert not Path(f"/proc/{pid}").exists()
     assert alone.command("zactor ps").code == 5
+
+
+@pytest.mark.live
+def test_commands_work_in_a_folder_that_was_removed(alone: Place) -> None:
+    alone.run("zactor up -d hello.yaml")
+    leave = "mkdir old; cd old; rmdir ../old"
+
+    assert "greeter" in alone.shell(f"{leave}; zactor ls && zactor logs && zactor ps").out
+    assert "the current folder was removed" in alone.shell(f"{leave}; zactor check ../hello.yaml").err
+    assert alone.command("zactor down").code == 0
+
+
+def test_a_launch_that_a_full_disk_refuses_leaves_no_run_to_hide_the_last_one(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "no space")
+
+    home.release()
+    monkeypatch.setattr(Home, "note", full)
+
+    with pytest.raises(OSError, match="no space"), occupied(home, pair()):
+        pass
+
+    assert home.runs() == [RUN]
 
 
 def test_removed_files_are_written_again_with_their_newest_content(home: Home) -> None:

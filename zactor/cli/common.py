@@ -128,7 +128,7 @@ def find_running(topology: str | None, folder: Path | None, *, needs_files: bool
 def _check_meant(home: Home, lock: LockFile, name: str | None, folder: Path | None) -> None:
     """Refuse or warn if the running topology is not that of this folder."""
     is_destructive = CURRENT.get().is_destructive
-    if not is_destructive and os.path.dirname(lock.file) == os.path.realpath("."):  # another file of the same project
+    if not is_destructive and shown(Path(lock.file).parent) == ".":  # another file of the same project
         return
     files = [os.path.relpath(each) for each in meant.rivals(home, lock, name, folder)]
     if not files:
@@ -304,7 +304,7 @@ def shown(path: Path) -> str:
     """Return the shortest form of a path, as seen from here."""
     try:
         return str(path.relative_to(Path.cwd()))
-    except ValueError:
+    except (ValueError, FileNotFoundError):  # it is elsewhere, or the current folder was removed
         return str(path)
 
 

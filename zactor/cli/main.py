@@ -242,10 +242,19 @@ def run(arguments: list[str]) -> int:
     except ZactorError as problem:
         return _say(f"{type(problem).__name__}: {problem}", FAILED)
     except OSError as problem:
+        if problem.filename is None and not _has_folder():
+            return _say('the current folder was removed; go to another one, or to the new one by: cd "$PWD"', FAILED)
         if problem.filename is None:
             raise
         return _say(f"{problem.filename}: {problem.strerror}", FAILED)
     return code if isinstance(code, int) else OK
+
+
+def _has_folder() -> bool:
+    try:
+        return bool(os.getcwd())
+    except FileNotFoundError:
+        return False
 
 
 def _invoke(arguments: list[str]) -> object:

@@ -44,7 +44,7 @@ def occupied(home: Home, topology: Topology, *, is_program: bool = False, run: s
     home.make_run(run)
     try:
         home.acquire(run, file_of(topology), is_program=is_program)
-    except AlreadyRunning:
+    except (AlreadyRunning, OSError):  # an empty run would be the latest one, and hide that before it
         if is_new:
             shutil.rmtree(home.run_folder(run))
         raise
