@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.cli.transcript import Place
 from zactor.cli.common import clock_of
+from zactor.debug.runlog import RunLog
 from zactor.live.logs import OLDER, Lines
 from zactor.values.event_names import BY_USER, OWN_EVENTS
 
@@ -88,6 +91,67 @@ def test_after_lines_that_were_not_written_none_is_not_known(place: Place) -> No
 
     assert done.out == "dead letters: none in what is left of the log\n"
     assert "the log of back is incomplete" in done.err
+
+
+DISPLACEMENTS: dict[str, Callable[[Path], object]] = {
+    "emptied": lambda path: path.write_text(""),
+    "moved": lambda path: path.rename(f"{path}.1"),
+    "replaced": lambda path: (path.rename(f"{path}.1"), path.touch()),
+    "removed": Path.unlink,
+}
+
+
+@pytest.mark.parametrize("how", DISPLACEMENTS)
+def test_a_log_that_another_program_takes_away_goes_on_and_says_so(place: Place, how: str) -> None:
+    path = place.folder / "run/back.jsonl"
+    lines = Lines(path)
+    lines.add(PAGES[0] | FAILURE | {"hlc": WALL_NS, "node": "back", "process": "back"})
+    lines.flush()
+    with RunLog(path.parent) as followed:
+        assert len(list(followed.read())) == 1
+
+        DISPLACEMENTS[how](path)
+        lines.check_file()
+        lines.add({"hlc": WALL_NS, "node": "back", "event": "later"})
+        lines.close()
+
+        assert [each["event"] for each in followed.read()] == ["lines_lost", "later"]
+    assert "last failure: none in what is left of the log\n" in place.command("zactor why back -r ./run").out
+
+
+@pytest.mark.parametrize("selection", ["-n back", "--event 7", "--grep seven", "--where word=seven"])
+def test_a_selection_of_logs_names_a_hole_and_has_the_line_behind_it(place: Place, selection: str) -> None:
+    path = write(place, {"event": "first"})
+    path.write_bytes(path.read_bytes() + bytes(300))
+    with path.open("a") as file:
+        file.write(json.dumps({"level": "info", "hlc": WALL_NS, "node": "back", "event": 7, "word": "seven"}) + "\n")
+
+    done = place.command(f"zactor logs -r ./run {selection}")
+
+    assert "word=seven" in done.out
+    assert "the log of back is incomplete" in done.err
+
+
+def test_a_field_without_json_changes_no_other_field(place: Place) -> None:
+    ring: list[object] = []
+    ring.append(ring)
+    others = {"cause": None, "share": 0.5, "order": {"id": 1}}
+
+    event = json.loads(write(place, {"event": "odd", "ring": ring, "huge": 10**5000} | others).read_text())
+
+    assert event.items() >= (others | {"ring": "[[...]]", "huge": "a int that has no text: ValueError"}).items()
+
+
+@pytest.mark.parametrize(("version", "is_said"), [("0.3.0", True), ("0.4.0", False)])
+def test_lost_says_that_an_older_process_has_left_no_bound(
+    place: Place, monkeypatch: pytest.MonkeyPatch, version: str, is_said: bool
+) -> None:
+    write(place, launcher("process_restarting", "killed by signal 9"), process="@launcher")
+    (place.folder / "run/back.1.rec").touch()
+    recording = SimpleNamespace(head=(0, 0, "back", 1, {}, version))
+    monkeypatch.setattr("zactor.debug.coverage.read", lambda *_, **__: recording)
+
+    assert ("mailboxes and handlers of a process of an older" in place.command("zactor lost -r ./run").err) == is_said
 
 
 def test_a_bound_outlives_the_rotation_of_its_log(tmp_path: Path) -> None:

@@ -84,13 +84,15 @@ def test_on_a_nearly_full_disk_nothing_is_logged_and_what_was_left_out_is_counte
     with monkeypatch.context() as patch:
         patch.setattr(os, "fstatvfs", lambda _: full)
         for number in range(3):
-            lines.add({"hlc": number, "event": "left out"})
+            lines.add({"hlc": number + 1, "event": "left out"})
             lines.flush()
-    assert whole(tmp_path) == []
+    assert whole(tmp_path) == ["lines_lost"]  # that the log pauses
+    lines.check_file()
+    assert whole(tmp_path) == ["lines_lost"] * 2  # and how much it has left out, also if nothing more is logged
     lines.add({"hlc": 4, "event": "kept"})
     lines.close()
 
-    assert whole(tmp_path) == ["lines_lost", "kept"]
+    assert whole(tmp_path) == ["lines_lost", "lines_lost", "kept"]
 
 
 def printed(lines: Lines, text: str, node: str = "a", stamp: int = 1) -> None:

@@ -28,6 +28,12 @@ def say_starts(starts: Iterable[LogStart], first_ns: int = 0) -> None:
             say(f"the log of {start.name} begins at {moment(start.at_ns)}: older events {were} removed to save space")
 
 
+def say_holes(names: Iterable[str]) -> None:
+    """Name each log that lacks lines in its middle."""
+    for name in names:
+        say(f"the log of {name} is incomplete: lines are missing, or cannot be read; see: logs --level error")
+
+
 class LogGaps:
     """The events that are missing in a log that was read to its end. `processes` selects files; None takes all."""
 
@@ -53,5 +59,4 @@ class LogGaps:
     def say(self) -> None:
         """Say what is missing."""
         say_starts(self._starts)
-        for name in self._torn:
-            say(f"the log of {name} is incomplete: lines were not written, or cannot be read; see: logs --level error")
+        say_holes(self._torn)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import glob
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -17,7 +18,9 @@ from zactor.errors import UserError
 from zactor.recording.file import HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, STAMP, TURN, EntrySearch, read
 from zactor.values.event_names import own_name
 
-HEAD_INCARNATION = 3
+HEAD_INCARNATION, HEAD_VERSION = 3, 5
+
+VERSIONS_WITHOUT_BOUNDS = ("0.0.", "0.1.", "0.2.", "0.3.")
 
 
 class LogStart(NamedTuple):
@@ -83,6 +86,17 @@ class RecordedTimes:
             return 0
         _, _, path = max(self._lives[process])
         return self._first_ns(path)
+
+
+def counts_no_mailboxes(folder: Path, process: str) -> bool:
+    """Return whether a recording shows that a process ran a zactor that logged no bound for its mailboxes."""
+    for path in folder.glob(f"{glob.escape(process.replace('/', '.'))}.*.rec"):
+        with contextlib.suppress(UserError):  # whoever reads the recording says what is wrong with it
+            head = read(path, head_only=True).head
+            version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
+            if head[HEAD_PROCESS] == process and (not version or version.startswith(VERSIONS_WITHOUT_BOUNDS)):
+                return True
+    return False
 
 
 def first_turn_ns(recording: Path) -> int:

@@ -101,18 +101,24 @@ class _Tail:
         self._stamp = 0
 
     def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
+        if os.fstat(self.file.fileno()).st_size < self.file.tell():  # another program has emptied it
+            self.file.seek(0)
+            self.rest = b""
         for line in self.file:
             whole = self.rest + line
             if not line.endswith(b"\n"):
                 self.rest = whole
                 break
             self.rest = b""
-            if may_fit is not None and not may_fit(whole):
+            if may_fit is not None and not may_fit(whole) and not _may_be_a_hole(whole):
                 continue
             event = event_in(whole)
             if not event:  # it has no time, and goes after the line before it
-                event = {"level": "error", "hlc": self._stamp, "event": "unreadable_line", "file": self.name}
                 self.has_holes = True
+                yield {"level": "error", "hlc": self._stamp, "event": "unreadable_line", "file": self.name}
+                # A loss of power leaves zeros in the place of lines. The next line follows them at once.
+                if b"\0" not in whole or not (event := event_in(whole.rpartition(b"\0")[2])):
+                    continue
             self._stamp = stamp_of(event) or self._stamp
             if event.get("event") in _NOTED:
                 self.has_holes |= own_name(event) == "lines_lost"
@@ -122,6 +128,10 @@ class _Tail:
         if is_last and self.rest and (unfinished := event_in(self.rest)) is not None:
             self.rest = b""
             yield unfinished
+
+
+def _may_be_a_hole(line: bytes) -> bool:
+    return line[:1] != b"{" or line[-2:] != b"}\n" or b'"lines_lost"' in line
 
 
 def event_in(line: bytes) -> Event | None:

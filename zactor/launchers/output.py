@@ -49,6 +49,7 @@ class Output:
             return
         if self._lines is None:
             self._lines = Lines(self._path.with_name(f"{self._path.name}.jsonl"), OUTPUT_BYTES)
+        self._lines.check_file()
         event = {
             "level": "warning",
             "hlc": hlc.from_wall(min(status.st_mtime_ns, time.time_ns())),

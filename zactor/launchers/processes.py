@@ -652,7 +652,9 @@ class Processes:
         """Begin a new log in the folder of the run, which a user has removed."""
         removed, self._lines = self._lines, Lines(self._files.folder / LOG)
         removed.close()
-        self.say("files", LAUNCHER, "removed", "logs and recordings of each process are lost until it is restarted")
+        self.say(
+            "files", LAUNCHER, "removed", "older logs are lost, and each process records nothing until it is restarted"
+        )
 
     def _on_files(self, trouble: str) -> None:
         if trouble:
@@ -664,6 +666,7 @@ class Processes:
         """Report a change on the terminal and in the log."""
         self._tell(event, name, state, because)
         head = {"level": "warning", "hlc": hlc.from_wall(time.time_ns()), "node": name, "process": LAUNCHER}
+        self._lines.check_file()
         self._lines.add(head | {"event": f"{event}_{state}", "because": because} | fields)
         self._lines.flush()
 

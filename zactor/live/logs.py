@@ -5,8 +5,11 @@ Times are integers; the commands that show the log format them. A log that canno
 
 from __future__ import annotations
 
+import contextlib
 import os
+import stat
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +17,7 @@ import msgspec
 
 from zactor.debug.runlog import OLDER as OLDER
 from zactor.debug.runlog import ROTATED
+from zactor.clocks import hlc
 from zactor.live.masking import masked_line, masked_text
 from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
@@ -45,6 +49,9 @@ rest."""
 LOOK_BYTES = 1 << 20
 """Bytes written between two checks of the free space."""
 
+NEARLY_FULL = "the disk is nearly full, so nothing is logged until it has space again"
+DISPLACED = "another program has emptied, moved or removed the file"
+
 
 class Lines:
     """A file of events, one JSON object a line. Lost events are counted, and the count is logged when the disk has free
@@ -65,6 +72,7 @@ class Lines:
         self._speaker: tuple[str, str] | None = None  # the node and level whose line is not complete
         self._spoken = 0  # its characters so far
         self.lost = 0
+        self._is_paused = False  # the log says that the disk is nearly full
         self.standing: dict[str, dict[str, Any]] = {}
         """The events that hold until the next one of their name. Each new file repeats them."""
         self._open()
@@ -177,7 +185,10 @@ class Lines:
     def _write(self, whole: bytes) -> int:
         """Write to the file. Return the number of bytes written."""
         if self._unseen >= LOOK_BYTES and not self._has_free_space():
+            if not self._is_paused:
+                self._note_pause()
             return 0
+        self._is_paused = False
         done = 0
         try:
             done = os.write(self._handle, whole)
@@ -187,6 +198,19 @@ class Lines:
             pass  # the caller counts the missing bytes
         return done
 
+    def _note_pause(self) -> None:
+        """Write one last line into the space that is kept free, so that readers know that the log is not complete."""
+        self._is_paused = True
+        notice = b"\n" * (not self._is_whole) + _encode(self._gap(NEARLY_FULL)) + b"\n"
+        with contextlib.suppress(OSError):  # the disk is quite full; the count follows when it has space again
+            done = os.write(self._handle, notice)
+            self._size += done
+            self._is_whole = done == len(notice)
+
+    def _gap(self, because: str) -> dict[str, Any]:
+        stamp = self._stamp or hlc.from_wall(time.time_ns())
+        return {"level": "error", "hlc": stamp, "event": "lines_lost", "because": because}
+
     def _has_free_space(self) -> bool:
         status = os.fstatvfs(self._handle)
         # Special files such as /dev/null have no free space of their own.
@@ -194,6 +218,30 @@ class Lines:
             return False
         self._unseen = 0
         return True
+
+    def check_file(self) -> None:
+        """Go on under the log's name if another program, such as logrotate, has taken the file or its content away.
+
+        The log then says that lines are missing, so that no command takes the rest for the whole.
+        """
+        with self._lock, contextlib.suppress(OSError):  # without its folder, the next check tries again
+            if self.lost:  # the disk may have space again, for the count
+                self._pending.append(b"")
+                self.flush()
+            own = os.fstat(self._handle)
+            is_there = self._path.exists() and os.path.samestat(own, self._path.stat())
+            if not stat.S_ISREG(own.st_mode) or (is_there and own.st_size >= self._size):
+                return
+            if self._speaker is not None:
+                self._end_text(goes_on=True)
+            self.flush()
+            displaced = self._handle
+            self._open()
+            os.close(displaced)
+            notice = self._gap(DISPLACED)
+            for event in (notice, *self.standing.values()):
+                self._keep(_encode(event | {"hlc": notice["hlc"]}) + b"\n")
+            self.flush()
 
     def _rotate(self) -> None:
         """Begin a new file. The present one becomes the older half."""
@@ -218,6 +266,7 @@ class Lines:
             if self._speaker is not None:
                 self._end_text()
             self.flush()
+            self.check_file()
             os.close(self._handle)
             self._handle = -1  # a thread that still prints must not write to another file
 
@@ -232,11 +281,12 @@ def _somehow(event: dict[str, Any]) -> bytes:
     try:
         return _encode(event)
     except Exception:  # a list that contains itself, or an object whose repr fails
-        return _encode({key: _text(value) for key, value in event.items()})
+        return _encode({key: _value_or_text(value) for key, value in event.items()})
 
 
-def _text(value: Any) -> Any:
-    if isinstance(value, int):
+def _value_or_text(value: Any) -> Any:
+    with contextlib.suppress(Exception):  # then its text follows
+        _encode(value)
         return value
     try:
         return readable(str(value))

@@ -222,6 +222,8 @@ class NodeProcess:
     def _look(self) -> None:
         self._looking = self._loop.call_later(LOOK_S, self._look)
         self.world.kernel.ledger.flush()
+        if self.world.lines is not None:
+            self.world.lines.check_file()
         self._health.look(self._instances, self._keeping)
         for node, reported in list(self._degraded.items()):
             if self._health.degradation(node) != reported:

@@ -26,7 +26,7 @@ from zactor.cli.common import (
     is_like,
     say,
 )
-from zactor.cli.gaps import say_starts
+from zactor.cli.gaps import say_holes, say_starts
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
 from zactor.cli.selection import RunTimes, TimeSpan, check_node
@@ -100,7 +100,7 @@ def logs(
         _say_if_unknown(node, where)
     screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
     times = RunTimes(where)
-    span = times.span(since, until)
+    span = times.span(since, until, follows=follow)
     tests = [each.holds for each in conditions] + _tests(node, level, times, span, names or (), grep)
     request = None if number is None else _OfRequest(where, number)
     may_fit = None if request else _sieve(conditions, names or (), grep)
@@ -124,6 +124,7 @@ def _all(where: Path, may_fit: Callable[[bytes], bool] | None) -> Iterator[Itera
     """Yield the events of a run, once."""
     with RunLog(where) as log:
         yield log.read(is_last=True, may_fit=may_fit)
+        say_holes(log.with_holes())  # the events that say so may not be among the selected ones
         for name in log.unfinished():
             say(f"{where / name}: its last line is not finished, and was left out")
 
@@ -170,8 +171,8 @@ def _tests(
     wanted, patterns = LEVELS[LEVELS.index(level) :], [name for name in names if "*" in name]
 
     def has_name(event: Event) -> bool:
-        name = event.get("event")
-        return name in names or any(fnmatch.fnmatchcase(str(name), pattern) for pattern in patterns)
+        name = str(event.get("event"))
+        return name in names or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
 
     tests: list[tuple[object, Callable[[Event], bool]]] = [
         (names, has_name),

@@ -8,6 +8,7 @@ import itertools
 import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -40,6 +41,7 @@ from zactor.cli.selection import RunTimes, check_node
 from zactor.cli.shards import one_line
 from zactor.clients.entities import node_of
 from zactor.clients.node_states import ANSWER_S, states
+from zactor.debug.coverage import counts_no_mailboxes
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import ListAside
@@ -112,7 +114,7 @@ def lost(
             print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})
         for loss in found:
             print_json(loss)
-        sys.stderr.writelines([*_bounds_of(losses), *_uncounted(losses)])
+        sys.stderr.writelines([*_bounds_of(losses), *_uncounted(losses, where)])
         gaps.say()
         return
     if found:
@@ -140,7 +142,7 @@ def lost(
         lines = [(each.id, each.message, one_line(each.sender), one_line(each.target), each.because) for each in aside]
         print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
     sys.stdout.flush()
-    sys.stderr.writelines(_uncounted(losses))
+    sys.stderr.writelines(_uncounted(losses, where))
     gaps.say()
 
 
@@ -162,7 +164,7 @@ def _messages_were(count: int) -> str:
     return "1 message was" if count == 1 else f"{count} messages were"
 
 
-def _uncounted(losses: Losses) -> Iterator[str]:
+def _uncounted(losses: Losses, where: Path) -> Iterator[str]:
     """Yield a line for each sort of message that was not handled to its end, and is in no other count or bound."""
     sorts = (("failed", "handler_failed", losses.failed), ("been cut off by a stop", "handler_cut_off", losses.cut_off))
     for ending, event, by_node in sorts:
@@ -173,6 +175,8 @@ def _uncounted(losses: Losses) -> Iterator[str]:
             yield f"besides, {handlers} {ending} ({names}); see: {command_name()} logs --event {event}\n"
     if processes := losses.dead_senders():
         yield f"not counted: messages that had not left a process when it died ({', '.join(processes)})\n"
+    if older := [each for each in processes if counts_no_mailboxes(where, each)]:
+        yield f"not counted: the mailboxes and handlers of a process of an older zactor ({', '.join(older)})\n"
 
 
 @app.command()

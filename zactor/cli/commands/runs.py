@@ -165,7 +165,7 @@ def home_and_run(
     home = home_of_run(topology, folder)
     found = home.run_folder(_one_of(home, run))
     if (found / REMOVED).exists():
-        say(f"{found.name} was removed while it ran: it has only logs and recordings of processes that started later")
+        say(f"{found.name} was removed while it ran: it has only later logs, and recordings of processes started later")
     fetch_hosts(home, found, only_logs=only_logs)
     return home, found
 

@@ -215,7 +215,8 @@ def _show(
 ) -> None:
     if now:
         shared = "" if process == node else f", in process {process}"
-        sys.stdout.write(f"{node}  {now['state']}, pid {now['pid']}{shared}\n")
+        pid = "" if now["pid"] is None else f", pid {now['pid']}"
+        sys.stdout.write(f"{node}  {now['state']}{pid}{shared}\n")
         sys.stdout.write(f"waits for  {_waits(now)}\n")
         if now["mailbox"] is not None:
             sys.stdout.write(f"mailbox    {now['mailbox']} waiting, {now['handled']} handled\n")
