@@ -15,9 +15,9 @@ from typing import Any
 
 import msgspec
 
+from zactor.clocks import hlc
 from zactor.debug.runlog import OLDER as OLDER
 from zactor.debug.runlog import ROTATED
-from zactor.clocks import hlc
 from zactor.live.masking import masked_line, masked_text
 from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
