@@ -43,7 +43,7 @@ from .clients import cli_transfers, tar, trees
 from .clients import fsck as check
 from .clients.cli_transfers import CopyOptions, for_each, opened, text_of
 from .clients.client import FilesClient
-from .clients.localfiles import progress_bar, whole_file
+from .clients.localfiles import no_parts_after_signals, progress_bar, whole_file
 from .metaserver.health import Health
 from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
@@ -510,7 +510,7 @@ def _run(
             return await work(files) or OK
 
     try:
-        with time_limit(None if timeout is None else seconds(timeout), LATE):
+        with time_limit(None if timeout is None else seconds(timeout), LATE), no_parts_after_signals():
             code = asyncio.run(connected())
     except BrokenPipeError:
         raise

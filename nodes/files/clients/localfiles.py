@@ -12,6 +12,7 @@ import errno
 import os
 import secrets
 import select
+import signal
 import stat
 import sys
 import threading
@@ -45,6 +46,9 @@ BAR_STEP_BYTES = 4 << 20
 """The bar is drawn again after so many bytes: a terminal is slower than a disk."""
 
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+_unfinished: set[Path] = set()
+"""The files that `whole_file` is writing, and that no later try goes on with."""
 
 
 class NobodyReads(Exception):
@@ -229,9 +233,12 @@ def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
     if old is not None and stat.S_ISDIR(old.st_mode):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
     part = part_of(path) if keep_part else path.with_name(f".{secrets.token_hex(8)}.part")
+    if not keep_part:
+        _unfinished.add(part)
     try:
         file = part.open("ab" if keep_part else "xb")
     except OSError as error:
+        _unfinished.discard(part)
         error.filename = str(path)  # the name that was asked for
         raise
     try:
@@ -248,6 +255,30 @@ def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
             with suppress(FileNotFoundError):  # it has its name already
                 part.unlink()
         raise
+    finally:
+        _unfinished.discard(part)
+
+
+@contextmanager
+def no_parts_after_signals() -> Iterator[None]:
+    """Let SIGTERM and SIGHUP remove the unfinished files of `whole_file`. They still end the process at once."""
+
+    def end(number: int, _frame: object) -> None:
+        for part in list(_unfinished):
+            with suppress(OSError):
+                part.unlink()
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+
+    is_main = threading.current_thread() is threading.main_thread()
+    numbers = [each for each in (signal.SIGTERM, signal.SIGHUP) if is_main and signal.getsignal(each) == signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, end)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
 
 
 def part_of(path: Path) -> Path:

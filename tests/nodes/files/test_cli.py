@@ -128,7 +128,8 @@ def test_files_outlive_the_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.extra
-def test_ctrl_c_in_a_get_leaves_nothing_here(files: Launched) -> None:
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, -signal.SIGTERM)])
+def test_a_signal_in_a_get_leaves_nothing_here(files: Launched, number: int, code: int) -> None:
     put_random(files, "/a")
     stores = [files.pid(f"store/{number}") for number in range(3)]
     for pid in stores:
@@ -136,12 +137,12 @@ def test_ctrl_c_in_a_get_leaves_nothing_here(files: Launched) -> None:
     get = begin(files, "get", "/a", "back")
     eventually(lambda: list(files.folder.glob(".*.part")))
 
-    get.send_signal(signal.SIGINT)
+    get.send_signal(number)
     for pid in stores:
         os.kill(pid, signal.SIGCONT)
     _, err = get.communicate(timeout=PATIENCE_S)
 
-    assert (get.returncode, err) == (130, b"")
+    assert (get.returncode, err) == (code, b"")
     assert not [path for path in files.folder.iterdir() if "back" in path.name or path.suffix == ".part"]
 
 
