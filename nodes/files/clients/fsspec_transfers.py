@@ -153,6 +153,8 @@ def get(fs: ZactorFileSystem, call: TransferCall, callback: Any, options: dict[s
     for step, child in _with_callbacks(_steps(_NamedSide(fs), LocalSide(may_block=True), pairs, "copy"), callback):
         if step.found.kind == "link":
             os.makedirs(os.path.dirname(step.target), exist_ok=True)
+            with suppress(FileNotFoundError, NotADirectoryError):  # the plan allows an empty folder
+                os.rmdir(step.target)
             link_locally(step.target, step.found.target)
         else:
             fs.get_file(step.source, step.target, callback=child, **options)
@@ -222,6 +224,9 @@ def _make(fs: ZactorFileSystem, step: TransferStep) -> None:
             files.mkdir(there, parents=True, mode=step.found.mode)
             return
         fs.make_room(files, there)
+        if fs.kind(step.target, follow=False) == "folder":  # the plan allows an empty one, and no other one goes
+            files.remove(there)
+            fs.make_room(files, there)
         files.run(lambda client: trees.link(client, there, step.found.target))
 
 

@@ -259,6 +259,9 @@ class TransferPlanner:
         if there is None or there.kind == kind:
             return
         if there.kind == "folder":
+            # In 0.3, fsspec's copies made an empty folder of a link to a folder. The same call must still work.
+            if kind == "link" and self._follows_files and step.level and not await self._targets.entries(target):
+                return
             raise IsAFolder(f"{target} is a folder, and {source} is none; remove the folder, or give another target")
         if kind == "folder":
             raise NotAFolder(f"{target} is no folder, and {source} is one; remove it, or give another target")

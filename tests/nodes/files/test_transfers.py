@@ -388,6 +388,21 @@ def test_a_missing_name_is_not_moved_onto_itself(fs: Any) -> None:
         fs.mv("/missing", "/missing")
 
 
+@pytest.mark.parametrize("verb", ["put", "get", "copy"])
+def test_a_link_replaces_the_empty_folder_that_a_copy_of_0_3_made_of_it(
+    files: MemoryFiles, fs: Any, tmp_path: Path, verb: str
+) -> None:
+    tree: Tree = {"/from/v1/a": b"a", "/from/latest": "v1", "/to/latest": None}
+    files.fill(tree)
+    fill_local(tmp_path, {"/from/v1": None} | tree)
+    source = f"{tmp_path if verb == 'put' else ''}/from/"
+    target = f"{tmp_path if verb == 'get' else ''}/to/"
+
+    getattr(fs, verb)(source, target, recursive=True)
+
+    assert (local_tree(tmp_path) if verb == "get" else files.tree())["/to/latest"] == "v1"
+
+
 # --- local files
 @pytest.mark.parametrize("how", ["file", "folder", "fsspec"])
 @pytest.mark.parametrize("mode", ["r+b", "ab"], ids=["overwritten", "grown"])
