@@ -26,8 +26,9 @@ class LoweredRetention:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        self._workflow: Any = shard.cell.actor
-        self._retention_ns = min(int(self._workflow.retention), rows.RETENTION_NS_MAX)
+        workflow: Any = shard.cell.actor
+        self._has_late_alarm = workflow._has_late_alarm
+        self._retention_ns = min(int(workflow.retention), rows.RETENTION_NS_MAX)
         self._woken_count = 0
 
     def begin(self) -> None:
@@ -44,7 +45,7 @@ class LoweredRetention:
 
     def _wake_if_late(self, row: bytes, head: bytes) -> None:
         _, attributes, _ = decode_any(head)
-        if self._workflow._has_late_alarm(attributes, self._retention_ns):
+        if self._has_late_alarm(attributes, self._retention_ns):
             alarm: Any = self._shard.cell.wires[f"{BUILT_IN}RunAlarm"].message
             self._shard.post(rows.key_in(row), alarm())
             self._woken_count += 1

@@ -28,6 +28,7 @@ from zactor.kernel.envelopes import ENVELOPES
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, Message, encode, format_id
 from zactor.recording.entities import Deed, EntityInput, EntityStay
+from zactor.version import VERSION
 
 _VERBS = {"tell": "tells", "publish": "publishes", "timer": "sets a timer of"}
 
@@ -66,9 +67,9 @@ class EntityWhatIf(EntityReplay):
         self.changed = ""
         self.ended = ""
 
-    def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
+    def run(self, kind: type[Actor], stays: list[EntityStay], version: str = VERSION) -> ReplayOutcome:
         """Run to the end. `stopped_at` of the outcome is the state that the entity has then."""
-        outcome = super().run(kind, stays)
+        outcome = super().run(kind, stays, version)
         if not self.changed:
             return outcome
         if (found := outcome.difference) is not None:
