@@ -208,7 +208,6 @@ def test_a_flag_before_a_subcommand_counts(place: Place) -> None:
         ("up --set a.b=1 --set a.c=1 --set a.b=2", "--set a.b has several values, so only the last counts"),
         ("logs -t a -r some/folder", "-t has no effect beside -r some/folder"),
         ("logs -t a -r 2024", ""),
-        ("up --yes", "--yes has no effect without --take"),
         ("up --yes --take", ""),
         ("sim seed-1.json --seed 2 -j2", "--seed and -j have no effect beside FILE seed-1.json"),
         ("kv get a --bound 1s", "--bound has no effect without --read bounded"),

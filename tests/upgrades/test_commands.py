@@ -221,3 +221,23 @@ def test_a_retry_of_all_finds_the_message_that_its_sender_has_parked(own_depot):
 
     assert own_depot.zactor("lost retry boxes --all") == "clerk:1: given back"
     eventually(lambda: own_depot.zactor("ask boxes:1 Get") == "99")
+
+
+@pytest.mark.parametrize(
+    "how", ["up", *(pytest.param(each, marks=pytest.mark.extra) for each in ("restart", "start", "down"))]
+)
+def test_a_lower_retention_erases_runs_only_with_yes(how):
+    with started({"shipping": NODES["shipping"]}) as depot:
+        for key in "12":
+            depot.zactor(f"ask shipping:{key} Ship gate=served.yaml")
+        change(depot, "depot.py", "class Shipping(Workflow):", "class Shipping(Workflow):\n    retention = 1\n")
+        line = {"restart": "restart --changed", "start": "start shipping"}.get(how, "up -d served.yaml")
+        if how in ("start", "down"):
+            depot.zactor("stop shipping" if how == "start" else "down")
+
+        said = refusal(depot, line)
+        assert "the lower retention of shipping, 1ns, erases 2 ended runs at once" in said
+        assert f"zactor {line.removesuffix(' -d served.yaml')} --yes" in said
+
+        depot.zactor(f"{line} --yes")
+        eventually(lambda: not depot.zactor("state list shipping --json"))

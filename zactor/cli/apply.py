@@ -41,10 +41,12 @@ def change_running(
     *,
     consent: Consent = NO_CONSENT,
     loads_code: bool = True,
+    may_erase: bool = False,
 ) -> int:
     """Have a launcher run this topology from here on. Returns an exit code when that is done.
 
-    Without `loads_code`, workflows keep their old code, too: the caller restarts all that has changed.
+    Without `loads_code`, workflows keep their old code, too: the caller restarts all that has changed. With
+    `may_erase`, a lower `retention` may erase runs.
     """
     hide_overrides()
     started_s = time.monotonic()
@@ -54,7 +56,7 @@ def change_running(
     wanted += _beside(reloads, wanted)
     if wanted:
         warn(home, topology, {change.node for change in wanted if change.sign != "-"})
-        _check_states(topology, home, wanted, timeout_s, consent)
+        _check_states(topology, home, wanted, timeout_s, consent, may_erase=may_erase)
 
     def on_plan(plan: ChangePlan) -> None:
         planned.extend((*plan.changes, *plan.following))
@@ -82,7 +84,13 @@ def change_running(
 
 
 def show_changes(
-    topology: Topology, home: Home, lock: LockFile | None, timeout_s: float, *, consent: Consent = NO_CONSENT
+    topology: Topology,
+    home: Home,
+    lock: LockFile | None,
+    timeout_s: float,
+    *,
+    consent: Consent = NO_CONSENT,
+    may_erase: bool = False,
 ) -> int:
     """Show what `up` would do, and do nothing."""
     if lock is None:
@@ -99,7 +107,7 @@ def show_changes(
         plan = msgspec.structs.replace(plan, changes=changes, notes=notes)
     _show(plan)
     if lock is not None:
-        _check_states(topology, home, plan.changes, timeout_s, consent)
+        _check_states(topology, home, plan.changes, timeout_s, consent, may_erase=may_erase)
     if changes := (*plan.changes, *plan.following):
         words = {"+": "{} to start", "-": "{} to stop", "~": "{} to restart", "=": "{} to relink"}
         _say(f"nothing was done: {_counted(changes, words)}")
@@ -151,7 +159,13 @@ def _too_old(home: Home, purpose: str) -> UserError:
 
 
 def _check_states(
-    topology: Topology, home: Home, changes: Sequence[NodeChange], timeout_s: float, consent: Consent
+    topology: Topology,
+    home: Home,
+    changes: Sequence[NodeChange],
+    timeout_s: float,
+    consent: Consent,
+    *,
+    may_erase: bool = False,
 ) -> None:
     """Try the code of restarted durable nodes, and of some started ones, on the states that are not given up."""
     restarted = {change.node for change in changes if change.sign == "~"}
@@ -165,7 +179,7 @@ def _check_states(
     for word in consent.discard:
         with contextlib.suppress(UserError):  # it means a node that is not restarted
             restarted -= set(chosen([word], restarted))
-    check_states(home, topology, restarted, timeout_s)
+    check_states(home, topology, restarted, timeout_s, may_erase=may_erase)
 
 
 def ask_launcher_of(

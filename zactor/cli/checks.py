@@ -34,7 +34,14 @@ def checked_at_a_start(home: Home, topology: Topology, names: Collection[str]) -
 
 
 def check_states(
-    home: Home, topology: Topology, nodes: Collection[str], timeout_s: float, *, is_strict: bool = False
+    home: Home,
+    topology: Topology,
+    nodes: Collection[str],
+    timeout_s: float,
+    *,
+    is_strict: bool = False,
+    may_erase: bool = False,
+    command: str = "up",
 ) -> None:
     """Raise `Refused` if the source of a durable one of these nodes cannot take its state: see `try_states`."""
     instances = (each for process in topology.processes for each in process.instances)
@@ -43,7 +50,9 @@ def check_states(
         return
     from zactor.upgrades.trial import try_states  # it brings the simulator along
 
-    notes, refusal = try_states(home, topology, found, timeout_s, is_strict=is_strict)
+    notes, refusal = try_states(
+        home, topology, found, timeout_s, is_strict=is_strict, may_erase=may_erase, command=command
+    )
     for note in notes:
         say(note)
     if refusal:

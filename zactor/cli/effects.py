@@ -84,7 +84,6 @@ _BOUND = IdleFlags("--bound", without="--read=bounded")
 IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     "up": (
         IdleFlags("--dry-run", beside="--take --pods", is_refused=True),
-        IdleFlags("--yes", without="--take"),
         IdleFlags("-d --watch --inline --record --set --metrics --discard-state --adopt-state", beside="--pods"),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),

@@ -65,12 +65,20 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
 
 
 def check_restart(
-    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, timeout_s: float, *, is_strict: bool
+    home: Home,
+    topology: Topology,
+    names: Collection[str],
+    survey: CodeSurvey,
+    timeout_s: float,
+    *,
+    is_strict: bool,
+    may_erase: bool = False,
+    command: str = "up",
 ) -> None:
     """Raise `Refused` if these instances must not be restarted with their source as it is now.
 
     Without `is_strict`, fields of messages that do not fit and a state that cannot be read are only warnings: a restart
-    of named nodes is also how people repair things.
+    of named nodes is also how people repair things. `try_states` has the meaning of `may_erase` and `command`.
     """
     reloaded = _reloaded(topology, names, survey)
     misfits = []
@@ -87,7 +95,7 @@ def check_restart(
         if misfits and is_strict:
             hint = f"to restart all the same, name the nodes: {command_name()} restart NODE..."
             raise Refused("nothing was changed: " + "\n".join([*misfits, hint]))
-    check_states(home, topology, names, timeout_s, is_strict=is_strict)
+    check_states(home, topology, names, timeout_s, is_strict=is_strict, may_erase=may_erase, command=command)
     for line in misfits:
         say(line)
 

@@ -20,7 +20,7 @@ from zactor.plugins.apart import apart, within
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
 from zactor.topology.statekinds import state_kind
-from zactor.upgrades.runs_verdict import RunsVerdict
+from zactor.upgrades.runs_verdict import RunsVerdict, refusal_of_losses
 
 
 def workflows_in(topology: Topology) -> dict[str, Instance]:
@@ -43,14 +43,24 @@ def is_named(topology: Topology, node: str, words: Collection[str]) -> bool:
     return False
 
 
-def check_stored_runs(home: Home, topology: Topology, consent: Consent, say: Callable[[str], None]) -> None:
-    """Raise `Refused` if a run of a topology that is down would go another way. `say` gets the warnings."""
+def check_stored_runs(
+    home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, may_erase: bool = False
+) -> None:
+    """Raise `Refused` if a run of a topology that is down would go another way. `say` gets the warnings.
+
+    Without `may_erase`, also refuse a lower `retention` that erases runs.
+    """
+    losses = []
     for node, instance in workflows_in(topology).items():
         if is_named(topology, node, (*consent.adopt, *consent.discard)):
             continue
         verdict = verdict_of_folders(home, topology, instance)
         if verdict.warning:
             say(verdict.warning)
+        if verdict.loss and (may_erase or verdict.objection or "NOTIFY_SOCKET" in os.environ):
+            say(verdict.loss)  # beside an objection, too: `--adopt-state` would accept both
+        if verdict.loss and not (may_erase or "NOTIFY_SOCKET" in os.environ):
+            losses.append(verdict.loss)
         if verdict.unread:
             say(verdict.note)
         elif verdict.objection and verdict.only_parked:  # they do nothing until somebody retries them
@@ -60,6 +70,8 @@ def check_stored_runs(home: Home, topology: Topology, consent: Consent, say: Cal
         elif verdict.objection:
             hint = f"or let them be parked{_but_for_arguments(verdict)}: {command_name()} up --adopt-state {node}"
             raise Refused(f"nothing was started: {verdict.objection}; {hint}")
+    if losses:
+        raise Refused(f"nothing was started: {refusal_of_losses(losses, 'up')}")
 
 
 def _but_for_arguments(verdict: RunsVerdict) -> str:

@@ -21,7 +21,7 @@ from zactor.topology.model import Instance, Topology
 from zactor.upgrades import kept_messages, stored_entities, stored_state, waiting_runs
 from zactor.upgrades.entity_folders import folders_of, objection_in_folders, objection_to_copy
 from zactor.upgrades.run_folders import environment_of, verdict_of_folders, workflows_in
-from zactor.upgrades.runs_verdict import RunsVerdict
+from zactor.upgrades.runs_verdict import RunsVerdict, refusal_of_losses
 from zactor.upgrades.unfinished_steps import copies_with_steps
 
 SHARD_S = 5.0
@@ -29,13 +29,24 @@ SHARD_S = 5.0
 
 
 def try_states(
-    home: Home, topology: Topology, names: Collection[str], timeout_s: float, *, is_strict: bool = False
+    home: Home,
+    topology: Topology,
+    names: Collection[str],
+    timeout_s: float,
+    *,
+    is_strict: bool = False,
+    may_erase: bool = False,
+    command: str = "up",
 ) -> tuple[list[str], str]:
     """Try the source of these nodes on the state that they have now. Return warnings, and a reason to refuse or "".
 
     With `is_strict`, a shard has the whole timeout to answer, and a state that cannot be read is a reason to refuse.
+    Without `may_erase`, so is a lower `retention` that erases runs; the refusal then names `command` with `--yes`.
     """
-    return apart(_tried, home, topology, names, timeout_s, is_strict)
+    notes, refusal, losses = apart(_tried, home, topology, names, timeout_s, is_strict)
+    if losses and not (refusal or may_erase):
+        return notes, f"nothing was changed: {refusal_of_losses(losses, command)}"
+    return notes + losses, refusal
 
 
 def try_workflows(home: Home, topology: Topology, timeout_s: float) -> list[RunsVerdict]:
@@ -106,19 +117,20 @@ def _idle(rows: list[dict[str, Any]]) -> dict[str, str]:
 
 def _tried(
     home: Home, topology: Topology, names: Collection[str], timeout_s: float, is_strict: bool
-) -> tuple[list[str], str]:
-    """Return a note for each node that could not be tried, and the reason to refuse, or ""."""
+) -> tuple[list[str], str, list[str]]:
+    """Return the notes, such as for a node that could not be tried, the reason to refuse or "", and the losses."""
     kinds_in(topology.processes, names)  # first, since a client must not stand still for a long import
 
-    async def work() -> tuple[list[str], str]:
+    async def work() -> tuple[list[str], str, list[str]]:
         async with TopologyClient(home) as client:
             shard_s = timeout_s if is_strict else min(timeout_s, SHARD_S)
             trial = _StateTrial(client, home, topology, (await states(client))[0], timeout_s, shard_s)
             objection = await trial.run(names)
         if is_strict and trial.untried and not objection:
             hint = f"try again; or, to restart all the same, name the nodes: {command_name()} restart NODE..."
-            return trial.notes, "nothing was changed: " + "\n".join([*trial.untried, hint])
-        return [*trial.untried, *dict.fromkeys(trial.notes)], objection and f"nothing was changed: {objection}"
+            return trial.notes, "nothing was changed: " + "\n".join([*trial.untried, hint]), trial.losses
+        notes = [*trial.untried, *dict.fromkeys(trial.notes)]
+        return notes, objection and f"nothing was changed: {objection}", trial.losses
 
     return asyncio.run(work())
 
@@ -145,6 +157,7 @@ class _StateTrial:
         self._shard_s = shard_s
         self.notes: list[str] = []
         self.untried: list[str] = []  # why a state could not be read
+        self.losses: list[str] = []  # the runs that a lower `retention` erases
 
     async def run(self, names: Collection[str]) -> str:
         chosen = [each for process in self._topology.processes for each in process.instances if each.name in names]
@@ -166,6 +179,8 @@ class _StateTrial:
                 self.untried.append(verdict.note)
             if verdict.warning:
                 self.notes.append(verdict.warning)
+            if verdict.loss:
+                self.losses.append(verdict.loss)
             if verdict.objection or verdict.unread:
                 return verdict.objection
             if not serves:

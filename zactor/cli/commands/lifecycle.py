@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
@@ -37,14 +38,18 @@ _NODES = typer.Argument(metavar="NODE...", help="Such as greeter, store/0, store
 
 NodesArgument = Annotated[list[str], _NODES]
 
+_YesOption = Annotated[bool, typer.Option("--yes", help="Let a lower retention erase runs.")]
+
 
 @app.command()
-def start(nodes: NodesArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
+def start(
+    nodes: NodesArgument, yes: _YesOption = False, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY
+) -> None:
     """Start nodes that were stopped or are gone.
 
     The restarts of their processes count from 0 again. New code is first tried on entities and waiting runs.
     """
-    _operate("start", nodes, timeout, *flags)
+    _operate("start", nodes, timeout, *flags, yes=yes)
 
 
 @app.command()
@@ -61,6 +66,7 @@ def restart(
     nodes: Annotated[list[str] | None, _NODES] = None,
     is_changed: Annotated[bool, typer.Option("--changed", help="All nodes whose code has changed.")] = False,
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Only make the checks.")] = False,
+    yes: _YesOption = False,
     timeout: StopTimeoutOption = None,
     flags: TopologyFlags = ONLY,
 ) -> None:
@@ -74,7 +80,7 @@ def restart(
         raise UserError("name nodes, or give --changed, but not both")
     if not is_changed and not nodes:
         raise UserError("name the nodes to restart, or give --changed for all whose code has changed")
-    _operate("restart", nodes or [], timeout, *flags, is_dry=is_dry)
+    _operate("restart", nodes or [], timeout, *flags, is_dry=is_dry, yes=yes)
 
 
 @app.command()
@@ -94,6 +100,7 @@ def _operate(
     folder: Path | None,
     *,
     is_dry: bool = False,
+    yes: bool = False,
 ) -> None:
     """Check and do a command. A restart without `nodes` is for those whose code has changed."""
     if any(":" in word or "#" in word for word in nodes):
@@ -101,14 +108,15 @@ def _operate(
 
         refuse_entities(nodes, verb)
     with time_limit(given_timeout_s(), "nothing was changed, since the checks took that long; give a longer --timeout"):
-        _check_and_ask(verb, nodes, timeout, *find_running(topology, folder), is_dry=is_dry)
+        _check_and_ask(verb, nodes, timeout, *find_running(topology, folder), is_dry=is_dry, yes=yes)
 
 
 def _check_and_ask(
-    verb: Verb, nodes: list[str], timeout: str | None, home: Home, lock: LockFile, *, is_dry: bool
+    verb: Verb, nodes: list[str], timeout: str | None, home: Home, lock: LockFile, *, is_dry: bool, yes: bool
 ) -> None:
     timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
     is_changed = not nodes
+    command = shlex.join([verb, *(nodes or ["--changed"])])
     if verb == "restart":
         survey = survey_code(home, timeout_s) if is_changed else survey_code(home, min(timeout_s / 4, PATIENCE_S))
     if is_changed:
@@ -128,9 +136,11 @@ def _check_and_ask(
         if verb in ("start", "restart"):
             warn_of_launcher(home, lock, running)
         if verb == "restart":
-            check_restart(home, running, meant, survey, timeout_s, is_strict=is_changed)
+            check_restart(home, running, meant, survey, timeout_s, is_strict=is_changed, may_erase=yes, command=command)
         elif verb == "start":
-            check_states(home, running, checked_at_a_start(home, running, meant), timeout_s)
+            check_states(
+                home, running, checked_at_a_start(home, running, meant), timeout_s, may_erase=yes, command=command
+            )
     if is_dry:
         typer.echo(f"nothing was done: {len(meant)} to restart")
         return

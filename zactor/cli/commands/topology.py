@@ -93,7 +93,12 @@ def up(
     take: Annotated[
         bool, typer.Option("--take", help="Go on with what runs on its hosts, in the place of another launcher.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="With --take: apply the file, also if nothing runs.")] = False,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes", help="Let a lower retention erase runs. With --take: apply the file, also if nothing runs."
+        ),
+    ] = False,
     pods: Annotated[bool, typer.Option("--pods", help="With --take: as the launcher pod in Kubernetes.")] = False,
     discard_state: Annotated[
         list[str] | None,
@@ -181,11 +186,11 @@ def up(
         from zactor.upgrades.entity_folders import check_stored_state
         from zactor.upgrades.run_folders import check_stored_runs
 
-        check_stored_runs(home, topology, consent, say)
+        check_stored_runs(home, topology, consent, say, may_erase=yes)
         check_stored_state(home, topology, consent, say)
     if dry_run:
         with time_limit(limit_s, "nothing was changed", began_s):
-            raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent))
+            raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent, may_erase=yes))
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
@@ -195,7 +200,7 @@ def up(
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
         with time_limit(limit_s, "nothing was changed", began_s):
-            code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch)
+            code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch, may_erase=yes)
         raise typer.Exit(code if watcher is None else watcher.accompany(home, lock.run))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
