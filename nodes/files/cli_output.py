@@ -258,8 +258,11 @@ def hindrance(space: Space, leaving: ServerSpace) -> str:
         return f"{count(space.copies, 'copy', 'copies')} of each file need {missing}: {fix}"
     if leaving.zone not in zones and len(zones) < space.copies:
         return f"it is the last one in zone {leaving.zone}, and copies stay in different zones: add a file server there"
-    if room < leaving.used:
-        more = format_size(leaving.used - room)
+    # A server takes only one copy of each file, however much room it has.
+    takes = sum(min(each.used + each.reserved + each.room, space.bytes) for each in staying)
+    lacking = max(leaving.used - room, space.copies * space.bytes - takes)
+    if lacking > 0:
+        more = format_size(lacking)
         return f"the others have too little free space: add a file server with {more} or more, or remove files"
     return ""
 

@@ -62,6 +62,13 @@ def test_what_keeps_a_server_from_being_emptied_is_said_with_the_mend(staying: l
     assert bool(said) == bool(because)
 
 
+def test_the_room_of_a_server_that_has_all_files_is_of_no_use_to_a_drain() -> None:
+    going = leaving("c", used=4 * MIB)
+    servers = (server("a", used=6 * MIB, room=100 * MIB), server("b", used=2 * MIB, room=0), going)
+
+    assert "add a file server with 4MiB or more" in hindrance(Space(servers, 3, 0, 6 * MIB, 2, MIB), going)
+
+
 def test_a_server_is_left_when_no_file_and_no_put_needs_it() -> None:
     puts = ServerSpace("c", "", True, 10, 0, 5, 0, 0, is_leaving=True)
 
