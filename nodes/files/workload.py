@@ -20,7 +20,7 @@ from zactor.message import Message, Refs
 from zactor.replication.client import OutcomeUnknown
 from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, Renew, Submit
 
-from . import slips
+from .clients import slips
 from .clients.client import FilesClient
 from .messages import (
     BLOCK_SIZE,

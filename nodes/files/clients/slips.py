@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from .clients.client import FilesClient
-from .clients.metadata import refusal
-from .clients.plans import StoredSide, TransferPair, TransferPlanner
-from .messages import AlreadyExists, IsAFolder, Loop, NotEmpty, NotFound
-from .operations import Denied, Drain
+from ..messages import AlreadyExists, IsAFolder, Loop, NotEmpty, NotFound
+from ..operations import Denied, Drain
+from .client import FilesClient
+from .metadata import refusal
+from .plans import StoredSide, TransferPair, TransferPlanner
 
 if TYPE_CHECKING:
     from random import Random
