@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import itertools
 import sqlite3
 import sys
@@ -11,13 +12,14 @@ import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TextIO
 
 from zactor.cli.common import say
 from zactor.clients.sql.database import temporary_database
-from zactor.clients.sql.engine import QueryEngine, StateSource, in_thread, rows_of
+from zactor.clients.sql.engine import QueryEngine, StateSource, rows_of
 from zactor.clients.sql.formats import ReadRows, add_table, csv_lines, json_lines, text_of
 from zactor.clients.sql.statement import SqlStatement, quoted
+from zactor.clients.sql.supervision import in_thread
 from zactor.errors import UserError
 from zactor.storage.atomic import write_output
 from zactor.system.files import SQLITE_NEEDS_A_NAME
@@ -55,8 +57,11 @@ class QueryCommand:
                 self._write(("table", "columns"), lambda: rows)
             else:
                 async with engine.answered(self._statement, RESULT_SIZE_MAX) as database:
-                    await in_thread(database, partial(self._write, database.columns, partial(rows_of, database)))
-                    self._warn(database.warnings())
+                    write = partial(self._write, database.columns, partial(rows_of, database))
+                    try:
+                        await in_thread(database, write, is_timed=False)  # a pager may take its time
+                    finally:  # also after `| head`
+                        self._warn(database.warnings)
         finally:
             self._bar.clear()
 
@@ -71,7 +76,8 @@ class QueryCommand:
         if self._file is None:
             if self._form == "csv" and sys.stdout.isatty():
                 lines = (harmless(line.removesuffix("\r\n")) + "\n" for line in lines)
-            sys.stdout.writelines(lines)
+            with _own_output() as output:
+                output.writelines(lines)
             return
         try:
             write_output(self._file, (line.encode() for line in lines))
@@ -89,8 +95,8 @@ class QueryCommand:
             for name, statement in statements.items():
                 async with engine.answered(statement, RESULT_SIZE_MAX) as database:
                     add = partial(add_table, export, name, database.columns, partial(rows_of, database))
-                    counts[name] = await in_thread(database, add)
-                    self._warn(database.warnings())
+                    counts[name] = await in_thread(database, add, is_timed=False, is_awaited=True)
+                    self._warn(database.warnings)
             try:
                 export.commit()
                 write_output(self._file, iter(partial(content.read, 1 << 20), b""))
@@ -98,6 +104,15 @@ class QueryCommand:
                 raise UserError(f"{self._file}: cannot be written: {getattr(problem, 'strerror', problem)}") from None
         for name, count in counts.items():
             print(f"{self._file}: the table {one_line(name)} has {count:,} {'row' if count == 1 else 'rows'}")
+
+
+def _own_output() -> contextlib.AbstractContextManager[TextIO]:
+    """Open standard output again. A thread that waits for a full pipe must not hold a lock that the exit needs."""
+    shared = sys.stdout
+    try:
+        return open(shared.fileno(), "w", encoding=shared.encoding, errors=shared.errors, closefd=False)
+    except io.UnsupportedOperation:  # a program has put a stream in memory there
+        return contextlib.nullcontext(shared)
 
 
 @contextlib.contextmanager

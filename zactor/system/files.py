@@ -33,7 +33,8 @@ FINDER_FILE = "" if IS_LINUX else ".DS_Store"
 SQLITE_NEEDS_A_NAME = not IS_LINUX
 """Apple's build of SQLite refuses to write to a database whose file was removed from its folder."""
 
-_F_FULLFSYNC = 51  # sys/fcntl.h of macOS
+_F_GETPATH = 50  # sys/fcntl.h of macOS
+_F_FULLFSYNC = 51
 _NOT_SUPPORTED = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
 
 _KEEP_SIZE = 1  # fallocate(2)
@@ -179,6 +180,22 @@ def open_count() -> int:
     if IS_LINUX and (count := os.stat("/proc/self/fd").st_size):  # the size says it since Linux 6.2
         return count
     return len(open_handles())
+
+
+def size_of_open_files(prefix: str) -> int:
+    """Return the bytes of the files that this process has open and whose names begin so, also if they were removed."""
+    size = 0
+    for handle in open_handles():
+        with contextlib.suppress(OSError):  # it was closed meanwhile, or is no file
+            if sys.platform == "linux":
+                path = os.readlink(f"/proc/self/fd/{handle}")
+            else:
+                import fcntl
+
+                path = os.fsdecode(fcntl.fcntl(handle, _F_GETPATH, bytes(1024)).partition(b"\0")[0])
+            if os.path.basename(path).startswith(prefix):
+                size += os.fstat(handle).st_size
+    return size
 
 
 def is_descriptor(path: Path) -> bool:

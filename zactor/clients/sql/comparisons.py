@@ -1,4 +1,4 @@
-"""Finds comparisons and arithmetic that SQLite answers without an error, but not as their writer means. Pure.
+"""Finds comparisons, casts and arithmetic that SQLite answers without an error, but not as their writer means. Pure.
 
 To SQLite each number is less than each text, and a time is a text. So `placed > unixepoch()` is true for all rows, and
 `ended - started` subtracts the years. The scan has shown which values each column has, and that gives the types of
@@ -7,6 +7,7 @@ simple expressions. An expression of an unknown or mixed type gets no warning. N
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -14,13 +15,17 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Literal, NamedTuple, TypeAlias
 
+import msgspec
+
 from zactor.clients.sql.cells import SqlColumn, moment_in
 from zactor.clients.sql.functions import NUMBER
 from zactor.clients.sql.numbers import SqlValue
 from zactor.clients.sql.statement import SqlStatement, SqlToken, behind, token_at
+from zactor.clients.sql.times import TIME_FUNCTIONS
 
 _Tokens: TypeAlias = Sequence[SqlToken]
-_Type: TypeAlias = Literal["number", "time", "text", ""]
+_Type: TypeAlias = Literal["number", "time", "text", "list or object", "JSON text", ""]
+"""A JSON text is the result of `->`, in which a text keeps its quotes."""
 
 DEPTH_MAX = 20
 """Levels of brackets and aliases that are followed."""
@@ -36,6 +41,12 @@ _SEPARATORS = _COMPARISONS | {
 _SUMS = ("sum", "avg", "total")
 _GIVE_NUMBERS = (*_SUMS, "count", "length", "round", "abs", "unixepoch", "julianday")
 _KEEP_THE_TYPE = ("min", "max", "coalesce", "ifnull")
+_TAKE_TEXTS = ("lower", "upper", "length", "trim", "substr", "substring")
+_GIVE_NO_FRACTIONS = ("round", "floor", "ceil", "ceiling", "trunc", "cast", "count", "length", "unixepoch", "strftime")
+_DIGITS_OF_CODES = {"%Y": "0000", "%j": "000", "%w": "0", **dict.fromkeys(("%m", "%d", "%H", "%M", "%S", "%W"), "00")}
+_OWN_TYPES = re.compile("char|clob|text|blob|real|floa|doub")
+"""The names of the types whose casts do what they say. Any other cast gives a number, and a whole one if it can."""
+_WHOLE_TYPES = re.compile(r"(un)?signed|u?(big|small|tiny|medium|huge)?int(eger|[0-9]*)")
 _YEAR_OR_MONTH = re.compile(r"(\d{4}(-\d\d)?)?")
 
 _TYPES: dict[object, _Type] = {
@@ -43,6 +54,7 @@ _TYPES: dict[object, _Type] = {
     **dict.fromkeys((bool, int, float, Decimal, timedelta), "number"),
     **dict.fromkeys(("utc", "naive", "date", datetime, date), "time"),
     **dict.fromkeys(("text", str), "text"),
+    "json": "list or object",
 }
 """By the sort of a column's value, or by the class of a value within JSON."""
 
@@ -51,6 +63,8 @@ class _Operand(NamedTuple):
     type: _Type = ""
     is_column: bool = False  # SQLite converts the other side to the type of a column
     text: str | None = None  # of a literal or a parameter
+    form: str = ""  # "date" or "midnight" for such a time; for a formatted time its text, with 0 for each digit
+    inner: _Type = ""  # of the value in a JSON text
 
 
 class _Part(NamedTuple):
@@ -71,6 +85,7 @@ class ComparisonCheck:
         self._columns = columns
         self._parameters = parameters
         self._names: dict[str, _Operand] = {}
+        self._inner: dict[str, list[SqlColumn]] = {}
         self._beside_texts: set[int] = set()  # the ids of tokens
         self._check(statement.tokens, 0)
         literals = (self._literal(each) for each in statement.tokens if id(each) not in self._beside_texts)
@@ -84,22 +99,108 @@ class ComparisonCheck:
             elif part.separator == "between":
                 others = [each.tokens for each in parts[index : index + 2]]
             else:
-                others = [part.tokens] if part.separator in _COMPARISONS else []
+                others = [part.tokens] if part.separator in (*_COMPARISONS, "like") else []
             for other in others:
                 self._compare(before.tokens, other, part.separator)
                 self._compare(other, before.tokens, part.separator)
+            if {before.separator, part.separator} <= _COMPARISONS and len(list(_split(before.tokens, ("||",)))) > 1:
+                self.warnings.append(f"|| joins texts in {_shown(before.tokens)}; between conditions, write or")
         for part in parts:
             terms = list(_split(part.tokens, _ARITHMETIC))
             for term in terms if len(terms) > 1 else ():
                 self._check_term(term.tokens)
+            if any(term.separator == "%" for term in terms) and self._has_fractions(part.tokens):
+                self.warnings.append(f"% drops the fractions in {_shown(part.tokens)}; write mod(a, b)")
+        self._check_sorting(parts)
         index = 0
         while index < len(tokens) and depth < DEPTH_MAX:
             end = behind(tokens, index)
             if inner := tokens[index + 1 : end - 1]:
                 self._check(inner, depth + 1)
-                if token_at(tokens, index - 1).name in _SUMS:
+                function = token_at(tokens, index - 1).name
+                if function in _SUMS:
                     self._check_term(inner)
+                is_divided = "/" in (token_at(tokens, index - 2).text, token_at(tokens, end).text)
+                hint = (
+                    self._hint_for_cast(inner, is_divided)
+                    if function == "cast"
+                    else self._hint_for_call(function, inner)
+                )
+                if hint:
+                    self.warnings.append(f"{_shown(tokens[index - 1 : end])} {hint}")
             index = end
+
+    def _check_sorting(self, parts: list[_Part]) -> None:
+        clause = ""
+        for part in parts:
+            clause = clause if part.separator in ("by", ",", "asc", "desc") else part.separator
+            operand = self._operand(part.tokens, 0) if clause == "order" else _Operand()
+            if operand.inner == "number":
+                self.warnings.append(f"{_shown(part.tokens)} is a JSON text, so 10 sorts before 9; write ->>")
+
+    def _hint_for_cast(self, tokens: _Tokens, is_divided: bool) -> str:
+        *_, last = _split(tokens, ("as",))
+        value = tokens[: -len(last.tokens) - 1]
+        name = token_at(last.tokens, 0).name
+        operand = self._operand(value, 0)
+        is_whole = _WHOLE_TYPES.fullmatch(name)
+        is_numeric = name in ("numeric", "decimal", "dec", "number")
+        if name.startswith(("date", "time", "interval", "year")):
+            return "gives only the first number, such as the year; write date(x), time(x) or datetime(x)"
+        if operand.type == "time" and not re.search("char|clob|text|blob|string", name):
+            return "gives only the year; write unixepoch(time)"
+        if operand.type == "JSON text" and operand.inner in ("text", "time"):
+            return "keeps the quotes of JSON; write ->>"
+        if _OWN_TYPES.search(name) or (name.startswith("bool") and operand.type == "number"):
+            return ""
+        if not is_whole and not is_numeric:
+            return "gives a number, since SQLite has only the types integer, real, text and blob; leave the cast out"
+        if is_numeric and (is_divided or len(last.tokens) > 1):
+            return "neither rounds nor makes a whole number a fraction; write round(x, 2), or cast(x as real)"
+        if is_whole and self._has_fractions(value):
+            return "cuts off the fraction, so 19.90 * 100 gives 1989; write round(x) or floor(x) within it"
+        return ""
+
+    def _hint_for_call(self, function: str, tokens: _Tokens) -> str:
+        if function not in (*_TAKE_TEXTS, *TIME_FUNCTIONS, "min", "max", "round"):
+            return ""
+        arguments = [each.tokens for each in _split(tokens, (",",))]
+        first, *others = (self._operand(each, 0) for each in arguments)
+        if function in ("min", "max"):
+            return "compares JSON texts, so 10 is less than 9; write ->>" if first.inner == "number" else ""
+        if function in _TAKE_TEXTS and first.inner in ("text", "time"):
+            return "sees the quotes of JSON; write ->>"
+        if function == "length" and first.type == "list or object":
+            return "counts the characters of JSON; write json_array_length(list)"
+        if function == "round" and others and token_at(arguments[1], 0).text == "-":
+            return "takes negative places for 0; write round(x / 100.0) * 100"
+        if function == "strftime" and first.text is not None and "%" not in first.text:
+            return "has no code in its format; write strftime('%Y-%m-%d %H:%M', time)"
+        texts = [(each.text or "").lower() for each in (first, *others)]
+        if function in TIME_FUNCTIONS and "utc" in texts and "localtime" not in texts:
+            is_utc = "now" in texts or any(each.is_column for each in (first, *others))
+            return "shifts a time that is in UTC already by this machine's zone; leave 'utc' out" if is_utc else ""
+        return ""
+
+    def _has_fractions(self, tokens: _Tokens) -> bool:
+        """Return whether an expression mentions a column or a field with floats or Decimals, and may keep fractions."""
+        if len(list(_split(tokens, _COMPARISONS))) > 1:
+            return False
+        skipped_until = 0
+        for index, token in enumerate(tokens):
+            if index >= skipped_until and token.name in _GIVE_NO_FRACTIONS and token_at(tokens, index + 1).text == "(":
+                end = behind(tokens, index + 1)
+                has_places = len(list(_split(tokens[index + 2 : end - 1], (",",)))) > 1
+                skipped_until = index if has_places else end
+            if index < skipped_until:
+                continue
+            if any(each.sorts & {"float", "decimal"} for each in self._columns.get(token.name, ())):
+                return True
+            if token.text == "->>":
+                field = token_at(tokens, index + 1).content.rpartition(".")[2]
+                if any(field in each.sorts_by_field for each in self._inner_columns(token_at(tokens, index - 1))):
+                    return True
+        return False
 
     def _check_term(self, tokens: _Tokens) -> None:
         if self._operand(tokens, 0).type == "time":
@@ -110,13 +211,22 @@ class ComparisonCheck:
         one = self._operand(left, 0)
         if one.type == "text" and len(right) == 1:
             self._beside_texts.add(id(right[0]))
-        if hint := _hint_for(one, self._operand(right, 0), is_ordering=sign in _ORDERINGS):
+        other = self._operand(right, 0)
+        is_ordering = sign in _ORDERINGS
+        if sign == "like":
+            if hint := _hint_for_pattern(one, other.text or "%"):
+                self.warnings.append(f"{_shown(left)} is never like {_shown(right)}; {hint}")
+        elif hint := _hint_for_form(one, other, is_ordering=is_ordering):
+            self.warnings.append(f"{_shown(left)} and {_shown(right)} are compared as texts of two forms; {hint}")
+        elif hint := _hint_for_json(one, other, sign) or _hint_for(one, other, is_ordering=is_ordering):
             self.warnings.append(f"{_shown(left)} is a {one.type}, and {_shown(right)} is none; {hint}")
 
     def _operand(self, tokens: _Tokens, depth: int) -> _Operand:
         if not tokens or depth > DEPTH_MAX:
             return _Operand()
         first = tokens[0]
+        if len(tokens) == 1 and first.keyword in ("current_date", "current_timestamp"):
+            return _Operand("time", form="date" if first.keyword == "current_date" else "")
         if len(tokens) == 1:
             return self._named(first.name, depth) if first.name else self._literal(first)
         if len(list(_split(tokens, _SEPARATORS))) > 1:
@@ -129,6 +239,8 @@ class ComparisonCheck:
             return self._operand(tokens[2:], depth + 1)
         if len(tokens) > 2 and tokens[1].text in ("->", "->>") and tokens[-2].text == "->>":
             return self._field(first, tokens[-1])
+        if len(tokens) > 2 and tokens[1].text in ("->", "->>") and tokens[-2].text == "->":
+            return _Operand("JSON text", inner=self._field(first, tokens[-1]).type)
         if tokens[1].text == "(" and behind(tokens, 1) == len(tokens):
             return self._call(first.name, tokens[2:-1], depth)
         return _Operand()
@@ -146,7 +258,7 @@ class ComparisonCheck:
         """Return the type of a name, if all columns and aliases of that name agree."""
         if name not in self._names:
             self._names[name] = _Operand()  # an alias may mention its own name
-            found = {_Operand(_type_of(each.sorts), is_column=True) for each in self._columns.get(name, ())}
+            found = set(map(_operand_of, self._columns.get(name, ())))
             found |= {self._operand(each, depth + 1) for each in self._statement.expressions_named(name)}
             if name == "key" and self._statement.names.isdisjoint(("json_each", "json_tree")):
                 found.add(_Operand("text", is_column=True))
@@ -156,8 +268,16 @@ class ComparisonCheck:
 
     def _field(self, document: SqlToken, path: SqlToken) -> _Operand:
         field = path.content.rpartition(".")[2]
-        inner = [each.inner for each in self._columns.get(document.name, ()) if each.inner is not None]
+        inner = self._inner_columns(document)
         return _Operand(_type_of(kind for each in inner for kind in each.classes_by_field.get(field, ())))
+
+    def _inner_columns(self, document: SqlToken) -> list[SqlColumn]:
+        """Return the values within the JSON of a column, or of the columns behind an alias or `json_each`."""
+        if document.name not in self._inner:
+            names = {each.name or each.text for each in self._statement.origins_of([document])}
+            columns = [each for name in names for each in self._columns.get(name, ())]
+            self._inner[document.name] = [each.inner for each in columns if each.inner is not None]
+        return self._inner[document.name]
 
     def _call(self, function: str, arguments: _Tokens, depth: int) -> _Operand:
         if function in _KEEP_THE_TYPE:
@@ -166,10 +286,62 @@ class ComparisonCheck:
         if function == "json_extract" and len(arguments) == 3:
             return self._field(arguments[0], arguments[-1])
         if function == "strftime":  # with %s it gives the digits of some number
-            return _Operand("text", text="0" if token_at(arguments, 0).content == "%s" else None)
-        if function in ("date", "datetime"):
-            return _Operand("time")
+            form = token_at(arguments, 0).content
+            digits = re.sub("%.", lambda code: _DIGITS_OF_CODES.get(code[0], "%"), re.sub("[0-9]", "0", form))
+            is_known = token_at(arguments, 0).sort == "text" and "%" not in digits
+            return _Operand("text", text="0" if form == "%s" else None, form=digits if is_known else "")
+        if function == "time":
+            return _Operand(form="00:00:00")
+        if function == "datetime" and token_at(arguments, len(arguments) - 1).content.startswith("start of "):
+            return _Operand("time", form="midnight")
+        if function in ("date", "datetime", "local_time"):
+            return _Operand("time", form="date" if function == "date" else "")
         return _Operand("number" if function in _GIVE_NUMBERS else "")
+
+
+def _operand_of(column: SqlColumn) -> _Operand:
+    return _Operand(_type_of(column.sorts), is_column=True, form="date" if column.sorts == {"date"} else "")
+
+
+def _hint_for_pattern(one: _Operand, pattern: str) -> str:
+    if one.type == "time" and re.match(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T", pattern):
+        return "a time has a space in the place of the T"
+    if one.type == "JSON text" and one.inner in ("text", "time") and pattern[0] not in '%_"[':
+        return "-> keeps the quotes of JSON, so write ->>"
+    return ""
+
+
+def _hint_for_form(one: _Operand, other: _Operand, *, is_ordering: bool) -> str:
+    """Return the fix for two times whose texts differ where the times are equal, or ""."""
+    if (one.form, other.form) == ("date", "midnight"):
+        return "put both into date()"
+    if one.type == "time" or not one.form or other.text is None or other.type != "text":
+        return ""
+    digits = re.sub("[0-9]", "0", other.text)
+    shorter, longer = sorted((one.form, digits), key=len)
+    is_beginning = longer.startswith(shorter) and not longer.startswith(f"{shorter}0")
+    return "" if digits == one.form or (is_ordering and is_beginning) else f"write all digits, as in '{one.form}'"
+
+
+def _hint_for_json(one: _Operand, other: _Operand, sign: str) -> str:
+    """Return the fix for a comparison of JSON with a plain value, or ""."""
+    kinds = ("list or object", "JSON text")
+    is_listed_parameter = one.type == "list or object" and not one.is_column and sign == "in"
+    if one.type not in kinds or other.type in kinds or not (other.type or is_listed_parameter):
+        return ""
+    is_json = other.text is not None and sign not in _ORDERINGS and _is_compact_json(other.text)
+    if one.type == "JSON text":
+        lacks_quotes = one.inner == "text" and not (other.text or "").startswith(('"', "[", "null"))
+        return "" if is_json and not lacks_quotes else "write ->>, which gives the plain value"
+    if is_json and (other.text or "").startswith(("[", "{")):
+        return ""
+    return "for its items, write: x in (select value from json_each(list))"
+
+
+def _is_compact_json(text: str) -> bool:
+    with contextlib.suppress(msgspec.DecodeError, RecursionError):
+        return msgspec.json.format(text, indent=-1) == text
+    return False
 
 
 def _hint_for(one: _Operand, other: _Operand, *, is_ordering: bool) -> str:

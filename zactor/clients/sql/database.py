@@ -11,21 +11,26 @@ import contextlib
 import functools
 import itertools
 import marshal
+import math
 import re
 import sqlite3
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from decimal import Decimal
 
 from zactor.clients.sql.cells import SPELLINGS_MAX, SqlColumn, compare_moments
 from zactor.clients.sql.comparisons import ComparisonCheck
+from zactor.clients.sql.foreign import warnings_for
 from zactor.clients.sql.functions import NUMBER, ExactFunctions
 from zactor.clients.sql.numbers import SqlValue, StandIns, short_float
 from zactor.clients.sql.origins import ValueOrigins
+from zactor.clients.sql.paths import PathCheck
 from zactor.clients.sql.rewriting import StatementWriter, stand_in_for
 from zactor.clients.sql.statement import SqlStatement
 from zactor.clients.sql.tables import LoadedTable
+from zactor.clients.sql.times import TimeFunctions
 from zactor.durability.scans.messages import ScanState
 from zactor.errors import DiskFull, Refused, TooLarge, UserError
 from zactor.units import format_size
@@ -35,11 +40,17 @@ CACHE_KIB = 16 << 10
 VALUE_SIZE_MAX = 64 << 20
 """Bytes of one value, such as that of `group_concat`. An entity has at most a quarter of that."""
 
+VALUES_SIZE_MAX = 1 << 30
+"""Bytes of all values that a statement holds at a time. With many expressions, each value gets its share of this."""
+
+TEMPORARY_SIZE_MAX = 1 << 30
+"""Bytes of the files in which a statement sorts and groups, beside four times the size of its tables."""
+
 PASSES_MAX = 12
 """Runs of a statement. Each level of sums within sums may need two."""
 
-COMPARISONS_SHOWN = 10
-"""Warnings about comparisons. A long list after `in` could have one for each item."""
+WARNINGS_SHOWN = 10
+"""Warnings of one check. A long list after `in` could have one for each item."""
 
 ROW_SIZE = 56
 VALUE_SIZE = 48
@@ -47,6 +58,7 @@ VALUE_SIZE = 48
 
 _STEPS_BETWEEN_LOOKS = 10_000  # of SQLite's machine: about 0.1 ms
 _READING = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_RECURSIVE, sqlite3.SQLITE_FUNCTION)
+_FILL_A_REGISTER = ("Function", "PureFunc", "AggStep", "Concat", "Column", "VColumn", "MakeRecord")  # that in P3
 _FORBIDDEN_FUNCTIONS = ("load_extension", "fts3_tokenizer")
 
 
@@ -74,6 +86,11 @@ class QueryDatabase:
         self.deadline_s = deadline_s
         self.tables: dict[str, LoadedTable] = {}
         self.columns: list[str] = []  # of the result
+        self.warnings: list[str] = []  # the doubts about the result
+        self.value_size_max = VALUE_SIZE_MAX
+        self.temporary_size_max: float = math.inf
+        self.memory_size_max: float = math.inf
+        self.stuck_worker: threading.Thread | None = None  # see `supervision.py`
         self._sources: dict[str, list[SqlColumn]] = {}  # the columns and parameters, by their names
         self._parameters = [self._parameter(number, value) for number, value in enumerate(statement.values, 1)]
         self._numbers = itertools.count()
@@ -83,6 +100,7 @@ class QueryDatabase:
         self._helper = temporary_database()
         self._stand_ins = StandIns(self._helper)
         self._functions = ExactFunctions(self._database, self._helper, self._stand_ins)
+        self._times = TimeFunctions(self._database, self._helper)
         self._database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, VALUE_SIZE_MAX)
         self._database.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
         self._database.create_collation("moment", compare_moments)
@@ -96,7 +114,15 @@ class QueryDatabase:
         self._database.interrupt()
 
     def close(self) -> None:
-        """Free the memory and the files."""
+        """Free the memory and the files, or have that done once a worker that is stuck has ended."""
+        if self.stuck_worker is None:
+            self._close()
+        else:
+            threading.Thread(target=self._close, name="query", daemon=True).start()
+
+    def _close(self) -> None:
+        if self.stuck_worker is not None:
+            self.stuck_worker.join()
         self._database.close()
         self._helper.close()
         with contextlib.suppress(OSError):  # of rows that nobody will read
@@ -131,7 +157,17 @@ class QueryDatabase:
         return None
 
     def run(self, size_max: int) -> None:
-        """Run the statement, and keep its rows. Raises `TooLarge` if these have more bytes."""
+        """Run the statement, and keep its rows and warnings. Raises `TooLarge` if the rows have more bytes."""
+        ((size,),) = self._database.execute("select page_count * page_size from pragma_page_count, pragma_page_size")
+        self.temporary_size_max = TEMPORARY_SIZE_MAX + 2 * size  # the database has each table twice
+        if any(name.startswith(("json_group_", "jsonb_group_")) for name in self.statement.names):
+            self.memory_size_max = VALUES_SIZE_MAX  # SQLite checks the size of `json_group_array` only at its end
+        self._run_passes(size_max)
+        self.temporary_size_max = math.inf
+        self.memory_size_max = math.inf  # the rows have a bound of their own
+        self.warnings = self._doubts()
+
+    def _run_passes(self, size_max: int) -> None:
         columns = self._all_columns()
         is_exact = any(each.sorts & {"decimal", "big int"} for each in columns)
         self._stand_ins.has_long |= any(each.has_long for each in columns)
@@ -161,7 +197,7 @@ class QueryDatabase:
                     self._keep_rows(sql, writer.bindings, size_max)
             except sqlite3.Error as problem:
                 if is_exact or str(problem) != "integer overflow":
-                    raise self._functions.error or problem from None
+                    raise self._functions.error or self._times.error or problem from None
                 is_exact = True
                 continue
             if self._stand_ins.is_stale:
@@ -179,8 +215,7 @@ class QueryDatabase:
             row = marshal.loads(self._result.read(int.from_bytes(self._result.read(8))))  # noqa: S302 - our own file
             yield tuple([restore(value) for restore, value in zip(restorers, row, strict=True)])
 
-    def warnings(self) -> list[str]:
-        """Return the doubts about the result."""
+    def _doubts(self) -> list[str]:
         found = [text for table in self.tables.values() for text in table.warnings()]
         statement = self.statement
         has_long = self._stand_ins.has_long
@@ -188,7 +223,14 @@ class QueryDatabase:
         if has_long and (statement.has_arithmetic() or makes_json):
             found.append("some numbers have more than 15 digits; only comparisons, sum, min and max keep all of them")
         check = ComparisonCheck(statement, self._sources, self._parameters)
-        found += check.warnings[:COMPARISONS_SHOWN]
+        paths = PathCheck(statement, self.tables.values(), self._parameters, self._helper)
+        for warnings in (
+            check.warnings,
+            paths.warnings(),
+            warnings_for(statement.tokens),
+            self._times.warnings.values(),
+        ):
+            found += itertools.islice(warnings, WARNINGS_SHOWN)
         for text in check.texts:
             is_number = has_long and NUMBER.fullmatch(text)
             if is_number and (short_float(Decimal(text)) is None or not self._stand_ins.are_floats()):
@@ -229,6 +271,8 @@ class QueryDatabase:
         self._result.seek(0)
         self._row_count = 0
         size = 0
+        self.value_size_max = self._share_of_a_value(sql, bindings)
+        self._database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, self.value_size_max)
         self._database.set_authorizer(_authorize)
         try:
             for row in self._database.execute(sql, bindings):
@@ -241,8 +285,34 @@ class QueryDatabase:
             self._result.flush()
         except OSError as problem:
             raise no_space(problem.strerror) from None
+        except MemoryError:
+            raise TooLarge("the query has run out of memory; ask for fewer rows or columns") from None
         finally:
             self._database.set_authorizer(None)
+            self._database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, VALUE_SIZE_MAX)
+
+    def _share_of_a_value(self, sql: str, bindings: dict[str, SqlValue]) -> int:
+        """Return the bytes that one value may have. SQLite's own limit of memory would hold for the whole process.
+
+        SQLite holds values in the registers of its program. So their number, times this size, bounds the memory. The
+        stored rows and the parameters always fit.
+        """
+        registers = set()
+        self._database.set_authorizer(_authorize)
+        try:
+            for _, operation, _, second, third, *_ in self._database.execute(f"explain {sql}", bindings):
+                if operation in _FILL_A_REGISTER:
+                    registers.add(third)
+                elif operation == "Copy":
+                    registers.update(range(second, second + third + 1))
+        finally:
+            self._database.set_authorizer(None)
+        share = VALUES_SIZE_MAX // max(len(registers), 1)
+        if share >= VALUE_SIZE_MAX:
+            return VALUE_SIZE_MAX
+        given = sum(len(marshal.dumps(each)) for each in bindings.values())
+        stored = sum(table.widest_row() for table in self.tables.values())
+        return min(VALUE_SIZE_MAX, share + given + stored)
 
 
 def _authorize(action: int, table: str | None, name: str | None, _database: str | None, _view: str | None) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import difflib
 import sqlite3
@@ -10,16 +9,16 @@ import time
 import warnings
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from functools import partial
-from typing import Protocol, TypeAlias, TypeVar
+from typing import Protocol, TypeAlias
 
-from zactor.clients.sql.database import VALUE_SIZE_MAX, QueryDatabase, no_space
+from zactor.clients.sql.database import QueryDatabase, no_space
+from zactor.clients.sql.foreign import fix_for
 from zactor.clients.sql.result import QueryParameters, QueryResult, QueryWarning
 from zactor.clients.sql.statement import SqlStatement
+from zactor.clients.sql.supervision import TIME_IS_OVER, in_thread
 from zactor.clients.sql.tables import TABLE_COLUMNS, LoadedTable
 from zactor.durability.scans.messages import ScanPage, ScanState
 from zactor.errors import AskTimeout, TooLarge, UserError
-
-A = TypeVar("A")
 
 RESULT_SIZE_MAX = 1 << 30
 """The bytes of a result in the memory of a program. A recursion without an end stops here."""
@@ -32,7 +31,6 @@ NAMES_SHOWN = 30
 ShowProgress: TypeAlias = Callable[[str, int, int], None]
 """Gets a node, the entities that were read, and the number of all; 0 if that is not known."""
 
-_TIME_IS_OVER = "the time of the query is over; give it a longer timeout, or check its joins and recursions"
 _ONLY_READS = "a query only reads, without pragmas and extensions"
 
 
@@ -64,7 +62,7 @@ class QueryEngine:
         """Return the rows of a statement, for a program."""
         async with self.answered(SqlStatement(sql, parameters), RESULT_SIZE_MAX) as database:
             result = await in_thread(database, lambda: QueryResult(rows_of(database), database.columns))
-            result.warnings = database.warnings()
+            result.warnings = database.warnings
         for text in result.warnings:
             warnings.warn(text, QueryWarning, stacklevel=3)
         return result
@@ -76,12 +74,7 @@ class QueryEngine:
             while (name := await in_thread(database, database.missing_table)) is not None:
                 table = await self._table_named(database, name)
                 await in_thread(database, partial(database.publish, name, table))
-            # The database looks at the clock only after many steps, and a step with a large value is slow.
-            alarm = asyncio.get_running_loop().call_later(self._deadline_s - time.monotonic(), database.interrupt)
-            try:
-                await in_thread(database, partial(database.run, size_max))
-            finally:
-                alarm.cancel()
+            await in_thread(database, partial(database.run, size_max))
             yield database
 
     async def tables(self) -> dict[str, list[str]]:
@@ -116,7 +109,8 @@ class QueryEngine:
                 meant = _same_name(attribute, table.tables) if is_one_name else None
                 if meant is not None:
                     return table if meant == attribute else await self._scan(database, node, ScanState(table=meant))
-        raise UserError(_no_such("table", name, known))
+        fix = fix_for(f"no such table: {name}", database.statement.tokens)
+        raise UserError(_no_such("table", name, known) + (f"; {fix}" if fix else ""))
 
     async def _scan(self, database: QueryDatabase, node: str, request: ScanState) -> LoadedTable:
         table = database.new_table(node, request)
@@ -143,13 +137,18 @@ class QueryEngine:
         text = str(problem)
         code = getattr(problem, "sqlite_errorname", "")
         if time.monotonic() > database.deadline_s:
-            return AskTimeout(_TIME_IS_OVER)
+            return AskTimeout(TIME_IS_OVER)
         if code.startswith(("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CANTOPEN")):
             return no_space(text)
         if code == "SQLITE_TOOBIG":
-            return TooLarge(f"a value of the query has more than {VALUE_SIZE_MAX >> 20} MiB; ask for its parts")
+            size = f"{database.value_size_max / (1 << 20):.3g} MiB"
+            return TooLarge(f"a value or a row of the query has more than {size}; ask for its parts, or fewer columns")
+        fix = fix_for(text, database.statement.tokens)
         if text.startswith("no such column: "):
-            return UserError(self._no_column(text.removeprefix("no such column: "), database))
+            text = self._no_column(text.removeprefix("no such column: "), database)
+            return UserError(f"{text}; {fix}" if fix else text)
+        if fix:
+            return UserError(f"{text}; {fix}")
         if text.startswith("cannot join using column "):
             name = text.removeprefix("cannot join using column ").partition(" - ")[0]
             return UserError(f"both tables of `using` need the column: {self._no_column(name, database)}")
@@ -173,25 +172,11 @@ class QueryEngine:
         return _no_such("column", name, known) + ("; a text needs single quotes" if is_quoted else "")
 
 
-async def in_thread(database: QueryDatabase, work: Callable[[], A]) -> A:
-    """Do some work on a database, while the loop goes on. A cancellation ends the work, and waits for that."""
-    job = asyncio.get_running_loop().run_in_executor(None, work)
-    try:
-        return await asyncio.shield(job)
-    except asyncio.CancelledError:
-        database.interrupt()
-        while not job.done():  # the database must not be closed under the thread
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait([job])
-        job.exception()
-        raise
-
-
 def rows_of(database: QueryDatabase) -> Iterator[tuple[object, ...]]:
     """Yield the rows of a result, until the work is interrupted."""
     for row in database.rows():
         if not database.deadline_s:
-            raise AskTimeout(_TIME_IS_OVER)
+            raise AskTimeout(TIME_IS_OVER)
         yield row
 
 

@@ -12,6 +12,10 @@ from zactor.clients.sql.cells import LONG_MARK, moment_in
 from zactor.clients.sql.functions import NUMBER
 from zactor.clients.sql.numbers import INT64, SqlValue, StandIns
 from zactor.clients.sql.statement import SqlToken, behind, token_at
+from zactor.clients.sql.times import TIME_FUNCTIONS
+
+CHECKED_LENGTH_MAX = 2000
+"""Characters of the arguments of a function for times that are written twice. Each level of such calls doubles them."""
 
 _BEFORE_A_SIGN = ("select", "where", "and", "or", "between", "when", "then", "else", "is", "not", "having", "on")
 _NO_COMPARISON = ("like", "glob", "as", "->", "->>", "||")
@@ -61,6 +65,8 @@ class StatementWriter:
                 text, index = self._sum(tokens, index)
             elif self._reads_json and token.name == "json_extract" and after.text == "(":
                 text, index = self._json_extract(tokens, index)
+            elif token.name in TIME_FUNCTIONS and _is_checked_call(tokens, index):
+                text, index = self._time_function(tokens, index)
             elif self._limbs and token.text == "-" and after.sort == "number" and _is_before_a_sign(before):
                 text = self._number(f"-{after.text}")
                 index += 1
@@ -135,6 +141,15 @@ class StatementWriter:
         arguments = self.write(tokens[start:end])
         return f" coalesce(`$json_number`{arguments}, json_extract{arguments})", end
 
+    def _time_function(self, tokens: Sequence[SqlToken], start: int) -> tuple[str, int]:
+        """Write a call as `_sum` does, so that `TimeFunctions` learns of a NULL."""
+        end = behind(tokens, start)
+        name = tokens[start - 1].name
+        arguments = self.write(tokens[start:end])
+        if len(arguments) > CHECKED_LENGTH_MAX:
+            return f" {name}{arguments}", end
+        return f" coalesce({name}{arguments}, `$no {name}`{arguments})", end
+
     def _sum(self, tokens: Sequence[SqlToken], start: int) -> tuple[str, int]:
         """Return the text for a call of `sum` whose bracket is at `start`, and the index behind the call."""
         close = behind(tokens, start)
@@ -158,6 +173,14 @@ def _end_of_compared_item(tokens: Sequence[SqlToken], start: int) -> int:
     return end if is_compared and before[-1] != "." else 0
 
 
+def _is_checked_call(tokens: Sequence[SqlToken], start: int) -> bool:
+    """Return whether a bracket at `start` has the arguments of a function, and the statement expects no NULL."""
+    if token_at(tokens, start).text != "(" or token_at(tokens, start - 2).keyword == "as":
+        return False
+    after = token_at(tokens, behind(tokens, start)).keyword
+    return after not in ("is", "isnull", "notnull") and not _is_definition(tokens, start)
+
+
 def _is_before_a_sign(token: SqlToken) -> bool:
     return token.keyword in _BEFORE_A_SIGN or (token.sort == "sign" and token.text != ")")
 
@@ -165,4 +188,4 @@ def _is_before_a_sign(token: SqlToken) -> bool:
 def _is_definition(tokens: Sequence[SqlToken], start: int) -> bool:
     """Return whether the bracket at `start` is that of `with sum(columns) as (...)`."""
     end = behind(tokens, start)
-    return token_at(tokens, end).keyword == "as" and token_at(tokens, end + 1).text == "("
+    return token_at(tokens, end).keyword == "as" and token_at(tokens, end + 1).keyword in ("(", "not", "materialized")

@@ -247,7 +247,9 @@ def _checked_tokens(sql: object) -> list[SqlToken]:
     if first.keyword not in ("select", "with", "values"):
         found = f"this one begins with {first.text[:40]!r}" if tokens else "this one is empty"
         raise UserError(f"a query only reads, so a statement begins with select, with or values; {found}")
-    for token in tokens:
+    for token, after in itertools.pairwise([*tokens, NO_TOKEN]):
+        if token.text == ":" and after.text.startswith(":"):
+            raise UserError("SQLite has no `::`; write cast(x as integer), as real or as text, and date(x) for a date")
         if token.text == ";":
             raise UserError("a query has one statement; remove what follows the semicolon")
         if token.text in ("'", '"', "`", "["):

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from zactor.clients.sql.cells import SqlColumn
 from zactor.clients.sql.numbers import SqlValue
 from zactor.clients.sql.statement import quoted
-from zactor.clients.sql.unpacking import StoredValues
+from zactor.clients.sql.unpacking import DeclaredClass, StoredValues
 from zactor.durability.scans.messages import ClassOutline, EntityForm, ScannedEntity, ScanPage, ScanState
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE
@@ -44,6 +44,7 @@ class LoadedTable:
         self.attributes: dict[str, None] = {}
         self.tables: dict[str, None] = {}
         self.columns: dict[str, SqlColumn] = {}  # by attribute
+        self.classes: dict[tuple[str, ...], DeclaredClass] = {}  # of nested values, by their fields
         self._database = database
         self._loaded = quoted(f"$loaded {number}")
         self._outdated = 0
@@ -122,6 +123,18 @@ class LoadedTable:
             sql = f"select distinct c{number} from {self._loaded} where typeof(c{number}) in ('integer', 'real')"
             yield from (value for (value,) in self._database.execute(sql))
 
+    def texts_in(self, column_name: str) -> Iterator[str]:
+        """Yield the texts in a column."""
+        cell = f"c{list(self.columns).index(self.named_columns()[column_name])}"
+        sql = f"select {cell} from {self._loaded} where typeof({cell}) = 'text' and {cell} != '[]'"
+        return (text for (text,) in self._database.execute(sql))
+
+    def widest_row(self) -> int:
+        """Return the bytes of a row that has the largest value of each column."""
+        cells = ["key", *(f"c{number}" for number in range(len(self.columns)))]
+        sizes = (f"select max(length(cast({each} as blob))) from {self._loaded}" for each in cells)
+        return sum(self._database.execute(sql).fetchone()[0] or 0 for sql in sizes)
+
     def warnings(self) -> Iterator[str]:
         """Yield the doubts about the loaded values."""
         node = self.node
@@ -169,7 +182,7 @@ class LoadedTable:
         return self._read_attributes().difference(form.columns, form.tables, form.deleted)
 
     def _plan(self, form: EntityForm, outline: ClassOutline) -> _Plan:
-        values = StoredValues(form, self._unknown_fields)
+        values = StoredValues(form, self._unknown_fields, self.classes)
         missing = self._missing_in(form)
         needs_upgrade = outline.has_upgrade and form.version < outline.version
         is_outdated = needs_upgrade or not missing.isdisjoint(outline.started)

@@ -8,7 +8,7 @@ of `zactor.values.changes`. A value that only the user's code could complete is 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -19,22 +19,34 @@ from zactor.values.plain import encoded
 from zactor.values.stored import StoredObject, fields_for_people, keys_for_people, loads
 from zactor.values.words import to_json
 
+CLASSES_MAX = 10_000
+"""Sets of fields that are remembered for the check of paths. Objects may have attributes beside their fields."""
+
+_DECLARED = ("fields", "model")  # an open model takes any field
 _SEQUENCES = (b"list", b"tuple", b"set", b"frozenset", b"deque")
 _MAPPINGS = (b"dict", b"Counter", b"OrderedDict", b"defaultdict")
 
 _read_chunk = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 
 
+class DeclaredClass(NamedTuple):
+    """A class whose objects all have the same fields."""
+
+    name: str
+    shape: Shape
+
+
 class StoredValues:
     """Reads the values of the entities of one form. `rows` are those of the present entity.
 
     `is_outdated` is set by a value that `state upgrade` would complete. `unknown` collects the fields whose default is
-    not stored, and comes from a factory.
+    not stored, and comes from a factory. `classes` collects the declared classes, by the fields of their objects.
     """
 
-    def __init__(self, form: EntityForm, unknown: set[str]) -> None:
+    def __init__(self, form: EntityForm, unknown: set[str], classes: dict[tuple[str, ...], DeclaredClass]) -> None:
         self._form = form
         self._unknown = unknown
+        self._classes = classes
         self.rows: dict[int, list[bytes]] = {}
         self.is_outdated = False
 
@@ -79,7 +91,13 @@ class StoredValues:
         fields = stored.fields | more.get("attributes", {})
         if more.get("bare") and list(fields) == ["root"]:
             return fields["root"]
-        return fields if old is None or present is None else self._fields(stored.name, fields, old, present)
+        if old is None or present is None:
+            return fields
+        fields = self._fields(stored.name, fields, old, present)
+        names = tuple(fields)
+        if names not in self._classes and present.shape.sort in _DECLARED and len(self._classes) < CLASSES_MAX:
+            self._classes[names] = DeclaredClass(stored.name, present.shape)
+        return fields
 
     def _member(self, value: Any, old: Shape, shape: Shape) -> Any:
         if old.members.items() <= shape.members.items():
