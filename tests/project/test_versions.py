@@ -15,6 +15,11 @@ from tests.project.test_installing import GROUPS, lowest, required
 from tests.support.pythons import HOW_TO_GET_ONE, ROOT, by_version, environment, outside_of_pytest
 from zactor.cli.commands.doctor import PYTHON_TESTED
 
+HARMLESS_WARNINGS = (
+    "It looks like `register_random`",  # Hypothesis counts references, of which Python 3.14 makes fewer
+    "Module globals is missing a __spec__.loader",  # tests make modules from texts
+)
+
 
 def run_quick_tests(python, *options):
     """Run the tests of a plain `bin/test` by another Python. `ZACTOR_TEST_QUICK` has other arguments for its pytest."""
@@ -30,8 +35,7 @@ def test_the_quick_tests_pass_on_the_newest_python():
         pytest.skip(f"the newest Python here is 3.{version[1]}, and not 3.{PYTHON_TESTED[1]}: {HOW_TO_GET_ONE}")
     wanted = [*map(str, required("http", "s3", "view", "test")), "--constraint", str(ROOT / "bin" / "constraints.txt")]
 
-    # Hypothesis counts references to see whether its own generator is kept, and Python 3.14 makes fewer of them.
-    run_quick_tests(environment("newest", python, wanted), "-W", "ignore:It looks like `register_random`")
+    run_quick_tests(environment("newest", python, wanted), *(f"-Wignore:{text}" for text in HARMLESS_WARNINGS))
 
 
 @pytest.mark.extra
