@@ -18,6 +18,7 @@ from zactor.cli.commands.doctor import PYTHON_TESTED
 HARMLESS_WARNINGS = (
     "It looks like `register_random`",  # Hypothesis counts references, of which Python 3.14 makes fewer
     "Module globals is missing a __spec__.loader",  # tests make modules from texts
+    "Implicitly cleaning up <HTTPError",  # Python 3.14 wants even such an error to be closed
 )
 
 

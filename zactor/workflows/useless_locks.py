@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
+import itertools
 import sys
 from collections import defaultdict
-from types import CoroutineType, MethodType
+from collections.abc import Iterator
+from types import CoroutineType, FunctionType, MethodType
 from typing import Any
 
 from zactor.workflows.awaiting import CommandPromise
@@ -53,10 +55,18 @@ def held_global(task: LoopTask, locks: dict[str, object]) -> str:
     """Return the name of a global lock in whose `async with` a task waits; or ""."""
     coroutine = task.get_coro()
     while isinstance(coroutine, CoroutineType):
-        for each in gc.get_referents(coroutine):  # the stack of a frame has the `__aexit__` of each open block
-            if type(each) is MethodType and isinstance(each.__self__, LOCKS):
-                for name, holder in locks.items():
-                    if is_or_holds(holder, each.__self__):
-                        return name
+        for lock in _entered_locks(coroutine):
+            for name, holder in locks.items():
+                if is_or_holds(holder, lock):
+                    return name
         coroutine = coroutine.cr_await
     return ""
+
+
+def _entered_locks(coroutine: object) -> Iterator[object]:
+    """Yield the locks of the open blocks. The stack has each `__aexit__`: from Python 3.14 on, before its object."""
+    for before, each in itertools.pairwise([None, *gc.get_referents(coroutine)]):
+        if type(each) is MethodType and isinstance(each.__self__, LOCKS):
+            yield each.__self__
+        elif type(before) is FunctionType and before.__name__ == "__aexit__" and isinstance(each, LOCKS):
+            yield each
