@@ -29,7 +29,7 @@ app = Commands(no_args_is_help=True, add_completion=False, help="A balancer: its
 
 BrokerOption = Annotated[
     str | None,
-    typer.Option("-n", "--node", metavar="NODE", help="The balancer, if there are several."),
+    typer.Option("-n", "--node", metavar="NODE", help="The balancer, if there are several or it is a subclass."),
 ]
 WorkerArgument = Annotated[str, typer.Argument(metavar="WORKER", help="As `status` has it, such as store/0.")]
 
@@ -41,7 +41,8 @@ BARS = " ▁▂▃▄▅▆▇█"
 def status(node: BrokerOption = None, flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Show for each worker the requests that it holds, its rate, its latencies and its errors.
 
-    LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it.
+    LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it. Each replica
+    of the balancer has a table of its own.
     """
 
     async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:
