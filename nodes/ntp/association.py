@@ -42,6 +42,9 @@ BURST_COUNTS: dict[Stamps, int] = {"kernel": 3, "zeromq": 5, "user": 12}
 MISSED_MAX = 3
 """After more polls in a row without an answer by UDP, an actor is asked by ZeroMQ again."""
 
+REFUSED_MAX = 3
+"""After so many refused answers in a row, a server is not followed any more. Eight polls may take hours."""
+
 Tally = Literal[
     "selected", "survivor", "outlier", "falseticker", "contradicted", "unconfirmed", "too far", "loop", "unreachable"
 ]
@@ -79,7 +82,12 @@ class Association:
     `bits(n)` draws n random bits. `polls`: binary logarithms of the shortest and longest poll interval. `missed`: polls
     in a row without an answer. `stamps`: who takes the timestamps of datagrams. `udp`: the server's UDP address, if it
     is known. `frequency`: the error of our clock's frequency as measured before a restart. `own`: our reference id.
+    `counts_refused`: whether `REFUSED_MAX` holds.
     """
+
+    # Checkpoints of 0.3.0 lack these two attributes.
+    _counts_refused = False
+    _refused_count = 0  # answers in a row that had a `_problem`
 
     def __init__(
         self,
@@ -92,7 +100,9 @@ class Association:
         udp: str = "",
         frequency: float = 0.0,
         own: int = 0,
+        counts_refused: bool = True,
     ) -> None:
+        self._counts_refused = counts_refused
         self.name = name
         self.reference_id = identity(udp or name)
         self.is_near = is_near
@@ -170,6 +180,7 @@ class Association:
         self.is_loop = asks_us or (response.stratum > 1 and response.reference_id == self._own != 0)
         self._problem = "loop" if self.is_loop else self._check(response)
         if self._problem:
+            self._refused_count += 1
             return self._refuse(self._problem)
         t2, t3 = to_ns(response.receive, near_ns), to_ns(response.transmit, near_ns)
         if asked.receive and response.origin == asked.receive:
@@ -213,6 +224,7 @@ class Association:
             self.poll = self._polls[0]
         self.reach |= 1
         self.missed = 0
+        self._refused_count = 0
         before = self.estimator.offset_at(exchange.t4) if self.estimator.is_ready else None
         self.filter.add(exchange, PRECISION_NS)
         event = self.estimator.add(exchange, _distance_ns(response) + PRECISION_NS)
@@ -240,7 +252,9 @@ class Association:
     # --- its time
     @property
     def is_fit(self) -> bool:
-        """Whether it takes part in the selection: it answers, and its time was measured."""
+        """Whether it takes part in the selection: its answers are accepted, and its time was measured."""
+        if self._counts_refused and self._refused_count >= REFUSED_MAX:
+            return False
         return bool(self.reach) and self.estimator.is_ready and not self.is_denied
 
     def root_distance_ns(self, now_ns: int) -> int:

@@ -20,6 +20,7 @@ from zactor.clocks.steps import STEP_NS_MAX
 from zactor.context import Later
 from zactor.errors import UserError
 from zactor.message import Envelope, Message, Ref, Refs
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.system.names import addresses_of
 from zactor.units import Duration, UdpAddress
 
@@ -181,6 +182,7 @@ class NtpClient(Actor):
             udp=address,
             frequency=self._frequency,
             own=identity(self.ref.name),
+            counts_refused=not replays_rules_of_0_3(self.disk),
         )
 
     @property

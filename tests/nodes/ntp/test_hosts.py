@@ -7,7 +7,9 @@ import socket
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from nodes.ntp.association import Association
 from nodes.ntp.client import NtpClient
 from nodes.ntp.hosts import NtpHost, parse_host
 from nodes.ntp.server import NtpServer
@@ -134,3 +136,31 @@ def test_a_name_of_another_computer_is_asked_rarely(simulated: Simulated, names:
     simulated.run(1.0)
 
     assert simulated.ask("client", Status()).sources[0].poll_s == 16
+
+
+@pytest.mark.parametrize(
+    ("wrong", "cause"),
+    [
+        ({"leap": 3}, "does not know the time itself"),
+        ({"root_dispersion_ns": 10 * 10**9}, "may itself be wrong by more than 1.5s"),
+        ({"stratum": 0, "reference_id": int.from_bytes(b"RATE")}, "wants fewer requests"),
+    ],
+)
+def test_a_host_whose_answers_are_refused_is_soon_not_followed(
+    simulated: Simulated, monkeypatch: pytest.MonkeyPatch, wrong: dict[str, int], cause: str
+) -> None:
+    simulated.add("time", NtpServer, listen="udp://127.0.0.1:123")
+    simulated.add("client", NtpClient, hosts=["127.0.0.1"], poll="1s", poll_max="1s")
+    simulated.run(10.0)
+    hear = Association.on_response
+    monkeypatch.setattr(
+        Association, "on_response", lambda self, got, *more, **named: hear(self, replace(got, **wrong), *more, **named)
+    )
+
+    simulated.run(5.0)
+
+    status = simulated.ask("client", Status())
+    assert (status.status, status.problem) == ("holdover", f"127.0.0.1 {cause}")
+    monkeypatch.undo()
+    simulated.run(10.0)
+    assert simulated.ask("client", Status()).status == "synced"
