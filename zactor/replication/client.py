@@ -29,8 +29,10 @@ from zactor.errors import (
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
+from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
 
+from .former_rules import replays_rules_of_0_3
 from .messages import (
     CHANGES_MAX,
     WINDOW,
@@ -254,9 +256,10 @@ class SessionClient:
                 first = None
                 return await answer
             except RETRIED as error:
+                if self._doubles_timeout(error):
+                    number += 1
                 await self._failed(target, error, backoff)
             target = None
-            number += 1
 
     async def open(self) -> None:
         """Open the session now, rather than with the first change."""
@@ -313,6 +316,17 @@ class SessionClient:
 
     def _new_backoff(self) -> RetryBudget:
         return RetryBudget(self._door, self._give_up_s, self._route.pause_s_max)
+
+    def _doubles_timeout(self, error: Failure) -> bool:
+        """Return whether the attempt after `error` gets more time.
+
+        Followers name a leader that hangs many times, and at once. If each answer doubled the timeout, the next attempt
+        at that leader would last long after the election.
+        """
+        if not self._route.names_hung(error):
+            return True
+        cell = getattr(self._door, "_cell", None)  # only an actor is replayed
+        return cell is not None and replays_rules_of_0_3(Disk(cell))
 
     async def _failed(
         self, target: Ref[Any], error: Failure, backoff: RetryBudget, outcome: Failure | None = None
@@ -410,10 +424,11 @@ class _Submit:
         self.may_be_done = self.may_be_done or _may_be_handled(error)
         return _unknown(error) if self.may_be_done else None
 
-    def again(self, attempt: _Attempt) -> None:
+    def again(self, attempt: _Attempt, *, is_longer: bool) -> None:
         """Begin the attempt after `attempt`. Each change of the submit calls this, and only the first call counts."""
         if self.attempt is attempt:
-            self._attempts += 1
+            if is_longer:
+                self._attempts += 1
             self.attempt = _Attempt(self, self.route.attempt_s(self._attempts))
 
     def let_go(self) -> None:
@@ -473,8 +488,9 @@ class _Change:
                 except RETRIED as error:
                     outcome = submit.failed(error)
                     backoff = backoff or client._new_backoff()
+                    is_longer = client._doubles_timeout(error)
                     yield from client._failed(attempt.target, error, backoff, outcome).__await__()
-                    submit.again(attempt)
+                    submit.again(attempt, is_longer=is_longer)
                 except TooLarge as error:
                     if "its answer cannot be sent" not in str(error):  # the request was too large
                         raise

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from zactor.backoff import Backoff
-from zactor.errors import Failure
+from zactor.errors import AskTimeout, Failure
 from zactor.message import Ref
 
 from .messages import NotLeader
@@ -35,6 +35,8 @@ AVOIDED_NS = 30 * 10**9
 
 class Route:
     """Chooses the replica for each attempt. `current` is the best guess for the leader."""
+
+    _hangs = False  # the suspect's attempt has timed out; checkpoints of 0.3.0 lack this attribute
 
     def __init__(self, targets: Sequence[Ref[Any]]) -> None:
         assert targets, "there must be a replica to ask"
@@ -90,6 +92,11 @@ class Route:
     def __len__(self) -> int:
         return len(self._targets)
 
+    def names_hung(self, error: Failure) -> bool:
+        """Return whether `error` names as the leader a suspect that has not answered in time."""
+        suspected = self._suspected
+        return self._hangs and isinstance(error, NotLeader) and suspected is not None and error.detail == suspected.name
+
     def failed(self, target: Ref[Any], error: Failure) -> bool:
         """Note that an attempt failed. Return whether the next target is known, so that no pause is needed."""
         if target != self.current:
@@ -97,6 +104,7 @@ class Route:
         self._is_named = False
         if not isinstance(error, NotLeader):
             self._suspected = target
+            self._hangs = isinstance(error, AskTimeout)
             self._named = 0
             self.current = self._next(target)
             return False

@@ -84,3 +84,18 @@ def test_a_store_without_leases_writes_nothing(simulated: Simulated) -> None:
     after = store.do(lambda kv: kv.status())
     assert after.revision == before.revision
     assert (after.time_ns - before.time_ns) / 1e9 == pytest.approx(5.0, abs=0.1)
+
+
+@pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer])
+@pytest.mark.parametrize("is_change", [True, False])
+def test_a_leader_that_hangs_delays_a_client_not_much_longer_than_the_election(
+    simulated: Simulated, kind: type, is_change: bool
+) -> None:
+    store = QuietStore(simulated, kind, 3)
+    store.do(lambda kv: kv.keep_alive(store.lease))
+    simulated.pause(next(name for name in store.names if simulated.actor(name).is_serving))
+    began_ns = simulated.now_ns
+
+    store.do(lambda kv: kv.keep_alive(store.lease) if is_change else kv.leased(store.lease))
+
+    assert (simulated.now_ns - began_ns) / 1e9 < 3.5, "the connection ends only after 5 s"
