@@ -1,8 +1,9 @@
-"""Starts the merges that take erased entities off the disk, and finds space for these merges on a full disk.
+"""Starts the merges that take erased entities and former values off the disk, and finds space on a full disk.
 
 A journal only grows, and a sorted file never changes. So the bytes of an erased entity stay until the next merge, and a
 quiet shard would never make one. To merge after each erasure would write a whole shard for one row. Instead, the first
-erasure since a merge sets a deadline, and one merge serves all erasures until then.
+erasure since a merge sets a deadline, and one merge serves all erasures until then. Any other change may
+have replaced a value, and sets a later deadline: most shards merge before that anyway.
 
 Nothing of this is stored. A copy that starts, or that was away, meets the erasures again when it applies its log.
 `zactor/entities/erasures.py` is the part of the leader, and `reserve.py` has the space. Read `Reclaimer.review`.
@@ -101,12 +102,15 @@ class Reclaimer:
     def _start_merges(self, residues: list[CopyResidue], now_ns: int, *, is_full: bool) -> None:
         """Start one merge at a time, so that calls go on. A purge does not wait for other shards."""
         has_one = any(each.merging for each in residues)
+        has_any = any(each.is_merging for each in residues)
         for residue in residues:
             due_ns = residue.plan(now_ns, is_full=is_full)
             if due_ns is None:
                 continue
             if due_ns > now_ns:
                 self.review_at(due_ns)
+            elif has_any and not residue.copy.table.residue:
+                continue  # former values wait for any merge, whose end brings the next review
             elif not has_one or residue.copy.table.residue is Residue.PURGED:
                 has_one = True
                 residue.start_merge(now_ns)
@@ -179,6 +183,8 @@ class CopyResidue:
         self.failure = ""  # of the last merge
         self._planned = Residue.NONE
         self._due_ns: int | None = None
+        self._former_due_ns: int | None = None  # for the values that were replaced since the last merge began
+        self._merging_due_ns: int | None = None  # for those that the running merge removes
         self._retry_ns = 0
         self._pause_ns = 0
         self._is_starting = copy.has_group  # it has a log from before this start, and has applied none of that
@@ -201,11 +207,17 @@ class CopyResidue:
             return None
         if not self._planned:
             self._due_ns = None
-            return None
+            if not self.copy.table.changes:
+                self._former_due_ns = None
+            if self._former_due_ns is None or is_full:  # the reserve is for erasures
+                return None
+            return max(self._former_due_ns, self._retry_ns)
         part_ns = self.copy.runtime.sharding.erase_within_ns // PARTS
         deadlines_ns = [now_ns + part_ns, now_ns + DELAY_NS_MIN + self.size * SECOND_NS // RATE]
         if self._due_ns is not None:
             deadlines_ns.append(self._due_ns)
+        if self._former_due_ns is not None:
+            deadlines_ns.append(self._former_due_ns)
         if now_ns < self._caught_up_ns:
             deadlines_ns.append(self._caught_up_ns)
         if is_full:
@@ -225,20 +237,30 @@ class CopyResidue:
 
     # --- for the files of its copy: see `MergeWatcher`
     def on_applied(self) -> None:
-        """Notice a new erasure, and that the files have outgrown the reserve."""
+        """Notice a new erasure, the first change since a merge, and that the files have outgrown the reserve."""
         storage = self._storage
         if self._is_starting:
             self._is_starting = False
             self._caught_up_ns = self._kernel.now_ns + AFTER_START_NS
             if storage.table.residue:
                 self._due_ns = self._kernel.now_ns
+        if self._former_due_ns is None and storage.table.changes:
+            self._plan_for_former_values()
         if storage.table.residue > self._planned or storage.snapshot_size + storage.grown > self._reserve.for_merge:
             self._reclaimer.review_at(0)
+
+    def _plan_for_former_values(self) -> None:
+        """Set their deadline. The last part of `erase_within` is for the merge itself."""
+        part_ns = self.copy.runtime.sharding.erase_within_ns // PARTS
+        self._former_due_ns = self._kernel.now_ns + (PARTS - 1) * part_ns
+        self._reclaimer.review_at(self._former_due_ns)
 
     async def before_merge(self) -> None:
         """Make space for the next journal, if this merge removes an erased entity. Raises `DiskFull`."""
         self.is_merging = True
         self.merging = self.copy.table.residue
+        self._merging_due_ns = self._former_due_ns
+        self._former_due_ns = None
         if not self.merging:
             return
         reserve = self._reserve
@@ -266,7 +288,9 @@ class CopyResidue:
         self.failure = failure
         if self._reclaimer.borrower is self:
             self._reclaimer.borrower = None
-        if not failure:
+        if failure:
+            self._former_due_ns = self._merging_due_ns or self._former_due_ns
+        else:
             self.merged_index = self._storage.snapshot_index
             self._due_ns = None
             self._retry_ns = 0
