@@ -93,6 +93,7 @@ class Journals:
         self._quick = world if isinstance(world, QuickDisk) else None
         self.states: States = {}
         self.trouble = ""
+        self.wants_snapshot = False  # however short the journal is
         self._older: list[str] = []
         self._length = LengthFile(self._disk)
         self._facts = NO_FACTS
@@ -102,8 +103,8 @@ class Journals:
 
     @property
     def is_copying(self) -> bool:
-        """Whether a snapshot is in progress, so that `write` has something to do without a batch."""
-        return bool(self._older)
+        """Whether a snapshot is in progress or wanted, so that `write` has something to do without a batch."""
+        return bool(self._older) or self.wants_snapshot
 
     async def recover(self) -> None:
         """Read all journals. Raises `Corrupt`."""
@@ -153,7 +154,7 @@ class Journals:
         most = max(self.snapshot_bytes, self._snapshot_size)
         if self._older and not piece:
             await self._remove_older()
-        elif not self._older and self._journal.size - self._snapshot_size > most:
+        elif not self._older and (self.wants_snapshot or self._journal.size - self._snapshot_size > most):
             await self._begin_snapshot()
 
     def write_now(self, batch: Batch) -> bool:
@@ -207,6 +208,7 @@ class Journals:
     async def _begin_snapshot(self) -> None:
         # An older journal ends with its last record, so that any other end is known to be damage.
         self._can_append = False
+        self.wants_snapshot = False
         await self._journal.cut(self._journal.size)
         await self._disk.synced()
         self._older.append(self._journal.file)

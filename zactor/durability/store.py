@@ -46,6 +46,7 @@ class DurableStore(Actor):
         self._keeping: list[Wait] = []
         self._loading: list[Wait] = []
         self._idle: Wait | None = None
+        self._has_planned_snapshot = False
 
     @property
     def trouble(self) -> str:
@@ -74,6 +75,18 @@ class DurableStore(Actor):
             self._batch[-1] = cell.name, {**(last_changes or {}), **changes}
         else:
             self._batch.append((cell.name, changes))
+        self._wake()
+
+    def plan_snapshot(self, span_ns: int) -> None:
+        """Begin a snapshot after that time, unless one is planned already. Former values then leave the disk."""
+        if not self._has_planned_snapshot:
+            self._has_planned_snapshot = True
+            kernel = self._cell.kernel
+            kernel.waits.at(kernel.now_ns + span_ns, self._want_snapshot)
+
+    def _want_snapshot(self) -> None:
+        self._has_planned_snapshot = False
+        self.journals.wants_snapshot = True
         self._wake()
 
     def _wait(self, cell: Cell, waits: list[Wait]) -> Wait:
@@ -159,3 +172,11 @@ def store_of(kernel: Kernel, snapshot_bytes: int) -> DurableStore:
     if is_new or snapshot_bytes < store.journals.snapshot_bytes:
         store.journals.snapshot_bytes = snapshot_bytes
     return store
+
+
+def drop_former_values(actor: Actor, within_ns: int) -> None:
+    """Have the former values of a durable actor leave the disk. With copies, its shard does so by itself."""
+    kernel = actor._cell.kernel
+    cell = kernel.cells.get(durable_folder(kernel.process))
+    if actor._cell.sharding is None and cell is not None and isinstance(cell.actor, DurableStore):
+        cell.actor.plan_snapshot(within_ns)

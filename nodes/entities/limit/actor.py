@@ -11,6 +11,7 @@ import msgspec
 from zactor.actor import Actor, NodeConfig, on
 from zactor.durability.permits.messages import ExchangePermits, PermitGrants
 from zactor.durability.permits.process import LimitProcess
+from zactor.durability.store import drop_former_values
 from zactor.message import BUILT_IN, Message
 from zactor.table import Table
 
@@ -22,6 +23,9 @@ from .rows import read_row
 TICK_S = 5
 SILENT_TICKS_MAX = 6
 """A holder loses its permits after 30 s of silence. Ticks measure that, since they stop while the limit is down."""
+
+REWRITE_NS = 45 * 60 * 10**9
+"""Limit keys may be personal data. A forgotten one leaves the disk within an hour, like an entity's former value."""
 
 SKEW_NS = 5_000_000_000
 """The most that the wall clocks of two computers may differ, when a limit moves from one to the other."""
@@ -90,6 +94,7 @@ class StepLimiter(Actor, durable=True):
         self.changed_ns = 0
         self.changed_wall_ns = 0
         self.is_ticking = False
+        drop_former_values(self, REWRITE_NS)  # the plan of an earlier process has ended with it
 
     @on
     def exchange(self, message: ExchangePermits) -> PermitGrants:
@@ -124,6 +129,7 @@ class StepLimiter(Actor, durable=True):
                     self.log.warning("permits_expired", holder=name, count=len(holder.permits), because=because)
                 _drop(ledger, process, holder)
         ledger.order.forget_idle(now_ns)
+        drop_former_values(self, REWRITE_NS)
         self.is_ticking = False
         self._store(ledger, now_ns)
 
