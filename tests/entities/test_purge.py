@@ -80,6 +80,19 @@ def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Serve
         assert "as recorded" in shop.zactor(f"replay {address}")
 
 
+def test_a_purge_of_former_values_leaves_them_in_no_state_or_recording(shop: Served, client: Client) -> None:
+    client.ask("people:17", Register(address="Bilby Road"), PATIENCE_S, idempotency_key="first")
+    client.ask("runs:17", Deliver(address="Bilby Road"), PATIENCE_S)
+    client.ask("people:17", Register(address="nobody"), PATIENCE_S)
+    client.start("runs:17", Deliver(address="nobody"), again=True)
+    eventually(lambda: any(".rec" in path for path in grep(shop, "Bilby")))
+
+    said = shop.zactor("state purge-former-values people:17 runs:17 --yes")
+
+    assert (grep(shop, "Bilby"), said.count(": former values purged")) == ([], 2)
+    assert client.ask("people:17", GetAddress()) == "nobody"
+
+
 def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, client: Client) -> None:
     def purges() -> Counter[str]:
         return Counter(each["process"] for each in shop.events("recordings_purged"))
@@ -147,8 +160,9 @@ def test_a_client_with_a_key_needs_the_right_erase(shop: Served, client: Client)
     assert shop.zactor("key new eraser --may erase --node people").endswith(": erase people")
 
     with Client(shop.place.folder / "usual.key") as usual:
-        with pytest.raises(Forbidden, match="does not let you erase people:Wombat"):
-            usual.erase("people:Wombat")
+        for call in (usual.erase, usual.purge_former_values):
+            with pytest.raises(Forbidden, match="does not let you erase people:Wombat"):
+                call("people:Wombat")
         for name, message in {"people#0": PurgeEntities(keys=()), "people/0": PurgeRecordings(stamp=1)}.items():
             with pytest.raises(Forbidden):
                 usual.ask(name, message)
@@ -157,6 +171,7 @@ def test_a_client_with_a_key_needs_the_right_erase(shop: Served, client: Client)
             eraser.ask("people:Wombat", GetAddress())
         with pytest.raises(Forbidden):
             eraser.erase("people:Wombat", "runs:later")
+        assert eraser.purge_former_values("people:Wombat").erased == ()
         assert eraser.erase("people:Wombat", purge=True).erased == ("people:Wombat",)
 
     assert grep(shop, "Wombat") == []

@@ -487,6 +487,17 @@ class AsyncClient(AsyncRunCalls):
         runs = self._books.runs if isinstance(self._books, BookFile) else None
         return await erasing.erase(self, entities, purge=purge, timeout_s=to_seconds(timeout_s), runs=runs)
 
+    async def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Purge the values that entities or runs had before, such as an address that a handler has blanked.
+
+        The entities stay as they are. Their kept answers go, and all recordings of their nodes. Arguments and errors
+        are those of `erase` with `purge`. `zactor help gdpr` lists all places.
+        """
+        from zactor.clients import erasing
+
+        runs = self._books.runs if isinstance(self._books, BookFile) else None
+        return await erasing.erase(self, entities, purge=True, timeout_s=to_seconds(timeout_s), runs=runs, keep=True)
+
     async def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
         """Ask the durable state in SQL: `await client.query("select key from orders where cents > ?", [500])`.
 

@@ -352,6 +352,10 @@ class Client(RunCalls):
         """
         return self._wait(lambda: self._client.erase(*entities, purge=purge, timeout_s=timeout_s))
 
+    def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Purge the values that entities had before, and keep the entities: see `AsyncClient.purge_former_values`."""
+        return self._wait(lambda: self._client.purge_former_values(*entities, timeout_s=timeout_s))
+
     def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
         """Ask the durable state in SQL: `client.query("select key from orders where cents > ?", [500])`.
 

@@ -1,4 +1,4 @@
-"""Erases and purges entities, for both clients and for `zactor state erase`.
+"""Erases and purges entities or their former values, for both clients and for `zactor state`.
 
 The order of a purge matters. All entities are erased first, so that each shard is rewritten once. The recordings go
 last, since every message before that has the keys, and is recorded. Each part may be repeated, so a purge that was
@@ -22,6 +22,7 @@ from zactor.entities.purge_messages import (
     CountLeftovers,
     OpenReserve,
     PurgeEntities,
+    PurgeFormerValues,
     PurgeProgress,
     PurgeRecordings,
     ShardLeftovers,
@@ -75,10 +76,20 @@ _OLDER = "runs an older zactor, which cannot purge; restart it with this version
 
 
 async def erase(
-    client: AsyncClient, entities: Iterable[str | Ref[Any]], *, purge: bool, timeout_s: float, runs: Path | None
+    client: AsyncClient,
+    entities: Iterable[str | Ref[Any]],
+    *,
+    purge: bool,
+    timeout_s: float,
+    runs: Path | None,
+    keep: bool = False,
 ) -> Erasure:
-    """Do an `AsyncClient.erase`. `runs` is the folder of the topology's recordings, if this computer has one."""
-    nodes = [_NodeErasure(client, node, keys, timeout_s) for node, keys in _keys_by_node(client, entities).items()]
+    """Do an `AsyncClient.erase`, or with `keep` a `purge_former_values`.
+
+    `runs` is the folder of the topology's recordings, if this computer has one.
+    """
+    by_node = _keys_by_node(client, entities)
+    nodes = [_NodeErasure(client, node, keys, timeout_s, keep=keep) for node, keys in by_node.items()]
     count = sum(len(node.keys) for node in nodes)
     if purge and count > ENTITIES_MAX:
         raise UserError(f"a purge takes at most {ENTITIES_MAX:,} entities, and these are {count:,}: make several")
@@ -98,7 +109,8 @@ async def erase(
     remaining = dict.fromkeys(place for node in nodes for place in node.remaining)
     erasure = Erasure(erased, tuple(elsewhere), tuple(remaining))
     if remaining:
-        error = PurgeIncomplete("\n".join(["the entities are erased, but not purged everywhere:", *remaining]))
+        what = "the former values are" if keep else "the entities are erased, but"
+        error = PurgeIncomplete("\n".join([f"{what} not purged everywhere:", *remaining]))
         error.erasure = erasure
         raise error
     return erasure
@@ -137,7 +149,8 @@ async def _all(work: Iterable[Awaitable[T]]) -> list[T]:
 class _NodeErasure:
     """The erasure of some entities of one node. Its lists become those of the `Erasure`."""
 
-    def __init__(self, client: AsyncClient, node: str, keys: list[str], timeout_s: float) -> None:
+    def __init__(self, client: AsyncClient, node: str, keys: list[str], timeout_s: float, *, keep: bool) -> None:
+        self._keeps = keep  # the entities stay
         self._client = client
         self._node = node
         self.keys = keys
@@ -156,10 +169,12 @@ class _NodeErasure:
 
     # --- erasing
     async def erase(self) -> None:
-        """Erase all entities."""
+        """Learn the shards of the node, and erase all entities, unless they stay."""
         counts = await self._ask(f"{self._node}#{slot_of(self.keys[0])}", CountShard())
         self._shards = counts.shards
         self._is_workflow = counts.has_runs is not False
+        if self._keeps:
+            return
         for first in range(0, len(self.keys), IN_FLIGHT_MAX):
             addresses = [f"{self._node}:{key}" for key in self.keys[first : first + IN_FLIGHT_MAX]]
             were_stored = await _all(map(self._erase_one, addresses))
@@ -207,12 +222,12 @@ class _NodeErasure:
             while (leftovers.told or leftovers.steps) and self._now_s() < until_s:
                 await asyncio.sleep(5 * POLL_S)
                 leftovers = await self._ask(address, CountLeftovers(keys=keys))
-            await self._ask(address, PurgeEntities(keys=keys))
+            await self._ask(address, PurgeFormerValues(keys=keys) if self._keeps else PurgeEntities(keys=keys))
             after = await self._ask(address, CountLeftovers(keys=()))
         except Unhandled:
             self.remaining.append(f"the leader of shard {shard} of {self._node} {_OLDER}")
             return 0
-        self.remaining += _sentences(f"shard {shard} of {self._node}", leftovers)
+        self.remaining += _sentences(f"shard {shard} of {self._node}", leftovers, keep=self._keeps)
         return after.index
 
     async def _await_process(self, instance: str, check: CheckPurge) -> None:
@@ -256,7 +271,9 @@ class _NodeErasure:
         self.elsewhere += progress.elsewhere
 
 
-def _sentences(shard: str, leftovers: ShardLeftovers) -> Iterator[str]:
+def _sentences(shard: str, leftovers: ShardLeftovers, *, keep: bool) -> Iterator[str]:
+    if keep and leftovers.parked_for:
+        yield f"{shard} has parked {leftovers.parked_for:,} messages for them; see `zactor lost`, and purge again"
     if leftovers.told:
         yield f"{shard} may have {leftovers.told:,} of their told messages; purge again when the receivers have those"
     if leftovers.steps:

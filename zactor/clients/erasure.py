@@ -10,10 +10,10 @@ __wire__ = "zactor"
 
 
 class Erasure(msgspec.Struct, frozen=True):
-    """The result of `Client.erase`."""
+    """The result of `Client.erase` and of `Client.purge_former_values`."""
 
     erased: tuple[str, ...]
-    """The addresses for which something was stored."""
+    """The addresses for which something was stored, and is erased now."""
 
     elsewhere: tuple[str, ...] = ()
     """After a purge: the places outside of the nodes that may have data of the entities, such as older saves."""
@@ -23,9 +23,9 @@ class Erasure(msgspec.Struct, frozen=True):
 
 
 class PurgeIncomplete(Failure):
-    """The entities are erased, but their nodes may still have their bytes, such as in a copy that is away.
+    """Nodes may still have bytes of erased entities or of former values, such as in a copy that is away.
 
-    The text names these places. A copy purges by itself when it can. Call `erase` again to learn that it has.
+    The text names these places. A copy purges by itself when it can. Repeat the call to learn that it has.
     """
 
     erasure: Erasure = Erasure(())

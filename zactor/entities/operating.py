@@ -24,8 +24,9 @@ from zactor.entities.messages import (
     RowPage,
     ShardCounts,
 )
-from zactor.entities.purge_messages import CountLeftovers, PurgeEntities
-from zactor.entities.purging import count_leftovers, purge_entities
+from zactor.entities.purge_messages import CountLeftovers, PurgeEntities, PurgeFormerValues
+from zactor.entities.purged_runs import LateSignal
+from zactor.entities.purging import PARKED_RUN, count_leftovers, purge_entities
 from zactor.entities.rewriting import PageRewriter, list_shared
 from zactor.entities.store import DamagedRows
 from zactor.errors import Unhandled
@@ -46,15 +47,13 @@ SERVED = (
     ListKeys,
     ListShared,
     PurgeEntities,
+    PurgeFormerValues,
     PutCopy,
     ReadEntities,
     RewriteEntities,
     WentBack,
 )
 
-
-_PARKED_RUN = "ResumeRun"
-"""The name of the parked message that stands for a parked run."""
 
 _FOR_ONE_ENTITY = (Activate, EraseEntity, GetCopy, PutCopy)
 
@@ -74,6 +73,8 @@ class ShardOperating:
         """Carry out a command. Raises a `Failure`, or `NotCached` before anything has changed."""
         message = request.message
         node = self._runtime.node
+        if request.__class__ is LateSignal:
+            raise self._shard.purged_runs.refuse(request)
         match message:
             case ListKeys():
                 return self._list(message)
@@ -98,6 +99,9 @@ class ShardOperating:
             case PurgeEntities():
                 purge_entities(self._shard, message.keys)
                 return None
+            case PurgeFormerValues():
+                self._shard.erasures.purge(message.keys)
+                return None
             case Activate():
                 self._activate(request.key)
                 return None
@@ -109,7 +113,7 @@ class ShardOperating:
             entity = self._shard.entity(key)
             was_stored = entity.is_stored
             entity.remove()
-        self._shard.shell.parked.discard(f"{self._runtime.node}:{key}", _PARKED_RUN)
+        self._shard.shell.parked.discard(f"{self._runtime.node}:{key}", PARKED_RUN)
         return was_stored
 
     def _activate(self, key: str) -> None:

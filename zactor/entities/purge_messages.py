@@ -17,7 +17,8 @@ class OpenReserve(Message[None], wire=f"{BUILT_IN}OpenReserve", idempotent=True)
 class ShardLeftovers(msgspec.Struct, frozen=True):
     """Counts the unfinished messages and steps of erased entities. `index` is the shard's last committed entry.
 
-    `older_processes` run a version of zactor that cannot purge.
+    `older_processes` run a version of zactor that cannot purge. `parked` are from the entities to others, and
+    `parked_for` to the entities.
     """
 
     index: int
@@ -25,6 +26,7 @@ class ShardLeftovers(msgspec.Struct, frozen=True):
     parked: int
     steps: int
     older_processes: tuple[str, ...]
+    parked_for: int = 0
 
 
 class CountLeftovers(Message[ShardLeftovers], wire=f"{BUILT_IN}CountLeftovers", idempotent=True):
@@ -35,6 +37,12 @@ class CountLeftovers(Message[ShardLeftovers], wire=f"{BUILT_IN}CountLeftovers", 
 
 class PurgeEntities(Message[None], wire=f"{BUILT_IN}PurgeEntities"):
     """Removes the kept answers of erased entities and the parked messages to these keys. All copies then merge."""
+
+    keys: tuple[str, ...]
+
+
+class PurgeFormerValues(Message[None], wire=f"{BUILT_IN}PurgeFormerValues"):
+    """Removes the kept answers of entities that stay. All copies then merge."""
 
     keys: tuple[str, ...]
 

@@ -58,6 +58,7 @@ PARKED_COUNT = "X"  # with a slot
 ERASED_STEP = "Z"  # with a slot and the idempotency key of a step that goes on after the erasure of its entity
 ERASED_OFFSET = "G"  # with a slot: the highest offset in the feeds of its erased entities
 ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was erased: when that key expires
+PURGED_RUN = "P"  # with a slot and the hash of a key: when its run was purged, see `purged_runs.py`
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
@@ -65,9 +66,8 @@ RETENTION = "R"  # the longest `retention` that the timer of a run may have, see
 
 RETENTION_NS_MAX = (1 << 63) - 1
 
-_OF_A_SLOT = (
-    RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET
-)
+_OF_ERASURES = ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET + PURGED_RUN
+_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + _OF_ERASURES
 _SLOT_BYTE = 1  # in the row key of a message in an outbox
 
 IN_THE_HEAD = ATTRIBUTES + NUMBER

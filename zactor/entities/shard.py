@@ -38,6 +38,7 @@ from zactor.entities.lowered_retention import LoweredRetention
 from zactor.entities.old_runs import OldRuns
 from zactor.entities.operating import ShardOperating
 from zactor.entities.outboxes import ChannelRows, ShardOutboxes
+from zactor.entities.purged_runs import PurgedRuns
 from zactor.entities.scanning import ShardScans
 from zactor.entities.store import NotCached, RowChanges, ShardStore
 from zactor.entities.timers import ShardTimers
@@ -106,6 +107,7 @@ class Shard:
         self.outboxes: ShardOutboxes = ShardOutboxes(self)
         self.erased_steps: ErasedSteps = ErasedSteps(self)
         self.erasures: ShardErasures = ShardErasures(self)
+        self.purged_runs: PurgedRuns = PurgedRuns(self)
         self.askers: WaitingAskers = WaitingAskers(self)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.page = ShardScans(self).pieces
@@ -159,6 +161,7 @@ class Shard:
         self.is_loaded = True
         self.erased_steps.load()
         self.erasures.load()
+        self.purged_runs.load()
         if self.runtime.subscriber is not None:
             self.runtime.subscriber.take_over(self)
         self.start.soon()
@@ -251,6 +254,8 @@ class Shard:
                 self.hold(self.shell.answer, mail.ask, None, OutOfOrder("its time was over"))
             elif numbering.sort == WAITING:
                 self._ask_for_result(request)
+            elif self.purged_runs.names:
+                self.shell.receiving.handle(self.purged_runs.screened(request))
             else:
                 self.shell.receiving.handle(request)
         except NotCached as miss:

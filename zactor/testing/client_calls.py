@@ -102,6 +102,10 @@ class ClientCalls(RunCalls):
         """Erase entities or runs, as `Client.erase` does."""
         return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)
 
+    def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
+        """Purge the values that entities had before, as `Client.purge_former_values` does."""
+        return self._as_client().purge_former_values(*entities, timeout_s=timeout_s)
+
     def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
         """Ask the durable state in SQL, as `Client.query` does."""
         return self._as_client().query(sql, parameters, timeout_s=timeout_s)

@@ -33,6 +33,7 @@ from zactor.workflows.ending import ContinueAsNew
 from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
 from zactor.workflows.limits import RUN_SIZE_MAX
+from zactor.workflows.messages import RunEnded
 from zactor.workflows.outputs import ToldMessage
 from zactor.workflows.queries import query_handler
 from zactor.workflows.recorded_state import state_without_places
@@ -149,6 +150,7 @@ class Workflow(Actor):
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _has_late_alarm = staticmethod(has_late_alarm)
     _has_step = staticmethod(run_feed.has_step)
+    _run_ended = RunEnded  # for the shards, which refuse signals after a purge
     _feed_owner = staticmethod(run_feed.feed_owner)
     _first: ClassVar[tuple[type[Message[Any]], ...]] = ()
     _signal_classes: ClassVar[frozenset[type[Message[Any]]]] = frozenset()

@@ -174,21 +174,14 @@ def erase(
     what = one_line(entities[0]) if len(entities) == 1 else f"{len(entities):,} entities"
     if purge:
         what += ", and all recordings of the node"
-    for address in entities:
-        if ":" not in address:
-            raise UserError(f"{one_line(address)} is no entity; write NODE:KEY, and see the keys by: zactor state list")
-    if not yes and not sys.stdin.isatty():
-        raise UserError(f"this erases {what}; add --yes if that is meant")
-    if not yes and not typer.confirm(f"Erase {what}?", err=True):
-        raise typer.Exit(FAILED)
+    _confirm_erasure(entities, what, yes=yes)
 
     def show(erasure: Erasure, *, is_purged: bool) -> None:
         erased = set(erasure.erased)
         for address in entities:
             outcome = "erased" if address in erased else "nothing is stored"
             typer.echo(f"{one_line(address)}: {outcome}{'; purged' if is_purged else ''}")
-        if erasure.elsewhere:
-            typer.echo("\n  ".join(["a purge does not reach:", *erasure.elsewhere]))
+        _show_unreached(erasure)
 
     async def work(client: TopologyClient) -> None:
         for address in entities:
@@ -200,6 +193,53 @@ def erase(
             raise
 
     run(work, *flags)
+
+
+@app.command()
+def purge_former_values(
+    entities: Annotated[list[str], typer.Argument(metavar="NODE:KEY...", help="Entities, such as orders:17.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the recordings are removed.")] = False,
+    timeout: TimeoutOption = "30s",
+    flags: TopologyFlags = ONLY,
+) -> None:
+    """Purge the values that entities had before, as after anonymising. The entities stay.
+
+    Their kept answers go, too, and all recordings of their nodes. The command names what it cannot reach, and exits
+    with 1 if a copy may still have the bytes. See: zactor help gdpr
+    """
+    timeout_s = seconds(timeout)
+    whose = one_line(entities[0]) if len(entities) == 1 else f"{len(entities):,} entities"
+    _confirm_erasure(entities, f"the former values of {whose}, and all recordings of the node", yes=yes)
+
+    async def work(client: TopologyClient) -> None:
+        for address in entities:
+            check_durable(client, address)
+        try:
+            erasure = await client.purge_former_values(*entities, timeout_s=timeout_s)
+        except PurgeIncomplete as error:
+            _show_unreached(error.erasure)
+            raise
+        for address in entities:
+            typer.echo(f"{one_line(address)}: former values purged")
+        _show_unreached(erasure)
+
+    run(work, *flags)
+
+
+def _confirm_erasure(entities: list[str], what: str, *, yes: bool) -> None:
+    """Check the addresses, and ask the user whether `what` is to be erased."""
+    for address in entities:
+        if ":" not in address:
+            raise UserError(f"{one_line(address)} is no entity; write NODE:KEY, and see the keys by: zactor state list")
+    if not yes and not sys.stdin.isatty():
+        raise UserError(f"this erases {what}; add --yes if that is meant")
+    if not yes and not typer.confirm(f"Erase {what}?", err=True):
+        raise typer.Exit(FAILED)
+
+
+def _show_unreached(erasure: Erasure) -> None:
+    if erasure.elsewhere:
+        typer.echo("\n  ".join(["a purge does not reach:", *erasure.elsewhere]))
 
 
 @app.command()

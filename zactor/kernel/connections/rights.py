@@ -39,6 +39,7 @@ _ERASING = (
     "OpenReserve",
     "CountLeftovers",
     "PurgeEntities",
+    "PurgeFormerValues",
     "CheckPurge",
     "PurgeRecordings",
 )
