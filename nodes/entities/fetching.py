@@ -13,7 +13,7 @@ from zactor.entities.store import NotCached
 from zactor.message import Message
 
 from .blocks import RowBlock
-from .replica import LeaderStore
+from .replica import AppliedRows, LeaderStore
 from .storage import WINDOW_SIZE
 
 if TYPE_CHECKING:
@@ -32,9 +32,9 @@ class BlockFetcher:
 
     def __init__(self, copy: ShardCopy) -> None:
         self._copy = copy
-        self._misses: list[tuple[LeaderStore, NotCached, Callable[[], None]]] = []
+        self._misses: list[tuple[LeaderStore | AppliedRows, NotCached, Callable[[], None]]] = []
 
-    def request(self, store: LeaderStore, miss: NotCached, done: Callable[[], None]) -> None:
+    def request(self, store: LeaderStore | AppliedRows, miss: NotCached, done: Callable[[], None]) -> None:
         """Read the missed blocks soon, in a turn of the copy, and then call `done`."""
         if not self._misses:
             self._copy.after(0.0, FetchBlocks())
@@ -49,7 +49,7 @@ class BlockFetcher:
             if store.is_open:
                 done()
 
-    async def _fetch(self, store: LeaderStore, file: str, blocks: list[RowBlock]) -> None:
+    async def _fetch(self, store: LeaderStore | AppliedRows, file: str, blocks: list[RowBlock]) -> None:
         copy = self._copy
         table = copy.table
         reader = copy.storage.reader(file, WINDOW_SIZE if len(blocks) > 2 else 0)

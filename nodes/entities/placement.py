@@ -36,6 +36,7 @@ from .patience import RefusalPatience
 from .purges import CatchUpOnPurge, ProcessPurges
 from .reclaiming import Reclaimer, ResizeReserve
 from .recovery import plan_recovery
+from .replica import AppliedRows
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
 from .troubles import ShardTroubles
 
@@ -143,6 +144,7 @@ class ShardPlacement(Actor):
         """Note that a copy has read its folder."""
         self._copies[copy.shard] = copy
         self.reclaimer.enrol(copy)
+        self.runtime.on_copy(AppliedRows(copy))
         self.note_change()
 
     def note_change(self) -> None:

@@ -98,3 +98,24 @@ class LeaderStore:
         """End the term soon, and let another copy lead if there is one."""
         if self.is_open:
             wake(self._copy, lambda: self._copy.wants_other_leader(because) if self.is_open else None)
+
+
+class AppliedRows:
+    """The `CommittedRows` of a copy. The few blocks that it fetches stay until the next merge or term."""
+
+    def __init__(self, copy: ShardCopy) -> None:
+        self._copy = copy
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the copy has neither stopped nor failed."""
+        cell = self._copy._cell
+        return cell is not None and cell.actor is self._copy
+
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return the first `limit` rows from `start` up to before `end`. Raises `NotCached`, `Corrupt`."""
+        return self._copy.table.scan(start, end, limit)
+
+    def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
+        """Read the blocks that a `scan` has missed."""
+        self._copy.fetcher.request(self, miss, done)

@@ -173,7 +173,7 @@ def test_failovers_neither_lose_nor_repeat_a_published_message(shape: Shape, see
 
 @only_in(THREE_COPIES)
 @pytest.mark.parametrize(("survivor", "can_lead"), [(0, True), (1, True), (2, True), (2, False)])
-def test_messages_that_came_without_a_majority_are_handled_or_named(
+def test_messages_that_came_without_a_majority_are_handled(
     stage: Simulated, shape: Shape, survivor: int, can_lead: bool
 ) -> None:
     stage.add("source", Source)
@@ -196,8 +196,8 @@ def test_messages_that_came_without_a_majority_are_handled_or_named(
     stage.ask("source", Add())
     stage.run(1)
 
-    missed = {each["because"][:10] for each in stage.logged("published_missed")}
-    assert (stage.ask("counter", Add(amount=0)), missed) == ((7, set()) if can_lead else (2, {"at least 5"}))
+    awaited = {each["because"][:10] for each in stage.logged("published_awaited")}
+    assert (stage.ask("counter", Add(amount=0)), awaited) == (7, set() if can_lead else {"at least 5"})
 
 
 def with_small_mailboxes(stage: Simulated, shape: Shape) -> None:

@@ -142,3 +142,25 @@ class ListPublished(
     """
 
     taken: dict[str, int]
+
+
+class OfferedMessage(msgspec.Struct, frozen=True, array_like=True):
+    """A published message with its envelope and its layout. `previous` is the id of the message before, or 0."""
+
+    publisher: str
+    id: int
+    cause: int
+    root: int
+    hlc: int
+    previous: int
+    wire: str
+    body: bytes
+    blobs: tuple[bytes, ...] = ()
+    mark: str = ""
+    layout: bytes = b""
+
+
+class OfferPublished(Message[None], wire=f"{BUILT_IN}OfferPublished", idempotent=True, repeated=True):
+    """Gives the leader published messages that another process of the node remembers. See `published_offers.py`."""
+
+    messages: tuple[OfferedMessage, ...]

@@ -59,6 +59,7 @@ ERASED_STEP = "Z"  # with a slot and the idempotency key of a step that goes on 
 ERASED_OFFSET = "G"  # with a slot: the highest offset in the feeds of its erased entities
 ERASED_ANSWER = "V"  # with the name of an idempotency key whose entity was erased: when that key expires
 PURGED_RUN = "P"  # with a slot and the hash of a key: when its run was purged, see `purged_runs.py`
+PUBLISHED_GAPS = "H"  # with a publisher: the ids that leaders have passed over, see `published_progress.py`
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set

@@ -30,12 +30,12 @@ from zactor.durability.steps import may_have_steps
 from zactor.durability.store import SNAPSHOT_BYTES
 from zactor.durability.strikes import Suspect
 from zactor.entities.entity import Entity
-from zactor.entities.messages import ListPublished, ShareStrikes
+from zactor.entities.messages import ListPublished, OfferPublished, ShareStrikes
 from zactor.entities.operating import SERVED
 from zactor.entities.outboxes import EntityOutboxes
 from zactor.entities.recorded import EntityRecorder, EntityTap
 from zactor.entities.shard import Shard
-from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, ShardStore
+from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, CommittedRows, ShardStore
 from zactor.entities.strikes import Strikes
 from zactor.entities.subscriber import CopiedSubscriber
 from zactor.entities.usual_calls import took_usual_call
@@ -91,6 +91,7 @@ def prepare(cell: Cell) -> None:
     passed = [each.message for each in placement_kind()._handlers.values() if each.message.wire.startswith("zactor.")]
     own: dict[Any, Callable[..., object]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
     own[ListPublished] = _list_published
+    own[OfferPublished] = _take_offer
     own[GetStepsState] = lambda actor, _message: steps_of(actor._cell).state()
     own |= dict.fromkeys(SERVED, _serve) | {kind: _pass_on for kind in passed if kind.__module__ != Actor.__module__}
     cell.handlers = cell.handlers | {
@@ -121,6 +122,11 @@ def _who_leads(actor: Actor, _message: WhoLeads) -> Leaders:
 def _list_published(actor: Actor, message: ListPublished) -> tuple[tuple[str, int], ...]:
     subscriber = runtime_in(actor._cell).subscriber
     return () if subscriber is None else subscriber.listed(message.taken)
+
+
+def _take_offer(actor: Actor, message: OfferPublished) -> None:
+    if (subscriber := runtime_in(actor._cell).subscriber) is not None:
+        subscriber.take_offer(message)
 
 
 def _share_strikes(actor: Actor, message: ShareStrikes) -> tuple[Suspect, ...]:
@@ -175,7 +181,8 @@ class EntityRuntime:
         self.outboxes = EntityOutboxes(self)
         self.answers = AnswerBundles(cell)
         self.tap: EntityTap = EntityRecorder(self)
-        self.subscriber = None if self.is_keyed else CopiedSubscriber(self)
+        before = cell.durable.subscriber if isinstance(cell.durable, EntityRuntime) else None  # the node restarts
+        self.subscriber: CopiedSubscriber | None = None if self.is_keyed else CopiedSubscriber(self, before)
         self.fed = 0  # the id of the last message that came from no mailbox
         self.due: dict[Shard, None] = {}
         self._is_woken = False
@@ -209,7 +216,9 @@ class EntityRuntime:
         self.wake_all()
 
     def stop(self, because: str) -> None:
-        """End all shards."""
+        """End all shards, and count the published messages that end with this process."""
+        if self.subscriber is not None:
+            self.subscriber.stop()
         self._kernel.routing.on_change.pop(self.name, None)
         for shard in list(self.shards.values()):
             self.end(shard.store, because)
@@ -236,6 +245,11 @@ class EntityRuntime:
         if before != self._instances:
             for function in self._listeners:
                 function()
+
+    def on_copy(self, committed: CommittedRows) -> None:
+        """Take the rows of a copy that has started in this process."""
+        if self.subscriber is not None:
+            self.subscriber.use(committed)
 
     def begin(self, store: ShardStore) -> None:
         """Run a shard."""
@@ -441,7 +455,9 @@ class EntityRuntime:
 
     @property
     def is_syncing(self) -> bool:
-        """Whether answers or messages wait for a commit."""
+        """Whether answers or messages wait for a commit. Only a stop asks."""
+        if self.subscriber is not None and self.subscriber.delays_stop():
+            return True
         return any(shard.is_syncing for shard in self.shards.values())
 
     # --- for `ps` and for recordings

@@ -41,6 +41,7 @@ from zactor.entities.outboxes import ChannelRows, ShardOutboxes
 from zactor.entities.purged_runs import PurgedRuns
 from zactor.entities.scanning import ShardScans
 from zactor.entities.store import NotCached, RowChanges, ShardStore
+from zactor.entities.subscriber import PublishedRequest
 from zactor.entities.timers import ShardTimers
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import SLOTS, WAITING, NotServed, NotYet, OutOfOrder, channel_of, slot_of
@@ -254,6 +255,8 @@ class Shard:
                 self.hold(self.shell.answer, mail.ask, None, OutOfOrder("its time was over"))
             elif numbering.sort == WAITING:
                 self._ask_for_result(request)
+            elif request.__class__ is PublishedRequest and self.runtime.subscriber is not None:
+                self.runtime.subscriber.handle(self, request)
             elif self.purged_runs.names:
                 self.shell.receiving.handle(self.purged_runs.screened(request))
             else:

@@ -118,6 +118,20 @@ class ShardStore(Protocol):
         """End the term soon, and let another copy lead if there is one: the shard cannot run here."""
 
 
+class CommittedRows(Protocol):
+    """The rows that one copy has applied, whether it leads or not. They may lag behind those of the leader."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the copy runs."""
+
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return rows, as `ShardStore.scan` does."""
+
+    def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
+        """Load the blocks that a `scan` has missed. Call `done`, which may scan again, in a turn of the copy."""
+
+
 class ShardRuntime(Protocol):
     """The runtime of one process of a keyed node, or of a node with copies."""
 
@@ -138,6 +152,9 @@ class ShardRuntime(Protocol):
 
     def on_instances(self, function: Callable[[], None]) -> None:
         """Have a function called whenever `instances` has changed."""
+
+    def on_copy(self, committed: CommittedRows) -> None:
+        """Take the rows of a copy that has started in this process."""
 
     def begin(self, store: ShardStore) -> None:
         """Run a shard. The copy in this process leads, and has applied all committed entries."""

@@ -6,7 +6,8 @@ twice a cheap estimate, and `settle` counts exactly once a second. A process in 
 logs the exact number.
 
 A message that its sender repeats is no loss, and neither is a timer or another message that an actor has sent itself
-and is working on. `zactor lost` reads the bound.
+and is working on. The published messages that an actor with copies remembers count, too, until they are committed.
+`zactor lost` reads the bound.
 """
 
 from __future__ import annotations
@@ -46,10 +47,17 @@ class HeldMessages:
         self._is_planned = False  # the next `settle`
         self._counts: dict[Cell, int] = {}  # an upper bound for each actor that may lose a message
         self._total = 0  # their sum
+        self._remembered = 0  # the messages that actors keep outside of their mailboxes
         self._peak = 0  # the highest estimate since the last `settle`
         self._has_moved = False  # an actor with a count has had a turn since then
         self._harmless: set[tuple[type, object, bool]] = set()  # sorts of messages that their senders repeat
         self._newest: dict[Cell, int] = {}  # the id up to which a mailbox has only such messages
+
+    def remember(self, cell: Cell, change: int) -> None:
+        """Note that an actor keeps more or fewer unfinished messages outside of its mailbox."""
+        self._remembered += change
+        self._has_moved = True
+        self.touched[cell] = None
 
     def look(self) -> None:
         """Raise the bound if this pass may have exceeded it. It runs in most passes, and is kept flat."""
@@ -71,7 +79,7 @@ class HeldMessages:
             counts[cell] = count
             self._has_moved = True
         touched.clear()
-        estimate = self._total + unseen
+        estimate = self._total + self._remembered + unseen
         if estimate > self._peak:
             self._peak = estimate
             if estimate > self.at_most:
@@ -83,12 +91,13 @@ class HeldMessages:
         cells = {*self._counts, *self.touched, *self._kernel.queue}
         self._counts = {cell: count for cell in cells if (count := self._exact_count(cell))}
         self._total = sum(self._counts.values())
-        peak = max(self._peak, self._total)
-        is_quiet = not self._has_moved and self._total <= self.at_most
+        exact = self._total + self._remembered
+        peak = max(self._peak, exact)
+        is_quiet = not self._has_moved and exact <= self.at_most
         self._has_moved = False
         self._peak = 0
         if is_last or is_quiet:
-            self._log(self._total)
+            self._log(exact)
         elif peak <= self.at_most // 4 or peak > self.at_most:
             self._log(max(2 * peak, BOUND_MIN))
 

@@ -116,6 +116,11 @@ class DeadLetterCounts:
         self._kernel.handled -= 1
         self._kernel.dead_letter(reason, mail, target, error)
 
+    def refuse_many(self, reason: str, kind: str, sender: str, target: str, number: int, count: int) -> None:
+        """Make dead letters of messages that earlier turns have counted as handled. `number` is the last id."""
+        self._kernel.handled -= count
+        self.add(reason, kind, sender, target, number, count)
+
     def count_fed(self, cell: Cell) -> int:
         """Count a message that comes from no mailbox as sent and handled. Return the id for that message."""
         self._kernel.handled += 1
