@@ -75,6 +75,7 @@ if TYPE_CHECKING:
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration, LocalAddress, Nanoseconds, UdpAddress
     from zactor.values.secret import Secret
+    from zactor.workflows.awaiting import StepHandle
     from zactor.workflows.calls import new_arguments
     from zactor.workflows.messages import (
         CancelRun,
@@ -85,6 +86,7 @@ if TYPE_CHECKING:
         RunNotReplayable,
         RunParked,
         RunStatus,
+        StepCancelled,
         start_of,
     )
     from zactor.workflows.workflow import Workflow
@@ -103,9 +105,11 @@ moved.lend_names(
         "zactor.durability.feeds.messages": "Missed Reset WrongOffset",
         "zactor.durability.outcomes": "NotStorable",
         "zactor.workflows.messages": (
-            "CancelRun GetResult GetStatus RunCancelled RunEnded RunNotReplayable RunParked RunStatus start_of"
+            "CancelRun GetResult GetStatus RunCancelled RunEnded RunNotReplayable RunParked RunStatus StepCancelled"
+            " start_of"
         ),
         "zactor.durability.step_functions": "renamed",
+        "zactor.workflows.awaiting": "StepHandle",
         "zactor.workflows.calls": "new_arguments",
         "zactor.workflows.workflow": "Workflow",
         "zactor.errors": "AskCancelled WorkerLost DeadlineExceeded NotBegun"
@@ -218,6 +222,8 @@ __all__ = [
     "Setback",
     "StartFailed",
     "StateMachine",
+    "StepCancelled",
+    "StepHandle",
     "Stream",
     "Supervision",
     "Table",

@@ -2,7 +2,7 @@
 
 import os
 
-from pydantic_ai import Agent, AgentRunError, ModelMessage
+from pydantic_ai import Agent, AgentRunError, ModelMessage, capture_run_messages
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
@@ -65,10 +65,11 @@ class Chat(Workflow):
                 self.emit(Answered(note=note if index == 0 else "Stopped."))
 
     async def answer(self, question: str) -> str:
-        try:
-            with model_steps(limit=self.llm):
-                result = await agent.run(question, message_history=self.conversation)
-        except (AgentRunError, TimeoutError) as error:
-            return f"The model has failed: {type(error).__name__}."
-        self.conversation = result.all_messages()
+        with capture_run_messages() as messages, model_steps(limit=self.llm):
+            try:
+                await agent.run(question, message_history=self.conversation)
+            except (AgentRunError, TimeoutError) as error:
+                return f"The model has failed: {type(error).__name__}."
+            finally:  # also after a Stop: the model has to know of a refund that was paid
+                self.conversation = messages or self.conversation
         return ""

@@ -55,8 +55,8 @@ def test_after_the_last_item_a_reader_gets_the_error_of_result(stage, message, e
     assert len(texts) == 1
 
 
-@pytest.mark.parametrize(("message", "text"), [(CancelRun(), "ab"), (End(), ""), (End(how="anew"), "")])
-def test_a_step_that_is_left_is_taken_back_unless_the_run_is_cancelled(stage, message, text):
+@pytest.mark.parametrize("message", [CancelRun(), End(), End(how="anew")])
+def test_the_items_of_a_step_that_the_run_leaves_stay(stage, message):
     stage.ask(RUN, Speak(text="abcdef"))
     stage.run(0.15)
 
@@ -65,7 +65,7 @@ def test_a_step_that_is_left_is_taken_back_unless_the_run_is_cancelled(stage, me
 
     items = [(each.offset, each.value()) for each in stage.ask(RUN, ReadFeed()).items]
     assert [item for _, item in items if isinstance(item, Token)] == [Token("a"), Token("b")]
-    assert shown(items) == text
+    assert shown(items) == "ab"
 
 
 def test_no_reader_of_a_run_gets_the_items_of_the_next_run(stage):

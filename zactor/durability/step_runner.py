@@ -225,6 +225,11 @@ class StepRunner:
         """Return the present attempt of a step."""
         return self._jobs.get(key)
 
+    def has_begun(self, key: str, attempt: int) -> bool:
+        """Return whether the function of an attempt was called, and its owner has not taken its end yet."""
+        job = self._jobs.get(key)
+        return job is not None and job.attempt == attempt and bool(job.deadline_ns or job.ended)
+
     def emitting_jobs(self, owner: str) -> list[StepJob]:
         """Return the attempts of an owner that have items in its feed."""
         return [job for job in self._jobs.values() if job.has_emitted and job.owner == owner]

@@ -13,10 +13,10 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Coroutine, Generator, Iterable
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from zactor.errors import Cancelled
-from zactor.workflows.history import NO_TIME, RunCommand
+from zactor.workflows.history import NO_TIME, STEP, RunCommand
 from zactor.workflows.loop.driven import EXITS_MAX, Unloaded
 from zactor.workflows.loop.frames import as_coroutine
 from zactor.workflows.loop.tasks import DirectWait, LoopTask, Waiter
@@ -26,6 +26,19 @@ if TYPE_CHECKING:
 
 RACE_PARTS_MIN = 8
 """Commands of one `first` from which a `Race` is used."""
+
+Result_co = TypeVar("Result_co", covariant=True)
+
+
+class StepHandle(Awaitable[Result_co], Protocol[Result_co]):
+    """A step of a run, as `self.step` returns it. Await it for the result, also several times."""
+
+    def cancel(self) -> None:
+        """Tell the attempt that runs, and begin no further attempt. Then await the step to wait for its end.
+
+        That await gives the result or the exception if the function has ended in spite of the cancellation. It raises
+        `StepCancelled` if the function has given up or has not begun, and if a crash has lost its attempt.
+        """
 
 
 class Promise(DirectWait):
@@ -78,8 +91,9 @@ class CommandPromise(Promise):
     """The result of a step, an ask, a sleep or a `receive`.
 
     A signal or a time comes only while the command has a waiter. A step whose waiter has given up `is_abandoned`, and
-    so is each step of a cancelled run: no new attempt begins unless the step is awaited again. `due_ns` is the end of a
-    sleep, of a timeout, or of a step's pause. A status names the oldest wait, unless the newest `is_foreground`.
+    so is each step of a cancelled run: no new attempt begins unless the step is awaited again. A step that
+    `is_cancelled` gets no new attempt even then. `due_ns` is the end of a sleep, of a timeout, or of a step's pause. A
+    status names the oldest wait, unless the newest `is_foreground`.
     """
 
     __slots__ = (
@@ -88,6 +102,7 @@ class CommandPromise(Promise):
         "details",
         "due_ns",
         "is_abandoned",
+        "is_cancelled",
         "is_foreground",
         "key",
         "number",
@@ -103,8 +118,16 @@ class CommandPromise(Promise):
         self.attempt = 1
         self.due_ns = NO_TIME
         self.is_abandoned = False
+        self.is_cancelled = False
         self.is_foreground = False
         self.was_awaited = False
+
+    def cancel(self) -> None:
+        """Cancel a step for good: see `StepHandle.cancel`."""
+        if self.command.sort != STEP:
+            raise TypeError(f"only a step can be cancelled, and not `{self.command}`: stop awaiting it instead")
+        if not (self.is_done or self.is_cancelled or self.execution.is_closed):
+            self.execution.cancel_step(self)
 
     def add_waiter(self, waiter: Waiter) -> None:
         """Add a waiter. The first waiter makes the command awaited, so a signal or a time can end the command."""

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.durable_asks import failure_of, wrapped
 from zactor.durability.entries import FEED
-from zactor.durability.feeds.writing import append_items, close_attempts, keep_items, take_back
+from zactor.durability.feeds.writing import append_items, close_attempts, take_back
 from zactor.durability.lost_steps import EXCUSED
 from zactor.durability.outcomes import stored_value
 from zactor.durability.permits.messages import StepDueByPermit
@@ -76,9 +76,9 @@ from zactor.workflows.queued_steps import unqueue_all, unqueue_step
 from zactor.workflows.retention import RETAINED, expiry_ns
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
-from zactor.workflows.run_feed import end_attempt, take_back_if_failed
+from zactor.workflows.run_feed import end_attempt, is_given_up, take_back_if_failed
 from zactor.workflows.run_state import RunState, new_execution
-from zactor.workflows.turns import answer_turn, outcome_of, row_of, step_turn, time_turn
+from zactor.workflows.turns import answer_turn, cancelled_step_turn, outcome_of, row_of, step_turn, time_turn
 
 if TYPE_CHECKING:
     from zactor.workflows.workflow import Workflow
@@ -266,11 +266,15 @@ class RunDriver:
         runner = run.context.step_runner()
         for key, attempt in attempts.items():
             runner.forget(key, attempt)  # as an effect it would store an entity that was erased
-            if FEED in run.context.entries.values and run.header.status == RUNNING and not run.header.is_cancelled:
+            may_reset = FEED in run.context.entries.values and run.header.status == RUNNING
+            if may_reset and not run.header.is_cancelled and not is_given_up(run, key):
                 run.context.effect(take_back, run.context, key)
+        has_cancelled_steps = run.execution is not None and bool(run.execution.open_cancelled_steps())
         if run.header.status == RUNNING:
             run.attributes.setdefault(LOSSES, {}).update(dict.fromkeys(attempts, EXCUSED))
             run.unload()  # the replay makes the arguments again that they have used up
+        if has_cancelled_steps:
+            self.take()
 
     def take_permit(self, step: StepDueByPermit) -> None:
         """Go on with a queued step that has got a permit."""
@@ -342,6 +346,8 @@ class RunDriver:
                 self._turn(execution, RunTurn(run.now_ns, RETURNED, signal.receive.number, body), signal)
             elif due is not None and due_ns != _NEVER:
                 self._elapse(execution, due)
+            elif execution.cancelled and (step := self._ended_by_cancel(execution)) is not None:
+                self._turn(execution, cancelled_step_turn(step, run.now_ns))
             else:
                 self._watch(execution, due, is_watchdog)
                 return
@@ -373,6 +379,10 @@ class RunDriver:
                 if wire in promise.details:
                     return _AwaitedSignal(promise, (number, wire), number & WALL_MASK)
         return None
+
+    def _ended_by_cancel(self, execution: Execution) -> CommandPromise | None:
+        steps = execution.open_cancelled_steps()
+        return self._effects.first_without_attempt(steps) if steps else None
 
     def _elapse(self, execution: Execution, promise: CommandPromise) -> None:
         if promise.command.sort != STEP:
@@ -490,7 +500,7 @@ class RunDriver:
         run.unload()
         unqueue_all(run)
         if FEED in run.context.entries.values:
-            run.context.effect(close_attempts, run.context, keep_items if header.is_cancelled else take_back)
+            run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):
             run.renew()
             if has_got_cancel:

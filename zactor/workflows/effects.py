@@ -50,7 +50,7 @@ class RunEffects(msgspec.Struct):
     def attempt(self, step: CommandPromise, since_ns: int = 0) -> None:
         """Give the runner the next attempt of a step. `since_ns` is the step's place in a limit's line."""
         run = self.run
-        if QUEUED in run.attributes and step.key in run.attributes[QUEUED]:
+        if step.is_cancelled or (QUEUED in run.attributes and step.key in run.attributes[QUEUED]):
             return
         context = run.context
         function, values, named = step.details.for_attempt(run.entity)
@@ -76,6 +76,8 @@ class RunEffects(msgspec.Struct):
         """Repeat an attempt that a crash has lost. A step that keeps killing the process is held, and then parked."""
         run = self.run
         context = run.context
+        if step.is_cancelled:
+            return
         if self.permitted is not None and self.permitted.key == step.key:
             self.attempt(step, self.permitted.since_ns)
             return
@@ -139,12 +141,21 @@ class RunEffects(msgspec.Struct):
         context = self.run.context
         runner = context.step_runner()
         for step in dict.fromkeys(steps):
-            if step.is_abandoned and not step.is_done:
+            if (step.is_abandoned or step.is_cancelled) and not step.is_done:
                 unqueue_step(self.run, step.key)
-                if at_once:
+                if at_once or step.is_cancelled:
                     context.effect(runner.withdraw, step.key)
                 else:
                     context.effect(context.hold, _withdraw_if_abandoned, runner, step)
+
+    def first_without_attempt(self, steps: list[CommandPromise]) -> CommandPromise | None:
+        """Return the first of some cancelled steps whose function does not run, and whose end is not on its way."""
+        context = self.run.context
+        runner = context.step_runner()
+        index = next((index for index, step in enumerate(steps) if not runner.has_begun(step.key, step.attempt)), -1)
+        if (tap := context.cell.kernel.tap) is not None:  # a replay has no attempts
+            index = tap.reading(context.cell, index)
+        return None if index < 0 else steps[index]
 
     def check_streams(self, step: CommandPromise, error: str) -> None:
         """Park the run before the next attempt of a step, if the last one has used up an argument."""

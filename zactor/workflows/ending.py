@@ -118,7 +118,8 @@ async def _finish_steps(execution: Execution, *, with_cancelled: bool) -> None:
     steps = [
         step
         for step in (*execution.keyed.values(), *execution.unseen_errors)
-        if step.command.sort == STEP and (not step.is_abandoned or (with_cancelled and not step.was_awaited))
+        if step.command.sort == STEP and not step.is_cancelled
+        if not step.is_abandoned or (with_cancelled and not step.was_awaited)
     ]
     if running := [step for step in steps if not step.is_done]:
         await Join(execution, running, len(running), ends_at_error=False)

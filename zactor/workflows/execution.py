@@ -130,6 +130,7 @@ class Execution:
         "address",
         "awaited",
         "calls",
+        "cancelled",
         "caught",
         "cleanups",
         "emitted",
@@ -195,6 +196,7 @@ class Execution:
         self.outputs: list[CommandPromise] = []
         self.emitted: list[bytes] | None = None  # the items of this turn, if it is live
         self.abandoned: list[CommandPromise] = []  # steps, in this turn
+        self.cancelled: list[CommandPromise] = []  # steps whose `cancel` was called; some may have ended
         # Steps and asks that have failed, each with the index of the turn that has its error:
         self.failed: dict[CommandPromise, int] = {}
         self.unseen_errors: dict[CommandPromise, int] = {}  # the code has not got it
@@ -476,6 +478,7 @@ class Execution:
             each.clear()
         for few in (self.unseen_errors, self.new_errors, self.cleanups, self.abandoned, self._unread, self._streams):
             few.clear()
+        self.cancelled.clear()
 
     def __del__(self) -> None:
         """Unload a run that nobody has closed. Python would end the tasks on any loop, even on another run's."""
@@ -627,7 +630,23 @@ class Execution:
         if promise.command.sort == STEP:
             self._abandon(promise)
 
+    def cancel_step(self, step: CommandPromise) -> None:
+        """Begin no further attempt of a step. The step stays in flight, so the watchdog ends it after a crash."""
+        step.is_cancelled = True
+        step.is_abandoned = False
+        step.due_ns = NO_TIME
+        self.in_flight[step] = None
+        self.abandoned.append(step)
+        self.cancelled.append(step)
+
+    def open_cancelled_steps(self) -> list[CommandPromise]:
+        """Return the cancelled steps that have not ended."""
+        self.cancelled = [step for step in self.cancelled if not step.is_done]
+        return self.cancelled
+
     def _abandon(self, step: CommandPromise) -> None:
+        if step.is_cancelled:
+            return
         step.is_abandoned = True
         self.in_flight.pop(step, None)
         self.abandoned.append(step)

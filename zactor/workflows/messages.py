@@ -15,6 +15,10 @@ class RunCancelled(Refused):
     """The run was cancelled, so it has no result."""
 
 
+class StepCancelled(Refused):
+    """The run has cancelled this step, and no attempt has a result. An attempt may have done a part of its work."""
+
+
 class RunParked(Refused):
     """The run has no result so far: it has failed, and waits for `zactor lost retry`."""
 

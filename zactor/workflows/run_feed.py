@@ -49,6 +49,13 @@ def end_attempt(run: RunState, ended: StepEnded) -> None:
         run.context.effect(take_back, run.context, ended.key)
 
 
+def is_given_up(run: RunState, key: str) -> bool:
+    """Return whether the code of a run has cancelled a step, or has stopped awaiting it. Its items stay then."""
+    execution = run.load()
+    step = None if execution is None else execution.keyed.get(key)
+    return step is not None and (step.is_abandoned or step.is_cancelled)
+
+
 def take_back_if_failed(run: RunState, arrival: RunArrival) -> None:
     """Take back the items of a failed attempt whose turn parks the run. A result waits for the retry with its items."""
     if FEED in run.context.entries.values and isinstance(arrival, StepArrival) and arrival.message.has_failed:

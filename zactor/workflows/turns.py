@@ -15,6 +15,7 @@ from zactor.workflows.ending import ContinueAsNew
 from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, RAISED, RETURNED, SIZE_MAX, SLEEP, STEP, RunTurn, stored
 from zactor.workflows.limits import RESERVE_SIZE, RESULTS_SIZE_MAX, results_full, row_full
+from zactor.workflows.messages import StepCancelled
 from zactor.workflows.retrying import failed_attempt
 
 _NONE = stored_value(None, "")
@@ -30,10 +31,17 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | 
     if not ended.has_failed:
         is_spared = execution.size > SIZE_MAX and execution.has_ended  # no code can read it
         return RunTurn(now_ns, RETURNED, promise.number, _NONE if is_spared else ended.body)
-    if promise.command.sort == STEP and not ended.is_final and promise.attempt <= promise.details.options.retries:
+    is_final = ended.is_final or promise.is_cancelled
+    if promise.command.sort == STEP and not is_final and promise.attempt <= promise.details.options.retries:
         pause_ns = promise.details.options.pause_after(promise.attempt)
         return failed_attempt(now_ns, promise.number, ended.body, pause_ns)
     return RunTurn(now_ns, RAISED, promise.number, ended.body)
+
+
+def cancelled_step_turn(step: CommandPromise, now_ns: int) -> RunTurn:
+    """Return the turn that ends a cancelled step, of which no attempt runs."""
+    error = StepCancelled(f"the step {step.command.name} was cancelled")
+    return RunTurn(now_ns, RAISED, step.number, stored_error(error))
 
 
 def answer_turn(promise: CommandPromise, answered: AskAnswered, now_ns: int) -> RunTurn:

@@ -28,6 +28,7 @@ from zactor.units import Duration, TimeSpan
 from zactor.values.hints import signature_of, type_hints, written_annotations
 from zactor.workflows import awaiting, handlers, run_feed
 from zactor.workflows.arguments import StepCall
+from zactor.workflows.awaiting import StepHandle
 from zactor.workflows.calls import Call, call_of
 from zactor.workflows.ending import ContinueAsNew
 from zactor.workflows.execution import Execution
@@ -202,9 +203,9 @@ class Workflow(Actor):
 
     # --- what a run awaits
     @overload
-    def step(self, function: Callable[..., Awaitable[A]], /, *values: Any, **named: Any) -> Awaitable[A]: ...
+    def step(self, function: Callable[..., Awaitable[A]], /, *values: Any, **named: Any) -> StepHandle[A]: ...
     @overload
-    def step(self, function: Callable[..., A], /, *values: Any, **named: Any) -> Awaitable[A]: ...
+    def step(self, function: Callable[..., A], /, *values: Any, **named: Any) -> StepHandle[A]: ...
     def step(
         self,
         function: Any,
@@ -214,7 +215,7 @@ class Workflow(Actor):
         pause_s: TimeSpan = 1.0,
         timeout_s: TimeSpan = 600.0,
         **named: Any,
-    ) -> Awaitable[Any]:
+    ) -> StepHandle[Any]:
         """Call the outside world when this turn is committed, at least once. One result is kept in the history.
 
             receipt = await self.step(charge, order.cents, retries=5)

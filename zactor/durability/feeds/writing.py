@@ -4,13 +4,14 @@ None of these changes can be undone alone. So a transaction makes them as effect
 transactions.
 
 Invariant: the items of an attempt stay only if the owner stores the attempt's result. The first batch stores an
-`OpenAttempt`. The record that has the result closes it, and any other end takes the items back. A flag in the runner
-would not do, since a crash between the items and the result must lead to a reset, too.
+`OpenAttempt`. The record that has the result closes it, and any other end takes the items back, unless a run has
+given the step up. A flag in the runner would not do, since a crash between the items and the result must lead to a
+reset, too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from crc32c import crc32c
@@ -85,10 +86,10 @@ def take_back(context: DurableContext, key: str) -> None:
         append_items(context, [reset], RESET)
 
 
-def close_attempts(context: DurableContext, close: Callable[[DurableContext, str], None]) -> None:
-    """Do `take_back` or `keep_items` for each open attempt, at the end of a history."""
+def close_attempts(context: DurableContext) -> None:
+    """Keep the items of each open attempt, at the end of a history."""
     for key in sorted(feed_of(context).attempts):
-        close(context, key)
+        keep_items(context, key)
 
 
 def keep_items(context: DurableContext, key: str) -> None:

@@ -5,6 +5,7 @@ The agent's own loop is code of the run, and is replayed. `steps.py` has all tha
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any, NoReturn
@@ -26,7 +27,7 @@ from zactor.workflows.agents.messages import Approval, TextDelta, TextRejected, 
 from zactor.workflows.agents.options import note_tools, running_attempt
 from zactor.workflows.agents.replay_checks import varying_defaults
 from zactor.workflows.agents.results import ResultCodec
-from zactor.workflows.agents.running import is_in_run, new_id, running_workflow
+from zactor.workflows.agents.running import is_in_run, new_id, open_calls, running_workflow
 from zactor.workflows.agents.shown import emitted_text, is_shown, shown_marks
 from zactor.workflows.agents.steps import StepBackend
 from zactor.workflows.agents.timestamps import stamp, stamping
@@ -119,9 +120,14 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
         with (
             ai.Agent.using_thread_executor(InlineExecutor()),
             replay_scope(is_replaying=lambda: execution.is_silent),
-            stamping(ctx),
+            stamping(ctx) as transcript,
         ):
-            result = await super().wrap_run(ctx, handler=handler)
+            try:
+                result = await super().wrap_run(ctx, handler=handler)
+            except (Exception, asyncio.CancelledError):
+                _end_open_calls(ctx, transcript.messages)
+                raise
+            open_calls().pop(ctx.run_id, None)  # calls that the agent has returned as deferred
         if fields := sorted(set(varying_defaults(result.output))):
             fix = "each replay makes these defaults again: set them in the run, from self.rng or self.wall_ns()"
             running_workflow().log.warning("output_not_replayable", found=fields, fix=fix)
@@ -181,10 +187,8 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
             stream = super().wrap_run_event_stream(ctx, stream=stream)
         try:
             async for event in stream:
-                if self._emits_to_feed and is_in_run() and (item := _item_for(event, ctx)) is not None:
-                    running_workflow().emit(item)
-                    if isinstance(item, TextRejected):
-                        shown_marks().pop(ctx.run_id, None)
+                if self._emits_to_feed and is_in_run():
+                    _emit_event(event, ctx)
                 yield event
         finally:
             if hasattr(stream, "aclose"):
@@ -265,12 +269,24 @@ def _text_in(event: ai.AgentStreamEvent) -> str:
     return ""
 
 
-def _item_for(event: ai.AgentStreamEvent, ctx: ai.RunContext[object]) -> TextRejected | ToolEnded | None:
+def _emit_event(event: ai.AgentStreamEvent, ctx: ai.RunContext[object]) -> None:
     if isinstance(event, ai.ModelResponseRejectedEvent):
-        return TextRejected(response=_response_id(ctx))
-    if isinstance(event, ai.FunctionToolResultEvent):
-        return ToolEnded(call=event.tool_call_id, tool=event.part.tool_name, outcome=event.part.outcome)
-    return None
+        running_workflow().emit(TextRejected(response=_response_id(ctx)))
+        shown_marks().pop(ctx.run_id, None)
+    elif isinstance(event, ai.FunctionToolCallEvent):
+        open_calls().setdefault(ctx.run_id, {})[event.tool_call_id] = event.part.tool_name
+    elif isinstance(event, ai.FunctionToolResultEvent):
+        open_calls().get(ctx.run_id, {}).pop(event.tool_call_id, None)
+        ended = ToolEnded(call=event.tool_call_id, tool=event.part.tool_name, outcome=event.part.outcome)
+        running_workflow().emit(ended)
+
+
+def _end_open_calls(ctx: ai.RunContext[object], messages: list[ai.ModelMessage]) -> None:
+    """Emit the end of each call of an agent that has failed or was cancelled, since its events have stopped."""
+    last_parts = messages[-1].parts if messages else ()
+    outcomes = {part.tool_call_id: part.outcome for part in last_parts if isinstance(part, ai.ToolReturnPart)}
+    for call, tool in open_calls().pop(ctx.run_id, {}).items():
+        running_workflow().emit(ToolEnded(call=call, tool=tool, outcome=outcomes.get(call, "interrupted")))
 
 
 def _response_id(ctx: ai.RunContext[object]) -> str:

@@ -48,7 +48,10 @@ class ApprovalNeeded(Message[None]):
 
 
 class ToolEnded(Message[None]):
-    """The `call` of a `tool` has ended. The `outcome` is that of pydantic-ai, such as "success" or "denied"."""
+    """The `call` of a `tool` has ended. The `outcome` is that of pydantic-ai, such as "success" or "denied".
+
+    "interrupted" says that the agent has ended without a result of the call. The tool may have done a part of its work.
+    """
 
     call: str
     tool: str

@@ -40,6 +40,12 @@ def changed_calls() -> dict[_CallKey, list[str]]:
     return calls
 
 
+def open_calls() -> dict[str | None, dict[str, str]]:
+    """Return the calls of tools that have no `ToolEnded` yet: by `run_id` and the id of the call, the tool's name."""
+    calls: dict[str | None, dict[str, str]] = vars(running_workflow()).setdefault("_open_calls", {})
+    return calls
+
+
 def new_id() -> str:
     """Return an id that is the same in each replay, and another one if a restored run comes here a second time."""
     workflow = running_workflow()

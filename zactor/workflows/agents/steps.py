@@ -46,6 +46,7 @@ from zactor.workflows.agents.replay_checks import ChangeWatch, is_equal, variabl
 from zactor.workflows.agents.running import changed_calls, in_foreground, is_in_run, running_workflow
 from zactor.workflows.agents.shown import TextMark, emitted_text, mark_of, shown_marks
 from zactor.workflows.arguments import StepCall
+from zactor.workflows.awaiting import StepHandle
 from zactor.workflows.calls import AGENT_MODULE, new_arguments
 from zactor.workflows.loop.driven import DrivenLoop
 from zactor.workflows.loop.inline import InlineExecutor
@@ -55,6 +56,9 @@ STOPPING_POLL_S = 0.1
 
 PATHS_MAX = 5
 """Changed arguments that an error names."""
+
+_AWAITS_TOOLS = "$awaits tools"
+"""The mark of a history in which a cancelled agent waits for the tools that have begun."""
 
 
 class StepBackend(DurableOperationBackend[dict[str, object]]):
@@ -131,7 +135,9 @@ class _BoundOperation:
                 outcome["usage"] = JSON_CODEC.dump(RunUsage, own.usage - usage_before)
             return outcome
 
-        outcome = await make_step(name, work, self._arguments(context), options)
+        is_thread = not getattr(getattr(params, "tool", None), "is_async", True)  # a dynamic toolset does not tell
+        step = make_step(name, work, self._arguments(context), options, is_thread=is_thread)
+        outcome = await (_to_its_end(step) if tool else step)
         if "usage" in outcome:
             context.usage.incr(JSON_CODEC.load(RunUsage, outcome["usage"]))
         if "shown" in outcome:
@@ -166,6 +172,25 @@ class _BoundOperation:
         return (next((call.args for call in calls if call.tool_call_id == context.tool_call_id), None),)
 
 
+async def _to_its_end(step: StepHandle[Any]) -> Any:
+    """Await the step of a tool. If the agent is cancelled, cancel the step, and still return what the tool has done.
+
+    pydantic-ai puts such a result into the conversation, and raises the cancellation again afterwards.
+    """
+    try:
+        return await step
+    except asyncio.CancelledError as cancelled:
+        execution = running_workflow()._execution
+        # After the error of another tool, a further turn would keep `retry` from making that tool's step again.
+        if execution.new_errors or not execution.patched(_AWAITS_TOOLS, ""):
+            raise
+        step.cancel()
+        try:
+            return await step
+        except Exception:  # a failure is in the log, and must not take the place of the cancellation
+            raise cancelled from None
+
+
 def _not_approved(tool: str, paths: list[str]) -> UserError:
     what = f"the tool {tool} was not called, since it would get other arguments than were approved"
     accept = f'`with tool_steps("{tool}", new_arguments=True):` around agent.run'
@@ -174,22 +199,33 @@ def _not_approved(tool: str, paths: list[str]) -> UserError:
 
 
 def make_step(
-    name: str, work: Callable[[], Awaitable[object]], arguments: tuple[object, ...], options: AgentStepOptions
-) -> Awaitable[Any]:
-    """Make a step of the calling run that awaits `work`. The `arguments` are only for the fingerprint."""
+    name: str,
+    work: Callable[[], Awaitable[object]],
+    arguments: tuple[object, ...],
+    options: AgentStepOptions,
+    *,
+    is_thread: bool = False,
+) -> StepHandle[Any]:
+    """Make a step of the calling run that awaits `work`. The `arguments` are only for the fingerprint.
+
+    `is_thread`: the work waits for a thread. A cancellation would not end that thread, and only lose its result.
+    """
     named: dict[str, object] = dict(options)
     function = _function_named(name)
     if named.pop("new_arguments", False):
         function = new_arguments(function)
-    return in_foreground(running_workflow().step(function, _Work(work), *arguments, **named))
+    step = running_workflow().step(function, _Work(work, is_thread=is_thread), *arguments, **named)
+    in_foreground(step)
+    return step
 
 
 class _Work:
     """Carries a function into a step, which neither copies the function's variables nor makes their fingerprint."""
 
-    def __init__(self, function: Callable[[], Awaitable[object]]) -> None:
+    def __init__(self, function: Callable[[], Awaitable[object]], *, is_thread: bool) -> None:
         self._cell = None  # a fingerprint passes over whatever has this attribute, as over an actor
         self.function = function
+        self.is_thread = is_thread
         self.trace = tracing.get_current()
 
 
@@ -208,9 +244,9 @@ async def _attempt(work: _Work, *_arguments: object, attempt: Attempt) -> object
     """Do the work until it ends or the step is cancelled. Cancelling the task closes its connection to the model."""
     task = asyncio.current_task()
     assert task is not None, "a step is a task"
-    watching = asyncio.create_task(_pass_on_cancellation(attempt, task))
     with contextlib.ExitStack() as stack:
-        stack.callback(watching.cancel)
+        if not work.is_thread:
+            stack.callback(asyncio.create_task(_pass_on_cancellation(attempt, task)).cancel)
         stack.callback(running_attempt.reset, running_attempt.set(attempt))
         stack.callback(tracing.detach, tracing.attach(work.trace))
         stack.enter_context(durable_unit_scope())

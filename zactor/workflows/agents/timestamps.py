@@ -15,7 +15,7 @@ from pydantic_ai import ModelMessage, RunContext
 from zactor.workflows.agents.running import is_in_run, running_workflow
 
 
-class _Transcript:
+class Transcript:
     """The messages of one call of an agent. A time says whether it is settled, since hooks may copy messages."""
 
     def __init__(self, ctx: RunContext[object]) -> None:
@@ -35,13 +35,13 @@ class _Transcript:
 
 
 @contextlib.contextmanager
-def stamping(ctx: RunContext[object]) -> Iterator[None]:
+def stamping(ctx: RunContext[object]) -> Iterator[Transcript]:
     """Let `stamp` work during one call of an agent. The messages that the agent was given keep their times."""
-    transcript = _Transcript(ctx)
+    transcript = Transcript(ctx)
     transcripts = _transcripts()
     transcripts[ctx.run_id] = transcript
     try:
-        yield
+        yield transcript
     finally:
         transcripts.pop(ctx.run_id, None)
         transcript.stamp()  # also the last messages of an agent that has failed or was cancelled
@@ -58,6 +58,6 @@ def _time_of(message_or_part: object) -> object:
     return getattr(message_or_part, "timestamp", None)
 
 
-def _transcripts() -> dict[str, _Transcript]:
-    transcripts: dict[str, _Transcript] = vars(running_workflow()).setdefault("_agent_transcripts", {})
+def _transcripts() -> dict[str, Transcript]:
+    transcripts: dict[str, Transcript] = vars(running_workflow()).setdefault("_agent_transcripts", {})
     return transcripts

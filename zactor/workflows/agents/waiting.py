@@ -19,7 +19,7 @@ from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 from zactor.workflows.agents.approved import PendingCall, approved_arguments, digests_of
 from zactor.workflows.agents.defaults import JsonObject, with_defaults
 from zactor.workflows.agents.messages import Approval, ApprovalNeeded, ExternalEvent, ToolEnded
-from zactor.workflows.agents.running import changed_calls, in_foreground, new_id, running_workflow
+from zactor.workflows.agents.running import changed_calls, in_foreground, new_id, open_calls, running_workflow
 from zactor.workflows.agents.steps import make_step
 
 S = TypeVar("S", Approval, ExternalEvent)
@@ -48,6 +48,7 @@ async def approvals_for(agent: str, requests: DeferredToolRequests, context: Run
             signals = await wait.signals()
         except asyncio.CancelledError:
             for call in calls.values():
+                open_calls().get(context.run_id, {}).pop(call.tool_call_id, None)
                 workflow.emit(ToolEnded(call=call.tool_call_id, tool=call.tool_name, outcome="interrupted"))
             raise
     decisions = {}
