@@ -21,6 +21,15 @@ def test_temporary_files_have_a_bound(virtual, monkeypatch, rest):
         virtual.query(ENDLESS + rest, timeout_s=30)
 
 
+def test_the_file_of_the_result_has_its_own_bound(virtual, monkeypatch):
+    monkeypatch.setattr(database, "TEMPORARY_SIZE_MAX", 4 << 20)
+    monkeypatch.setattr(database, "CACHE_KIB", 64)
+    monkeypatch.setattr(supervision, "LOOK_S", 0.001)
+    virtual.add("t", Single)
+
+    assert len(virtual.query(ENDLESS + "select zeroblob(9999) from c limit 2000")) == 2000
+
+
 def test_the_values_of_a_statement_share_its_memory_and_stored_ones_always_fit(virtual, monkeypatch):
     monkeypatch.setattr(database, "VALUES_SIZE_MAX", 1 << 15)
     filled(virtual, text=["é" * 30_000])

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import stat
 import struct
 import sys
 from collections.abc import Iterator
@@ -33,8 +34,7 @@ FINDER_FILE = "" if IS_LINUX else ".DS_Store"
 SQLITE_NEEDS_A_NAME = not IS_LINUX
 """Apple's build of SQLite refuses to write to a database whose file was removed from its folder."""
 
-_F_GETPATH = 50  # sys/fcntl.h of macOS
-_F_FULLFSYNC = 51
+_F_FULLFSYNC = 51  # sys/fcntl.h of macOS
 _NOT_SUPPORTED = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
 
 _KEEP_SIZE = 1  # fallocate(2)
@@ -182,19 +182,14 @@ def open_count() -> int:
     return len(open_handles())
 
 
-def size_of_open_files(prefix: str) -> int:
-    """Return the bytes of the files that this process has open and whose names begin so, also if they were removed."""
+def size_of_temporary_files() -> int:
+    """Return the bytes of the private files that this process has open, and that have no name in any folder."""
     size = 0
     for handle in open_handles():
-        with contextlib.suppress(OSError):  # it was closed meanwhile, or is no file
-            if sys.platform == "linux":
-                path = os.readlink(f"/proc/self/fd/{handle}")
-            else:
-                import fcntl
-
-                path = os.fsdecode(fcntl.fcntl(handle, _F_GETPATH, bytes(1024)).partition(b"\0")[0])
-            if os.path.basename(path).startswith(prefix):
-                size += os.fstat(handle).st_size
+        with contextlib.suppress(OSError):  # it was closed meanwhile
+            about = os.fstat(handle)
+            if not about.st_nlink and about.st_mode == stat.S_IFREG | 0o600:
+                size += about.st_size
     return size
 
 

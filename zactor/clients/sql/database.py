@@ -90,6 +90,7 @@ class QueryDatabase:
         self.value_size_max = VALUE_SIZE_MAX
         self.temporary_size_max: float = math.inf
         self.memory_size_max: float = math.inf
+        self.result_file_size = 0
         self.stuck_worker: threading.Thread | None = None  # see `supervision.py`
         self._sources: dict[str, list[SqlColumn]] = {}  # the columns and parameters, by their names
         self._parameters = [self._parameter(number, value) for number, value in enumerate(statement.values, 1)]
@@ -271,13 +272,16 @@ class QueryDatabase:
         self._result.seek(0)
         self._row_count = 0
         size = 0
+        written = 0
         self.value_size_max = self._share_of_a_value(sql, bindings)
         self._database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, self.value_size_max)
         self._database.set_authorizer(_authorize)
         try:
             for row in self._database.execute(sql, bindings):
                 content = marshal.dumps(row)
-                self._result.write(len(content).to_bytes(8) + content)
+                written += self._result.write(len(content).to_bytes(8) + content)
+                if written > CACHE_KIB << 10 and written > self.result_file_size:
+                    self.result_file_size = written
                 self._row_count += 1
                 size += len(content) + ROW_SIZE + VALUE_SIZE * len(row)
                 if size > size_max:

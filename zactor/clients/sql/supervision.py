@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from zactor.clients.sql.database import QueryDatabase
 from zactor.errors import AskTimeout, TooLarge
-from zactor.system.files import size_of_open_files
+from zactor.system.files import size_of_temporary_files
 from zactor.system.own_process import resident_bytes
 from zactor.units import format_size
 
@@ -32,8 +32,6 @@ GRACE_S = 1.0
 """Seconds for which an interrupted worker is awaited."""
 
 TIME_IS_OVER = "the time of the query is over; give it a longer timeout, or check its joins and recursions"
-
-_SQLITE_PREFIX = "etilqs_"  # of the names of its temporary files
 
 
 async def in_thread(
@@ -67,7 +65,7 @@ class _Growth:
     def excess(self) -> TooLarge | None:
         """Look again, and return the error for a bound that is passed."""
         database = self._database
-        files_size = size_of_open_files(_SQLITE_PREFIX)
+        files_size = size_of_temporary_files() - database.result_file_size  # the result has a bound of its own
         memory_size = resident_bytes()
         self._files_size = min(self._files_size, files_size)
         self._memory_size = min(self._memory_size, memory_size)
