@@ -52,6 +52,9 @@ class CountingRuntime(Actor):
     def on_instances(self, function):
         self.changed = function
 
+    def on_copy(self, committed):
+        pass
+
     def may_hand_over(self, number):
         return True
 

@@ -37,7 +37,7 @@ def test_the_shards_of_a_busy_process_commit_one_after_the_other(virtual, monkey
 def test_groups_of_one_have_no_timer_while_they_are_idle(virtual):
     virtual.add("carts", Cart, shards=3)
     virtual.ask("carts:ada", Add())
-    virtual.run(60.0)
+    virtual.run(3600.0)  # with the one merge for former values
     kernel = virtual.kernel("carts")
     handled = kernel.handled
     virtual.run(30 * 86_400.0)
