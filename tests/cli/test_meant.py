@@ -70,6 +70,16 @@ def test_each_command_declares_whether_it_destroys() -> None:
     assert sorted(dict(commands_below(ROOT))) == sorted(declared), "add the command to zactor/cli/effects.py"
 
 
+@pytest.mark.parametrize("text", ["name: a\ninclude: [b.yml]\nservices: {}", "kind: Cluster\nname: a\nnodes: []"])
+def test_a_file_of_another_tool_is_no_topology_of_its_folder(place: Place, text: str) -> None:
+    (place.base / "books/deploy").mkdir(parents=True)
+    (place.base / "books/deploy/other.yaml").write_text(text)
+
+    with locked(place.base / "books/topology.yaml", "books") as home:
+        assert called_in(place, "books/deploy", f"runs rm {OLD_RUN}").code == 0
+        assert home.runs() == [RUN]
+
+
 def test_the_tables_name_only_flags_that_are_there() -> None:
     commands = dict(commands_below(ROOT))
     named = {path: " ".join(" ".join(rule[:3]) for rule in rules) for path, rules in effects.IDLE_FLAGS.items()}

@@ -31,6 +31,8 @@ ROTATED = "log_rotated"
 BOOKKEEPING = (ROTATED, "messages_held")
 """Events that only tell commands what they can know. People are not shown these events."""
 
+_OPENING, _CLOSING = b"{}"
+
 _NOTED = (*BOOKKEEPING, "lines_lost")
 
 
@@ -110,8 +112,11 @@ class _Tail:
                 self.rest = whole
                 break
             self.rest = b""
-            if may_fit is not None and not may_fit(whole) and not _may_be_a_hole(whole):
-                continue
+            if may_fit is not None and not may_fit(whole):
+                # The signs of a hole are never passed over.
+                is_sound = whole[0] == _OPENING and whole[-2] == _CLOSING and b'"lines_lost"' not in whole
+                if is_sound:
+                    continue
             event = event_in(whole)
             if not event:  # it has no time, and goes after the line before it
                 self.has_holes = True
@@ -128,10 +133,6 @@ class _Tail:
         if is_last and self.rest and (unfinished := event_in(self.rest)) is not None:
             self.rest = b""
             yield unfinished
-
-
-def _may_be_a_hole(line: bytes) -> bool:
-    return line[:1] != b"{" or line[-2:] != b"}\n" or b'"lines_lost"' in line
 
 
 def event_in(line: bytes) -> Event | None:
