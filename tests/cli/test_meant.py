@@ -91,6 +91,7 @@ def test_the_tables_name_only_flags_that_are_there() -> None:
 
 WORDS = {
     "state erase": "carts:ada --yes",
+    "state purge-former-values": "carts:ada --yes",
     "workflow start": "orders:1 Order --again",
     "fault slow": "x --by 1s",
     "fault skew": "x --by 1s",

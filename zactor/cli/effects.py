@@ -18,7 +18,7 @@ def _commands(*lines: str) -> frozenset[str]:
 DESTRUCTIVE = _commands(
     "down stop restart kill",
     "key: revoke",
-    "state: erase recover drain upgrade restore adopt",
+    "state: erase purge-former-values recover drain upgrade restore adopt",
     "workflow: cancel",
     "runs: rm prune",
     "lost: drop",
