@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from zactor.errors import Failure
+from zactor.errors import AskTimeout, Failure
 from zactor.system.support import require_linux
 
 from .client import HeldLease, KvClient, LeaseLost
@@ -28,6 +28,9 @@ ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 END_S = 5.0
 """Seconds after the loss of the lock until a command that still runs is killed, since somebody else may have the
 lock."""
+
+LEASE_S_MIN = 2.0
+"""Seconds for the store to grant the lease, also if the lock itself is not waited for."""
 
 
 async def hold(
@@ -51,7 +54,7 @@ async def hold(
     for number in heard:
         loop.add_signal_handler(number, told.hear, number)
     try:
-        return await _hold(Lock(name, await kv.hold(ttl_s)), value, wait_s, command, begun, told)
+        return await _hold(Lock(name, await _lease(kv, ttl_s, wait_s)), value, wait_s, command, begun, told)
     except asyncio.CancelledError:
         if not told.number:
             raise
@@ -60,6 +63,18 @@ async def hold(
     finally:
         for number in heard:
             loop.remove_signal_handler(number)
+
+
+async def _lease(kv: KvClient, ttl_s: float, wait_s: float | None) -> HeldLease:
+    """Return a lease for the lock. Raises `AskTimeout` if the store is silent for longer than the caller waits."""
+    limit_s = None if wait_s is None else max(wait_s, LEASE_S_MIN)
+    try:
+        async with asyncio.timeout(limit_s) as limit:
+            return await kv.hold(ttl_s)
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise AskTimeout(f"the store has not answered for {limit_s:g} s: its peers are paused, busy or away") from None
 
 
 class _Told:

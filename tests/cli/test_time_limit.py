@@ -7,12 +7,16 @@ import signal
 import socket
 import time
 from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from nodes.kv import cli_lock
 from tests.cli.test_removed import home as home
 from tests.cli.transcript import Place
 from zactor.cli import time_limit
+from zactor.errors import AskTimeout
 from zactor.home.folders import Home, Late
 from zactor.launchers import control
 from zactor.system.sockets import reachable
@@ -86,3 +90,11 @@ def test_up_does_not_wait_for_the_stop_timeout_of_a_node_that_blocks_in_its_star
 
     assert done.code == 1
     assert "process one killed" in done.out
+
+
+def test_the_wait_for_a_lock_also_limits_the_wait_for_a_silent_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cli_lock, "LEASE_S_MIN", 0.0)
+    silent: Any = SimpleNamespace(hold=lambda _ttl_s: asyncio.sleep(FOR_EVER_S))
+
+    with pytest.raises(AskTimeout, match="the store has not answered"):
+        asyncio.run(cli_lock.hold(silent, b"a", b"", 10.0, 0.01, [], print))
