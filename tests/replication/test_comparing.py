@@ -21,6 +21,7 @@ from zactor.context import ClusterClock
 from zactor.kernel.queries.inspection import degrading_warnings
 from zactor.plugins import loaded_code
 from zactor.plugins.machines import code_of
+from zactor.replication.admin import CHANGE_S
 from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 from zactor.replication.fingerprints import fingerprint
 from zactor.testing.faults import Simulated
@@ -135,6 +136,22 @@ def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
     with pytest.raises(Refused, match="needs no repair"):
         group.repair(group.followers()[0])
     assert group.repair(leader) != leader
+    assert (group.sums(), group.degraded()) == ([2] * 3, [])
+
+
+@both
+def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind):
+    group = group_of(kind, Tally)
+    group.do(b"1")
+    odd = group.followers()[0]
+    group.stage.run(1.0)
+    group.hosted(odd).sum += 5
+    group.do(b"1")
+    group.stage.run(4.0)
+    group.stage.do("full_disk", odd, for_s=CHANGE_S + 3)
+
+    group.repair(odd)
+
     assert (group.sums(), group.degraded()) == ([2] * 3, [])
 
 

@@ -90,7 +90,7 @@ class GroupAdmin(Generic[S]):
         if status.machine_state == "halted":
             raise Refused(f"{peer.name}: {status.trouble}")
         if status.applied < prepared.applied:
-            return "has not caught up"
+            return "has not caught up; it needs room on its disk, and goes on by itself"
         if not prepared.is_voter:
             return ""
         words = set()

@@ -44,7 +44,10 @@ async def prepare_repair(member: Member[Core], node: str) -> RepairPrepared:
 
 async def give_up_state(member: Member[Core]) -> None:
     """At the peer that is repaired: set the log aside, and look for the group."""
-    if not member.has_group or not member._member_parts.machine_health.state:
-        raise Refused(f"{member.own_name} needs no repair: its state is not known to differ")
+    if not member.has_group:  # the request is repeated, since a full or slow disk holds the first one up
+        return
+    if not member._member_parts.machine_health.state:
+        meanwhile = "it has restarted, or was repaired meanwhile"
+        raise Refused(f"{member.own_name} is no longer known to differ: {meanwhile}; look at the status again")
     finish_anyway(member._cell.kernel)  # a log must not be left half given up
     await member._member_parts.founding.start_over("an operator repairs its state")
