@@ -53,7 +53,7 @@ LIBRARIES = (
     Library("crc32c", "crc32c", "2.7", "2.9"),
     Library("python-dotenv", "dotenv", "1.0", "1.2"),
     Library("sortedcontainers", "sortedcontainers", "2.4", "2.4"),
-    Library("cronsim", "cronsim", "2.6", "2.9"),
+    Library("cronsim", "cronsim", "2.7", "2.9"),
     Library("watchfiles", "watchfiles", "1.0", "1.3"),
     Library("tzdata", "tzdata", "2024.1", ""),  # it has no code, so a newer one is always welcome
     Library("httptools", "httptools", "0.6", "0.9", ("http", "s3")),
