@@ -20,6 +20,7 @@ import selectors
 import sys
 import threading
 import time
+from asyncio.tasks import _enter_task, _leave_task
 from collections.abc import Callable, Iterator
 from contextvars import Context
 from typing import Any
@@ -169,10 +170,18 @@ class StageLoop(asyncio.SelectorEventLoop):
 
 @contextlib.contextmanager
 def _without_running_loop() -> Iterator[None]:
-    """Hide the loop of an `async def` test, within which asyncio would run no other."""
+    """Hide the loop of an `async def` test, within which asyncio would run no other.
+
+    Its task is hidden, too: from Python 3.14 on a thread has one current task, and not each loop.
+    """
     outer = asyncio._get_running_loop()
+    task = None if outer is None else asyncio.current_task(outer)
+    if task is not None:
+        _leave_task(task.get_loop(), task)
     asyncio._set_running_loop(None)
     try:
         yield
     finally:
         asyncio._set_running_loop(outer)
+        if task is not None:
+            _enter_task(task.get_loop(), task)
