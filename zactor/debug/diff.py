@@ -7,7 +7,6 @@ actor's messages, answers and log events are compared in its own order, and the 
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 from collections.abc import Sequence
 from itertools import zip_longest
@@ -22,6 +21,7 @@ from zactor.debug.spans import LogMark
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.scan import TIMER
+from zactor.values.text import common_length
 from zactor.values.words import to_json
 
 _CHANCE = re.compile(r"@[0-9a-f]{12}\b|\b1023\.\d+\.\d+\b")
@@ -61,7 +61,7 @@ class Divergence(msgspec.Struct, frozen=True):
         pairs = [(name, one, self.second.fields[name]) for name, one in self.first.fields.items()]
         found = []
         for name, one, other in (pair for pair in pairs if pair[1] != pair[2]):
-            start = max(0, len(os.path.commonprefix([one, other])) - 40)  # noqa: RUF071 - these are no paths
+            start = max(0, common_length(one, other) - 40)
             first, second = ("..." * bool(start) + text[start : start + 80] for text in (one, other))
             found.append(f"{name} is {first} in the first run, and {second} in the second")
         return found

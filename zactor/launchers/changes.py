@@ -7,7 +7,6 @@ number, and no number is used twice in a run, since the ids of messages contain 
 from __future__ import annotations
 
 import fnmatch
-import os
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Literal
 
@@ -20,6 +19,7 @@ from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Process, Restart, Topology
 from zactor.topology.resizes import placed
 from zactor.units import format_duration
+from zactor.values.text import common_length
 
 VALUE_LENGTH_MAX = 60
 """Most characters of a value in the text of a change."""
@@ -285,7 +285,7 @@ def _setting(instance: Instance, name: str) -> str:
 
 def _difference(old: str, new: str) -> str:
     """Return `old -> new`. Long values are shown from just before the place where they begin to differ."""
-    start = len(os.path.commonprefix([old, new])) - VALUE_LENGTH_MAX // 4  # noqa: RUF071 - these are no paths
+    start = common_length(old, new) - VALUE_LENGTH_MAX // 4
     if max(len(old), len(new)) > VALUE_LENGTH_MAX and start > len("..."):
         old, new = f"...{old[start:]}", f"...{new[start:]}"
     return f"{_short(old)} -> {_short(new)}"

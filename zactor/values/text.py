@@ -80,6 +80,12 @@ WORD_LENGTH_MAX = 60
 """Characters of a value that an error repeats."""
 
 
+def common_length(one: str, other: str) -> int:
+    """Return the number of characters with which two texts begin alike."""
+    differing = (index for index, (a, b) in enumerate(zip(one, other, strict=False)) if a != b)
+    return next(differing, min(len(one), len(other)))
+
+
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """` Did you mean 'x'?` with the nearest known word, or nothing. Made to end a sentence."""
     if len(word) > WORD_LENGTH_MAX:
