@@ -9,6 +9,7 @@ import sys
 import threading
 import zlib
 from collections import deque
+from contextlib import nullcontext
 from decimal import Decimal
 
 import pytest
@@ -24,6 +25,7 @@ from zactor.plugins.machines import code_of
 from zactor.replication.admin import CHANGE_S
 from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 from zactor.replication.fingerprints import fingerprint
+from zactor.replication.messages import Unavailable
 from zactor.testing.faults import Simulated
 
 
@@ -140,7 +142,8 @@ def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
 
 
 @both
-def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind):
+@pytest.mark.parametrize("is_long", [False, True])
+def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind, is_long):
     group = group_of(kind, Tally)
     group.do(b"1")
     odd = group.followers()[0]
@@ -148,10 +151,13 @@ def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind):
     group.hosted(odd).sum += 5
     group.do(b"1")
     group.stage.run(4.0)
-    group.stage.do("full_disk", odd, for_s=CHANGE_S + 3)
+    group.stage.do("full_disk", odd, for_s=None if is_long else CHANGE_S + 3)
 
-    group.repair(odd)
+    with pytest.raises(Unavailable, match="needs room on its disk") if is_long else nullcontext():
+        group.repair(odd)
 
+    group.stage.heal()
+    group.stage.run(3.0)
     assert (group.sums(), group.degraded()) == ([2] * 3, [])
 
 

@@ -19,6 +19,11 @@ CHANGE_S = 5.0
 AWAY_S = 3.0
 """Seconds after which a command gives up a peer that does not answer."""
 
+JOIN_S = 15.0
+"""Seconds in which a peer that has given its log up must be in the group again. To catch up may take much longer."""
+
+NOT_JOINED = "has not joined again: it needs room on its disk, and a leader; it goes on by itself when it has both"
+
 S = TypeVar("S")
 
 
@@ -78,19 +83,25 @@ class GroupAdmin(Generic[S]):
         prepared = await self._client.ask(PrepareRepair(node=node), self._first, attempt_s=RECOVER_S)
         await SessionClient(self._caller, peer, self._give_up_s).ask(GiveUpState(), attempt_s=CHANGE_S)
         budget = RetryBudget(self._caller, RECOVER_S)
+        joining = RetryBudget(self._caller, JOIN_S)
         while lack := await self._lack_of_repaired(peer, prepared):
-            await budget.pause(Unavailable(f"{node} has given its log up, and {lack}"))
+            error = Unavailable(f"{node} has given its log up, and {lack}")
+            await (joining if lack == NOT_JOINED else budget).pause(error)
+            if lack != NOT_JOINED:
+                joining.progress()
         return prepared.leader
 
     async def _lack_of_repaired(self, peer: Ref[Any], prepared: RepairPrepared) -> str:
         """Return what a repaired peer still lacks, or "". Raises `Refused` if its machine has halted again."""
         status: Any = dict(await self.status())[peer.name]
+        if isinstance(status, Refused):
+            return NOT_JOINED
         if isinstance(status, Failure):
             return f"is not back: {status}"
         if status.machine_state == "halted":
             raise Refused(f"{peer.name}: {status.trouble}")
         if status.applied < prepared.applied:
-            return "has not caught up; it needs room on its disk, and goes on by itself"
+            return "has not caught up"
         if not prepared.is_voter:
             return ""
         words = set()
