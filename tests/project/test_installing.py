@@ -191,9 +191,11 @@ def test_the_wheel_works_with_the_lowest_dependencies(tmp_path):
 @pytest.mark.live
 def test_each_example_starts_from_a_wheel(tmp_path):
     pip = pip_in(sys.executable, tmp_path)
-    run(*pip, "install", f"{wheel_by(pip, tmp_path)}[http,s3,pydantic-ai]", *GROUPS["jobs"])
+    of_readmes = ["pydantic-ai-slim[openai]", "starlette", "django", "httpx", "psycopg[binary]"]  # of chat and jobs
+    run(*pip, "install", "--no-compile", f"{wheel_by(pip, tmp_path)}[http,s3,pydantic-ai]", *of_readmes)
 
     with empty_place(tmp_path) as place:
+        place.environment["PGHOST"] = str(tmp_path)  # the jobs start without a database, and must find no other one
         said(place, "zactor new configs --examples")
         copies = {path.relative_to(place.folder) for path in example_files(place.folder / "configs")}
         assert copies == {path.relative_to(ROOT) for path in example_files(ROOT / "configs")}
