@@ -88,8 +88,7 @@ def test_a_repeated_start_after_the_old_retention_books_nothing(stage):
 
 
 def test_a_cut_erases_only_overdue_runs_and_a_new_term_finishes_it(stage, shards, monkeypatch):
-    monkeypatch.setattr(head_walk, "PAUSE_NS", SECOND // 10)
-    monkeypatch.setattr(head_walk, "PAGE_ROWS", 16)
+    monkeypatch.setattr(head_walk, "PAUSE_NS", SECOND // 20)
     for index in range(30):
         begin(stage, "ended", f"old{index}")
     stage.tell("runs:sleeper", Pay(sleeps=True))
@@ -119,6 +118,19 @@ def test_a_sleep_that_has_begun_keeps_its_time(stage, delay_s):
     assert booked == []
     stage.run(5)
     assert booked == ["1"]
+
+
+def test_the_shards_of_a_process_share_one_pace(virtual, shards):
+    virtual.add("runs", Payment, shards=12)
+    for index in range(120):
+        begin(virtual, "ended", str(index))
+    virtual.run(10)
+    change(virtual, 1)
+
+    virtual.run(0.03)
+    assert 60 < len(virtual.keys("runs")) < 120
+    virtual.run(1)
+    assert virtual.keys("runs") == []
 
 
 def loss_of(stage, shards, seconds, *, after_s=0):

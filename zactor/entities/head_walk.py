@@ -1,4 +1,8 @@
-"""Goes through the stored entities of a shard in the background, a page of rows in each turn."""
+"""Goes through the stored entities of a shard in the background.
+
+Calls wait while the messages of a page are handled. If each shard went at its own pace, a turn would have a page of
+every shard. So all walks of a process together read one page in a turn, and then rest for as long as that page takes.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +16,14 @@ from zactor.errors import Corrupt
 if TYPE_CHECKING:
     from zactor.entities.shard import Shard
 
-PAGE_ROWS = 256
-"""Rows that the shards of a process look through in one turn, together. Calls wait for the messages that follow."""
-
-PAGE_ROWS_MIN = 16
+PAGE_ROWS = 48
+"""Rows that are looked through in one turn. Those are at most 16 runs that have ended."""
 
 WAITING_MAX = 64
 """The backlog of the shard above which a walk pauses, so that calls go on."""
 
 PAUSE_NS = 1_000_000
+"""The rest after a page, and again for each message that it has posted: about twice the time of such a message."""
 
 _FIRST = rows.key_prefix("")
 _END = rows.key_prefix("") + rows.END
@@ -52,14 +55,15 @@ class HeadWalk:
             self.go_on_soon()
         elif is_over:
             self._then(self)
+        elif (rest_ns := shard.runtime.next_walk_ns - shard.cell.kernel.now_ns) > 0:
+            shard.later(rest_ns, self._go_on)
         else:
             self._read_page()
 
     def _read_page(self) -> None:
         shard = self._shard
-        count = max(PAGE_ROWS_MIN, PAGE_ROWS // len(shard.runtime.shards))
         try:
-            found, self._cursor = shard.scan(self._cursor, _END, count)
+            found, self._cursor = shard.scan(self._cursor, _END, PAGE_ROWS)
         except NotCached as miss:
             shard.fetch(miss, self._go_on)
             return
@@ -67,7 +71,9 @@ class HeadWalk:
             self.is_whole = False
             found = []
             self._cursor = damage.last + b"\0" if isinstance(damage, DamagedRows) else _END
+        backlog = shard.backlog
         for row, value in found:
             if rows.is_head(row):
                 self._take(row, value)
+        shard.runtime.next_walk_ns = shard.cell.kernel.now_ns + (1 + shard.backlog - backlog) * PAUSE_NS
         self.go_on_soon()

@@ -183,6 +183,7 @@ class EntityRuntime:
         self.tap: EntityTap = EntityRecorder(self)
         before = cell.durable.subscriber if isinstance(cell.durable, EntityRuntime) else None  # the node restarts
         self.subscriber: CopiedSubscriber | None = None if self.is_keyed else CopiedSubscriber(self, before)
+        self.next_walk_ns = 0  # when a `HeadWalk` of any shard may read its next page
         self.fed = 0  # the id of the last message that came from no mailbox
         self.due: dict[Shard, None] = {}
         self._is_woken = False
