@@ -96,7 +96,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "active": Key("active: 1000", "The most entities of a keyed node in the memory of each process.", "`10000`"),
         "repair_after": Key("repair_after: 10m", "How long a copy may be missing before it is replaced.", "`60s`"),
         "hung_after": Key("hung_after: 2m", "How long a process whose loop is busy keeps its shards.", "`30s`"),
-        "erase_within": Key("erase_within: 10m", "The time in which an erased entity leaves the disks.", "`1h`"),
+        "erase_within": Key("erase_within: 10m", "The time in which erased and former values leave the disks.", "`1h`"),
     },
     "resources": {
         "cpu": Key("cpu: 0.5", "The cores that are reserved for it. It may use more.", "`0.05`"),
