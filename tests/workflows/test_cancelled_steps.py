@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from tests.workflows.agents.talks import with_resets_applied
 from tests.workflows.kinds import Approve, Go
 from zactor import Attempt, Cancelled, Ref, Refused, StepCancelled, start_of
 
@@ -42,6 +43,18 @@ async def fails_at_once() -> str:
     raise OSError("down")
 
 
+async def gives_up_silently(attempt: Attempt) -> str:
+    await attempt.interrupted()
+    await asyncio.sleep(8.5)
+    attempt.check()
+
+
+async def fails_when_told(attempt: Attempt) -> str:
+    await attempt.emit("so far")
+    await attempt.interrupted()
+    raise OSError("the stream was closed")
+
+
 async def outcome(step) -> str:
     try:
         return await step
@@ -76,6 +89,18 @@ def test_the_await_ends_with_the_attempt_and_no_other_attempt_begins(runs, funct
 
     assert runs.result(within=120) == [expected, events]
     assert seen == events
+
+
+def test_the_await_of_a_step_without_items_does_not_wait_for_the_watchdog(runs):
+    async def code(self, _):
+        step = self.step(gives_up_silently)
+        await self.sleep(1)
+        step.cancel()
+        return await outcome(step)
+
+    runs.begin(code)
+
+    assert runs.result(within=10) == "StepCancelled"
 
 
 def test_a_step_that_is_cancelled_in_its_own_turn_never_begins(runs):
@@ -132,9 +157,10 @@ def test_only_a_step_can_be_cancelled(runs):
 
 @pytest.mark.parametrize("waits_s", [0, 20])
 @pytest.mark.parametrize("way", ["first", "cancel"])
-def test_the_items_of_a_stopped_step_stay(runs, way, waits_s):
+@pytest.mark.parametrize("function", [gives_up, fails_when_told])
+def test_the_items_of_a_stopped_step_stay(runs, function, way, waits_s):
     async def code(self, _):
-        step = self.step(gives_up)
+        step = self.step(function)
         await self.first(step, self.sleep(1))
         if way == "cancel":
             step.cancel()
@@ -144,6 +170,22 @@ def test_the_items_of_a_stopped_step_stay(runs, way, waits_s):
     runs.result(within=60)
 
     assert [item for _, item in runs.stage.follow("runs:1")] == ["so far"]
+
+
+def test_a_stopped_step_that_is_awaited_again_shows_its_items_once(runs):
+    async def twice(attempt: Attempt) -> None:
+        await (fails_when_told(attempt) if attempt.number == 1 else attempt.emit("anew"))
+
+    async def code(self, _):
+        step = self.step(twice, retries=1)
+        await self.first(step, self.sleep(1))
+        await self.sleep(5)
+        await step
+
+    runs.begin(code)
+    runs.result(within=60)
+
+    assert with_resets_applied(runs.stage.follow("runs:1")) == ["anew"]
 
 
 @pytest.mark.parametrize("again", [False, True])

@@ -76,7 +76,7 @@ from zactor.workflows.queued_steps import unqueue_all, unqueue_step
 from zactor.workflows.retention import RETAINED, expiry_ns
 from zactor.workflows.retrying import failure_text, is_timeout, look_ahead, place_of_failure, reopen, take_back_error
 from zactor.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
-from zactor.workflows.run_feed import end_attempt, is_given_up, take_back_if_failed
+from zactor.workflows.run_feed import closing_attempt, end_attempt, is_given_up
 from zactor.workflows.run_state import RunState, new_execution
 from zactor.workflows.turns import answer_turn, cancelled_step_turn, outcome_of, row_of, step_turn, time_turn
 
@@ -266,10 +266,10 @@ class RunDriver:
         runner = run.context.step_runner()
         for key, attempt in attempts.items():
             runner.forget(key, attempt)  # as an effect it would store an entity that was erased
-            may_reset = FEED in run.context.entries.values and run.header.status == RUNNING
-            if may_reset and not run.header.is_cancelled and not is_given_up(run, key):
+            if FEED in run.context.entries.values and run.header.status == RUNNING and not is_given_up(run, key):
                 run.context.effect(take_back, run.context, key)
-        has_cancelled_steps = run.execution is not None and bool(run.execution.open_cancelled_steps())
+        execution = run.load() if run.header.status == RUNNING else None
+        has_cancelled_steps = execution is not None and bool(execution.open_cancelled_steps())
         if run.header.status == RUNNING:
             run.attributes.setdefault(LOSSES, {}).update(dict.fromkeys(attempts, EXCUSED))
             run.unload()  # the replay makes the arguments again that they have used up
@@ -404,6 +404,7 @@ class RunDriver:
         run = self.run
         if execution.calls.changed_results and turn.event == RETURNED and arrived and not arrived.has_waited:
             run.accept_result(execution, turn.number)
+        ended = closing_attempt(run, arrived.arrival) if arrived and FEED in run.context.entries.values else None
         try:
             execution.turn(turn)
             main = execution.main
@@ -420,8 +421,8 @@ class RunDriver:
         except (Exception, SystemExit) as error:
             if arrived is not None and turn.event != RETRYING:
                 self._arrivals.appendleft(arrived)
-            if arrived is not None:
-                take_back_if_failed(run, arrived.arrival)
+            if ended is not None and ended.has_failed:  # a result waits for the retry with its items
+                end_attempt(run, ended)
             self._fail(execution, turn, error, has_waited=arrived is not None and arrived.has_waited)
             return
         run.attributes[HISTORY][execution.turns - 1] = row
@@ -435,8 +436,8 @@ class RunDriver:
             log_commit(run, execution, turn)
         if execution.loop.warnings:
             log_warnings(run, execution)
-        if FEED in run.context.entries.values and arrived is not None and isinstance(arrived.arrival, StepArrival):
-            end_attempt(run, arrived.arrival.message)
+        if ended is not None:
+            end_attempt(run, ended)
         if execution.emitted:
             run.context.effect(append_items, run.context, execution.emitted)
             execution.emitted = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.durability.entries import FEED, RUN_SHAPES
+from zactor.durability.entries import RUN_SHAPES
 from zactor.durability.feeds.messages import FeedOwner
 from zactor.durability.feeds.writing import keep_items, take_back
 from zactor.durability.step_jobs import StepEnded
@@ -41,25 +41,28 @@ def has_step(entity: Entity, key: str) -> bool:
     return header.status in (RUNNING, PARKED) and key.startswith(header.nonce)
 
 
+def closing_attempt(run: RunState, arrival: RunArrival) -> StepEnded | None:
+    """Return the end of an attempt that decides on its items: a result, or a failure of a step that is still wanted.
+
+    Call this before the turn of the arrival, after which the step may be gone.
+    """
+    if not isinstance(arrival, StepArrival) or (arrival.message.has_failed and is_given_up(run, arrival.message.key)):
+        return None
+    return arrival.message
+
+
 def end_attempt(run: RunState, ended: StepEnded) -> None:
-    """Keep or take back the items of an attempt whose end is in the history. A cancelled run keeps all items."""
-    if not ended.has_failed:
-        run.context.effect(keep_items, run.context, ended.key)
-    elif not run.header.is_cancelled:
-        run.context.effect(take_back, run.context, ended.key)
+    """Keep the items of an attempt with a result, or take back those of a failed attempt."""
+    run.context.effect(take_back if ended.has_failed else keep_items, run.context, ended.key)
 
 
 def is_given_up(run: RunState, key: str) -> bool:
-    """Return whether the code of a run has cancelled a step, or has stopped awaiting it. Its items stay then."""
+    """Return whether a run or its step is cancelled, or the code has stopped awaiting the step. Its items stay then."""
+    if run.header.is_cancelled:
+        return True
     execution = run.load()
     step = None if execution is None else execution.keyed.get(key)
     return step is not None and (step.is_abandoned or step.is_cancelled)
-
-
-def take_back_if_failed(run: RunState, arrival: RunArrival) -> None:
-    """Take back the items of a failed attempt whose turn parks the run. A result waits for the retry with its items."""
-    if FEED in run.context.entries.values and isinstance(arrival, StepArrival) and arrival.message.has_failed:
-        end_attempt(run, arrival.message)
 
 
 def feed_owner(entity: Entity, followed_mark: int) -> FeedOwner:
