@@ -1,6 +1,7 @@
 """A stopped answer hides no tool that has begun, and leaves its text so far."""
 
 import asyncio
+import contextlib
 
 import pytest
 
@@ -45,6 +46,33 @@ def test_a_tool_that_has_begun_is_in_the_feed_and_the_conversation(
     assert talks.replayed_result() == returns
     assert talks.items() == [ToolEnded(call="call_0", tool="refund", outcome=outcome)]
     assert (calls, len(talks.requests)) == (["began"], 1)
+
+
+def test_a_stop_that_an_older_version_has_stored_hides_no_later_tool(ai, talks, monkeypatch):
+    async def refund() -> str:
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(5)
+        return "paid"
+
+    answer = stopped_by_finish(ai, talks.agent({"refund": {}}, tools=[refund]))
+
+    async def twice(workflow):
+        first = await answer(workflow)
+        await workflow.receive(Finish)
+        return [first, await answer(workflow)]
+
+    with monkeypatch.context() as older:
+        older.setattr("zactor.workflows.agents.steps._to_its_end", lambda step: step)
+        talks.begin(twice)
+        talks.stage.run(1)
+        talks.stage.ask("runs:1", Finish())
+        talks.stage.run(1)
+    talks.shards.crash()
+    for _ in range(2):
+        talks.stage.ask("runs:1", Finish())
+        talks.stage.run(1)
+
+    assert talks.replayed_result() == [[], ["paid"]]
 
 
 def test_the_calls_of_an_agent_that_fails_end_in_the_feed(talks):

@@ -58,7 +58,10 @@ PATHS_MAX = 5
 """Changed arguments that an error names."""
 
 _AWAITS_TOOLS = "$awaits tools"
-"""The mark of a history in which a cancelled agent waits for the tools that have begun."""
+"""Begins the mark of a turn in which a cancelled agent waits for a tool that has begun.
+
+Each turn has its own mark. With one for the history, a stop that version 0.3.0 has stored would decide all later ones.
+"""
 
 
 class StepBackend(DurableOperationBackend[dict[str, object]]):
@@ -182,7 +185,7 @@ async def _to_its_end(step: StepHandle[Any]) -> Any:
     except asyncio.CancelledError as cancelled:
         execution = running_workflow()._execution
         # After the error of another tool, a further turn would keep `retry` from making that tool's step again.
-        if execution.new_errors or not execution.patched(_AWAITS_TOOLS, ""):
+        if execution.new_errors or not execution.patched(f"{_AWAITS_TOOLS} {execution.turns}", ""):
             raise
         step.cancel()
         try:
