@@ -202,6 +202,17 @@ def test_why_shows_the_failure_of_a_child_and_of_a_hook(place: Place, failure: d
     assert "ValueError: no" in place.command("zactor why back -r ./run").out
 
 
+@pytest.mark.parametrize("target", ["back", "back:1"])
+def test_why_shows_what_has_parked_a_run(place: Place, target: str) -> None:
+    parked = {"event": "run_parked", "level": "error", "key": "1", "place": "jobs.py:12"}
+    write(place, parked | {"error": "ZeroDivisionError: division by zero"})
+
+    out = place.command(f"zactor why {target} -r ./run").out
+
+    assert "ZeroDivisionError: division by zero" in out
+    assert "jobs.py:12" in out
+
+
 def test_the_failure_of_a_hook_is_not_that_of_the_last_message(place: Place) -> None:
     write(place, FAILURE | {"where": "on_turn_end", "message_id": "1.1.5"})
 
