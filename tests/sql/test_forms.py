@@ -87,6 +87,7 @@ WARNED = {
         "address -> 'postcode' like '10%'",
         "cast(address -> 'postcode' as integer)",
         "lower(address -> 'postcode')",
+        "case address -> 'postcode' when '10115' then 1 end",
         "max(address -> 'floor')",
         "(select 1 from t order by n, address -> 'floor' desc)",
     ),
@@ -94,6 +95,12 @@ WARNED = {
     "json_array_length": ("length(tags)",),
     "only names a column": ("tags[1]", "address['postcode']"),
     "add: escape": (r"name like 'a\_b'",),
+    "without quotes": (
+        "case strftime('%w', at) when 0 then 'Sunday' end",
+        "case strftime('%w', at) when '1' then case n when 5 then 1 end when 0 then 2 end",
+    ),
+    "arithmetic into brackets": ("'Q' || n + 1", "price * 100 || '%'", "'Q' || (n + 2) / 3"),
+    "join texts with": ("name + ' x'",),
     "write or": ("n = 1 || n = 5",),
     "zip of Address is now postcode": (
         "address ->> 'zip'",
@@ -127,6 +134,9 @@ REFUSED = {
 RIGHT = {
     "date(at, '-7 days', 'start of month')": "2026-02-01",
     "date(absent)": None,
+    "case strftime('%w', at) when '0' then case when 1 then 2 end end": 2,
+    "case name > 'a' when 1 then case n when '5' then 3 end end": 3,
+    "-n || ' days' || -n || (n + '1') || strftime('%s', at) is not null": 1,
     "date(written) is null": 1,
     "datetime(ms / 1e3, 'unixepoch')": "2026-03-01 23:30:00",
     "strftime('%m', at) = '03' and time(at) > '09:00' and strftime('%Y-%m', at) >= '2026'": 1,

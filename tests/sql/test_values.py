@@ -185,4 +185,4 @@ def test_the_check_of_comparisons_takes_any_tokens():
     warned = [each for each in statements if ComparisonCheck(each, {}, ()).warnings]
 
     assert warned
-    assert all({"<", "in", "between"} & {token.text for token in each.tokens} for each in warned)
+    assert all({"<", "in", "between", "-"} & {token.text for token in each.tokens} for each in warned)

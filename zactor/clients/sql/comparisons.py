@@ -111,6 +111,9 @@ class ComparisonCheck:
                 self._check_term(term.tokens)
             if any(term.separator == "%" for term in terms) and self._has_fractions(part.tokens):
                 self.warnings.append(f"% drops the fractions in {_shown(part.tokens)}; write mod(a, b)")
+            if _joins_before_it_computes(terms):
+                self.warnings.append(f"|| comes first in {_shown(part.tokens)}; put the arithmetic into brackets")
+        self._check_cases(parts)
         self._check_sorting(parts)
         index = 0
         while index < len(tokens) and depth < DEPTH_MAX:
@@ -129,6 +132,18 @@ class ComparisonCheck:
                 if hint:
                     self.warnings.append(f"{_shown(tokens[index - 1 : end])} {hint}")
             index = end
+
+    def _check_cases(self, parts: list[_Part]) -> None:
+        """Compare x with each y of `case x when y then`."""
+        subjects: list[_Tokens] = []  # one for each open `case`; empty if its branches have conditions
+        for part, following in itertools.pairwise(parts):
+            if part.separator == "case":
+                subjects.append(part.tokens if following.separator == "when" else ())
+            elif part.separator == "end" and subjects:
+                subjects.pop()
+            elif (part.separator, following.separator) == ("when", "then") and subjects and subjects[-1]:
+                self._compare(subjects[-1], part.tokens, "=")
+                self._compare(part.tokens, subjects[-1], "=")
 
     def _check_sorting(self, parts: list[_Part]) -> None:
         clause = ""
@@ -203,7 +218,10 @@ class ComparisonCheck:
         return False
 
     def _check_term(self, tokens: _Tokens) -> None:
-        if self._operand(tokens, 0).type == "time":
+        operand = self._operand(tokens, 0)
+        if operand.type == "text" and operand.text is not None and not NUMBER.fullmatch(operand.text):
+            self.warnings.append(f"arithmetic takes the text {_shown(tokens)} for a number; join texts with ||")
+        if operand.type == "time":
             name = _shown(tokens)
             self.warnings.append(f"{name} is a time, so arithmetic takes only its year; write unixepoch({name})")
 
@@ -301,6 +319,12 @@ class ComparisonCheck:
 
 def _operand_of(column: SqlColumn) -> _Operand:
     return _Operand(_type_of(column.sorts), is_column=True, form="date" if column.sorts == {"date"} else "")
+
+
+def _joins_before_it_computes(terms: list[_Part]) -> bool:
+    """Return whether a term of arithmetic has `||`. SQLite binds that tighter than `*`, and PostgreSQL does not."""
+    has_operator = any(term.tokens and term.tokens[-1].text != "||" for term in terms[:-1])  # else only signs
+    return has_operator and any(len(list(_split(term.tokens, ("||",)))) > 1 for term in terms)
 
 
 def _hint_for_pattern(one: _Operand, pattern: str) -> str:
