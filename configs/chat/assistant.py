@@ -52,6 +52,11 @@ class Answered(Message[None]):
     note: str
 
 
+def has_called_tools(messages: list[ModelMessage]) -> bool:
+    """Return whether the last answer of a conversation has called a tool."""
+    return any(each.kind == "response" and each.tool_calls and each.run_id == messages[-1].run_id for each in messages)
+
+
 class Chat(Workflow):
     llm: Limit
     signals = (Approval,)
@@ -69,6 +74,8 @@ class Chat(Workflow):
             try:
                 await agent.run(question, message_history=self.conversation)
             except (AgentRunError, TimeoutError) as error:
+                if not has_called_tools(messages):  # a question that is too long would fail each later one, too
+                    messages.clear()
                 return f"The model has failed: {type(error).__name__}."
             finally:  # also after a Stop: the model has to know of a refund that was paid
                 self.conversation = messages or self.conversation

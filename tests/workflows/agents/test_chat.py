@@ -18,11 +18,44 @@ from zactor.workflows.agents import Approval, ApprovalNeeded, ZactorDurability
 CHAT = Path(__file__).parents[3] / "configs" / "chat"
 
 
-def test_a_chat_that_is_crashed_at_every_await_says_all_once_and_pays_with_one_key(ai, simulated, monkeypatch):
+@pytest.fixture
+def chat(ai, monkeypatch):
     monkeypatch.setenv("MODEL_URL", f"http://127.0.0.1:{free_port()}/v1")
     monkeypatch.setenv("MODEL_NAME", "local")
     monkeypatch.syspath_prepend(CHAT)
-    chat = importlib.import_module("assistant")
+    return importlib.import_module("assistant")
+
+
+def test_a_question_that_the_model_refuses_leaves_the_conversation_unless_a_tool_was_called(ai, chat, virtual):
+    from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+
+    requests = []
+
+    async def stream(messages, _info):
+        requests.append([part.content for each in messages if each.kind == "request" for part in each.parts])
+        if requests[-1][-1] == "Refund 17":
+            yield {0: DeltaToolCall("refund", '{"order": 17}')}
+        else:
+            raise ai.ModelHTTPError(400, "local")
+
+    ZactorDurability.from_agent(chat.agent).register_model("refusing", FunctionModel(stream_function=stream))
+    virtual.add("llm", StepLimiter, at_once=4)
+    virtual.add("chats", chat.Chat, llm="llm", shards=1)
+    signals = [chat.Say(text="Too long"), chat.Say(text="Hello"), chat.Leave()]
+
+    with chat.agent.override(model="refusing"):
+        virtual.start("chats:1", chat.Open())
+        virtual.ask("chats:1", chat.Say(text="Refund 17"))
+        for _, item in virtual.follow("chats:1"):
+            if isinstance(item, ApprovalNeeded):
+                virtual.ask("chats:1", Approval(token=item.token, is_approved=False))
+            elif isinstance(item, chat.Answered):
+                virtual.ask("chats:1", signals.pop(0))
+
+    assert requests[-1] == ["Refund 17", "The tool call was denied.", "Hello"]
+
+
+def test_a_chat_that_is_crashed_at_every_await_says_all_once_and_pays_with_one_key(chat, simulated, monkeypatch):
     keys = []
     requests = []
     monkeypatch.setattr(chat, "pay_back", lambda order, idempotency_key: keys.append(idempotency_key) or "paid")
