@@ -87,9 +87,10 @@ def test_a_purge_of_former_values_leaves_them_in_no_state_or_recording(shop: Ser
     client.start("runs:17", Deliver(address="nobody"), again=True)
     eventually(lambda: any(".rec" in path for path in grep(shop, "Bilby")))
 
-    said = shop.zactor("state purge-former-values people:17 runs:17 --yes")
+    said = shop.zactor("state purge-former-values people:17 runs:17 people:1 --yes")
 
     assert (grep(shop, "Bilby"), said.count(": former values purged")) == ([], 2)
+    assert "people:1: nothing is stored" in said
     assert client.ask("people:17", GetAddress()) == "nobody"
 
 

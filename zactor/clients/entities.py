@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 from zactor.entities.messages import CountShard, ListKeys, ShardCounts
 from zactor.errors import Corrupt, UserError
-from zactor.kernel.addresses import instances_of, parse_address, slots_of
+from zactor.kernel.addresses import instances_of, parse_address, slot_of, slots_of
 from zactor.live.book import Book
 from zactor.message import Message, check_key
 
@@ -62,6 +62,13 @@ async def shard_addresses(ask: AskShard, node: str) -> list[str]:
     """Return an address for each shard of a node."""
     first: ShardCounts = await ask(f"{node}#0", CountShard())
     return [f"{node}#{slots_of(shard, first.shards)[0]}" for shard in range(first.shards)]
+
+
+async def is_absent(ask: AskShard, address: str) -> bool:
+    """Return whether it is certain that nothing is stored for an entity. Its code does not run."""
+    node, _, key = address.partition(":")
+    page = await ask(f"{node}#{slot_of(key)}", ListKeys(prefix=key, limit=1))
+    return key not in page.keys and not page.damage
 
 
 class _ShardKeys:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,7 +24,7 @@ from zactor.cli.query import query
 from zactor.cli.run_report import run_report
 from zactor.cli.shards import ask_any, one_line
 from zactor.cli.upgrade import upgrade
-from zactor.clients.entities import node_of, raise_for_damage
+from zactor.clients.entities import check_keyed, is_absent, node_of, raise_for_damage
 from zactor.clients.erasure import Erasure, PurgeIncomplete
 from zactor.clients.state_copies import check_durable, copy_of
 from zactor.durability.entries import TIMER, Entries, name_of
@@ -31,7 +32,7 @@ from zactor.durability.export import attributes_of, exact_attributes_of, pieces_
 from zactor.durability.messages import AdoptState
 from zactor.durability.timers import BY_PERMIT_NS, CANCELLED, ONCE, Timer
 from zactor.entities.copies import RecoverShards
-from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
+from zactor.errors import AskTimeout, ConnectionLost, Corrupt, Forbidden, OutcomeUnknown, Refused, UserError
 from zactor.home.folders import command_name
 from zactor.jobs.cron import local_time
 from zactor.storage.atomic import is_no_file, write_output
@@ -214,16 +215,29 @@ def purge_former_values(
     async def work(client: TopologyClient) -> None:
         for address in entities:
             check_durable(client, address)
+        absent = await _absent_among(client, entities, timeout_s)  # first, since recordings have the asks for the keys
         try:
             erasure = await client.purge_former_values(*entities, timeout_s=timeout_s)
         except PurgeIncomplete as error:
             _show_unreached(error.erasure)
             raise
         for address in entities:
-            typer.echo(f"{one_line(address)}: former values purged")
+            outcome = "nothing is stored; purged" if address in absent else "former values purged"
+            typer.echo(f"{one_line(address)}: {outcome}")
         _show_unreached(erasure)
 
     run(work, *flags)
+
+
+async def _absent_among(client: TopologyClient, entities: list[str], timeout_s: float) -> set[str]:
+    """Return the addresses without a stored entity, such as a mistyped one. Without the right to list keys: none."""
+    absent = set()
+    with contextlib.suppress(Forbidden):
+        for address in entities:
+            check_keyed(client.book, node_of(address))
+            if await is_absent(lambda shard, message: client.ask(shard, message, timeout_s), address):
+                absent.add(address)
+    return absent
 
 
 def _confirm_erasure(entities: list[str], what: str, *, yes: bool) -> None:
