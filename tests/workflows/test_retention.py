@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.jobs.restarts import restart_within_process
+from tests.upgrades.test_step_keys import copy_of, restore
 from zactor import Actor, Cron, Duration, Keyed, Message, Workflow, on, start_of
 from zactor.entities import head_walk, rows
 from zactor.entities.lowered_retention import LoweredRetention
@@ -78,6 +79,21 @@ def test_a_run_is_kept_for_the_last_retention(stage, shards, sort, changes, is_o
     assert stage.keys("runs") == []
 
 
+@pytest.mark.parametrize("sort", ["ended", "signal"])
+def test_a_restored_run_is_kept_for_the_present_retention(stage, sort):
+    begin(stage, sort)
+    copy = copy_of(stage, "runs:1")
+    change(stage, 20)
+    stage.run(5)
+
+    restore(stage, "runs:1", copy)
+
+    stage.run(13)
+    assert stage.keys("runs") == ["1"]
+    stage.run(3)
+    assert stage.keys("runs") == []
+
+
 def test_a_repeated_start_after_the_old_retention_books_nothing(stage):
     begin(stage, "ended")
     change(stage, 300)
@@ -102,7 +118,7 @@ def test_a_cut_erases_only_overdue_runs_and_a_new_term_finishes_it(stage, shards
     stage.run(5)
     assert stage.keys("runs") == ["sleeper", "young"]
 
-    monkeypatch.setattr(LoweredRetention, "_wake_if_late", lambda *_: pytest.fail("the walk is repeated"))
+    monkeypatch.setattr(LoweredRetention, "wake_if_late", lambda *_: pytest.fail("the walk is repeated"))
     shards.crash()
     stage.run(30)
     assert stage.keys("runs") == ["sleeper"]

@@ -26,6 +26,7 @@ from zactor.durability.steps import STEPS
 from zactor.durability.stored_defaults import warn_of_stored_defaults
 from zactor.durability.timers import ONCE, Timer, Timers
 from zactor.entities import rows
+from zactor.entities.lowered_retention import LoweredRetention
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, TooLarge
 from zactor.kernel.addresses import slot_of
@@ -349,6 +350,8 @@ class Entity(DurableContext):
         if has_feed:
             follow_on(self, floor)
         self._finish()
+        if self.shard.runtime.has_runs and ATTRIBUTES in self.entries.values:
+            LoweredRetention(self.shard).wake_if_late(self.key, self.entries.values[ATTRIBUTES])
 
     # --- transactions
     def handle(self, handler: Handler, message: Message[object], *, is_asked: bool = False) -> Outcome:

@@ -38,16 +38,20 @@ class LoweredRetention:
         if stored_ns == self._retention_ns:
             return
         if shard.stored.total and (stored_ns is None or stored_ns > self._retention_ns):
-            HeadWalk(shard, self._wake_if_late, self._end).go_on_soon()
+            HeadWalk(shard, self._take_head, self._end).go_on_soon()
         else:
             shard.entries.put(rows.RETENTION, self._retention_ns)
             shard.shell.must_write |= bool(shard.stored.total)
 
-    def _wake_if_late(self, row: bytes, head: bytes) -> None:
+    def _take_head(self, row: bytes, head: bytes) -> None:
         _, attributes, _ = decode_any(head)
+        self.wake_if_late(rows.key_in(row), attributes)
+
+    def wake_if_late(self, key: str, attributes: bytes) -> None:
+        """Wake a run whose timer is beyond the retention. A restored run needs that without a walk."""
         if self._has_late_alarm(attributes, self._retention_ns):
             alarm: Any = self._shard.cell.wires[f"{BUILT_IN}RunAlarm"].message
-            self._shard.post(rows.key_in(row), alarm())
+            self._shard.post(key, alarm())
             self._woken_count += 1
 
     def _end(self, walk: HeadWalk) -> None:
