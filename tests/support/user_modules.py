@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[2]
 
 _OWN_PACKAGES = ("zactor", "nodes", "tests")
 _STANDARD_LIBRARY = tuple(sysconfig.get_path(name) + os.sep for name in ("stdlib", "platstdlib"))
-_LIBRARY_FOLDERS = {"site-packages", "dist-packages"}
+_LIBRARY_FOLDERS = {"site-packages", "dist-packages", "dataframes"}  # the group of pandas, which cannot load twice
 
 
 @contextlib.contextmanager
