@@ -86,7 +86,8 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
         until(lambda: not rows(command)["alarm"]["mailbox"])
 
         ps, lost = (command(verb).partition("dead letters: ")[2] for verb in ("ps", "lost"))
-        assert ps == lost
+        bounds_of_mailboxes = r"up to \d+ messages? .* in the mailboxes and handlers of .*\n"  # only logs have them
+        assert ps == re.sub(bounds_of_mailboxes, "", lost)
         assert "killed" in rows(command)["alarm"]["last_error"]
         assert len(set(numbers)) == len(numbers) == 50 * len(victims)
 

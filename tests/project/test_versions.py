@@ -19,6 +19,7 @@ HARMLESS_WARNINGS = (
     "It looks like `register_random`",  # Hypothesis counts references, of which Python 3.14 makes fewer
     "Module globals is missing a __spec__.loader",  # tests make modules from texts
     "Implicitly cleaning up <HTTPError",  # Python 3.14 wants even such an error to be closed
+    "This process (pid=",  # tests call commands in a worker of pytest, which has threads; the command itself has none
 )
 
 
