@@ -3,5 +3,6 @@
 include: files-trial.yaml
 name: files-slips-trial
 sim:
+  workload: files.workload
   settings: {rest_ms: 120, slips: true}
   sometimes: [slip_refused, slip_left]
