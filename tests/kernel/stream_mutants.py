@@ -88,7 +88,7 @@ MUTANTS = (
         "        if not self._parts:\n"
         '            return self._kernel.settle(self.wait, None, AskTimeout(f"{self.name}: no item came within"))\n'
         '        what = "its reader took no item" if',
-        10,
+        48,
     ),
     Mutant(
         "the handler of a stream that was passed on outlives a lost balancer",
