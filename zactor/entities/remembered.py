@@ -55,7 +55,6 @@ class RememberedMessages:
 
     def __init__(self, cell: Cell) -> None:
         self._cell = cell
-        self._held = cell.kernel.held
         self.messages: deque[Publication] = deque()
         self.forgotten: list[ForgottenRun] = []
         self.last_forgotten: dict[str, Publication] = {}  # by publisher, as the next three
@@ -77,7 +76,7 @@ class RememberedMessages:
         self.messages.append(publication)
         self._size += mail.size
         self.count += 1
-        self._held.remember(self._cell, 1)
+        self._cell.kernel.ledger.remember(self._cell, 1)
         while len(self.messages) > self._cell.capacity or self._size > REMEMBERED_SIZE_MAX:
             self._forget(self.messages.popleft())
         return publication
@@ -153,5 +152,5 @@ class RememberedMessages:
         self.last_forgotten = {run.publisher: self.last_forgotten[run.publisher] for run in self.forgotten}
         count = len(self.messages) + sum(run.count for run in self.forgotten)
         if count != self.count:
-            self._held.remember(self._cell, count - self.count)
+            self._cell.kernel.ledger.remember(self._cell, count - self.count)
             self.count = count

@@ -121,6 +121,10 @@ class DeadLetterCounts:
         self._kernel.handled -= count
         self.add(reason, kind, sender, target, number, count)
 
+    def remember(self, cell: Cell, change: int) -> None:
+        """Count more or fewer messages that an actor keeps outside of its mailbox, and that a kill would lose."""
+        self._kernel.held.remember(cell, change)
+
     def count_fed(self, cell: Cell) -> int:
         """Count a message that comes from no mailbox as sent and handled. Return the id for that message."""
         self._kernel.handled += 1
