@@ -87,6 +87,7 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
         IdleFlags("-d --watch --inline --record --set --metrics --discard-state --adopt-state", beside="--pods"),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
+    "restore": (IdleFlags("--yes", beside="--check"),),
     "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml")),
     "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
     "state query": (IdleFlags("-t", beside="--save"),),

@@ -7,12 +7,26 @@ all actors, are in `code_check.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Protocol
+from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
 
 from zactor.home.folders import Home
 from zactor.launchers.state.memory import Consent
 from zactor.seams.seam import Seam
 from zactor.topology.model import Topology
+
+if TYPE_CHECKING:
+    from zactor.launchers.state.files import StateSurvey
+
+
+class SaveVerdict(msgspec.Struct):
+    """The result of trying code on a save. `tried` names the saved states, and `objections` say which do not open."""
+
+    tried: list[str] = []
+    warnings: list[str] = []
+    objections: list[str] = []
 
 
 class StateChecks(Protocol):
@@ -47,6 +61,9 @@ class StateChecks(Protocol):
         self, home: Home, topology: Topology, nodes: Collection[str], consent: Consent, say: Callable[[str], None]
     ) -> None:
         """Say which runs in the folders of these nodes will be parked or erased. Refuse nothing."""
+
+    def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:
+        """Open the state of each durable node in the folder `state` of a save. `saved` is the survey of that folder."""
 
     def with_unfinished_steps(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
         """Return those of some durable actors that have an unfinished step in the journals on this computer."""

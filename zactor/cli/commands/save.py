@@ -14,6 +14,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zactor.cli.backups.checking import check_save
 from zactor.cli.commands.topology import confirm_removal, stopped_topology
 from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, find_running, home_for, say
 from zactor.cli.takeover import end_all
@@ -155,16 +156,20 @@ def restore(
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before state is replaced.")] = False,
     home_folder: DirOption = None,
+    check: Annotated[
+        bool, typer.Option("--check", help="Only check the save, and that the topology's code opens its state.")
+    ] = False,
 ) -> None:
     """Restore a save as the state of a stopped topology.
 
     The whole save is checked before anything is replaced.
     """
     _check_folder(folder)
+    if check:
+        check_save(folder, _topology_to_restore(topology) if topology else stopped_topology(None))
+        return
     head, files = read_save(folder)
-    wanted = stopped_topology(topology)
-    if wanted is None:
-        raise UserError(f"there is no file {topology or DEFAULT_FILE}; name the topology to restore with -t FILE")
+    wanted = _topology_to_restore(topology)
     home = home_for(wanted, home_folder)
     if (lock := home.running()) is not None:
         raise AlreadyRunning(home.name, lock)
@@ -205,6 +210,13 @@ def restore(
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"{wanted.file} has no {', '.join(idle)}: their state was restored, too")
+
+
+def _topology_to_restore(file: str | None) -> Topology:
+    wanted = stopped_topology(file)
+    if wanted is None:
+        raise UserError(f"there is no file {file or DEFAULT_FILE}; name the topology to restore with -t FILE")
+    return wanted
 
 
 def _check_folder(folder: Path) -> None:

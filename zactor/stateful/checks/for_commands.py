@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from zactor.errors import UserError
 from zactor.home.folders import Home
@@ -16,7 +18,10 @@ from zactor.stateful.checks.run_folders import check_stored_runs
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.checks.unfinished_steps import copies_with_steps
 from zactor.topology.model import Topology
-from zactor.upgrades.state_checks import STATE_CHECKS
+from zactor.upgrades.state_checks import STATE_CHECKS, SaveVerdict
+
+if TYPE_CHECKING:
+    from zactor.launchers.state.files import StateSurvey
 
 
 class _ChecksOfState:
@@ -48,6 +53,11 @@ class _ChecksOfState:
         self, home: Home, topology: Topology, nodes: Collection[str], consent: Consent, say: Callable[[str], None]
     ) -> None:
         check_stored_runs(home, topology, consent, say, only_warns_of=nodes)
+
+    def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:
+        from zactor.stateful.checks.saves import try_save
+
+        return try_save(state, saved, topology)
 
     def with_unfinished_steps(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
         return list(copies_with_steps(home, topology, names))

@@ -123,20 +123,24 @@ def _folders(home: Home, topology: Topology, node: str, copies: Path, troubles: 
 
 def _verdict(topology: Topology, instance: Instance, folders: list[Path]) -> RunsVerdict:
     kinds_in(topology.processes, [instance.name])  # first: from here on this is a throwaway process
+    with within(environment_of(topology, instance)):
+        return verdict_in_folders(instance, folders)
+
+
+def verdict_in_folders(instance: Instance, folders: list[Path]) -> RunsVerdict:
+    """Replay the runs in the folders of a workflow's processes, with the code that this process has imported."""
     from zactor.stateful.checks.kept_messages import KeptRows
     from zactor.stateful.checks.waiting_runs import runs_in_rows, verdict_of  # it brings the simulator along
     from zactor.stateful.entities.shard_files import shard_files
 
     assert instance.sharding, "a workflow is keyed"
     try:
-        with within(environment_of(topology, instance)):
-            damage: list[str] = []
-            shards = instance.sharding.shards
-            rows = shard_files().read_rows(folders, shards, is_keyed=True, own_first=True, damage=damage)
-            kept = KeptRows(instance.node)
-            verdict = verdict_of(instance, runs_in_rows(kept.passed(rows))).with_damage(damage)
-            if because := kept.objection(time.time_ns()):
-                return replace(verdict, objection=f"{because}\n{verdict.objection}".strip(), only_parked=False)
-            return verdict
+        damage: list[str] = []
+        rows = shard_files().read_rows(folders, instance.sharding.shards, is_keyed=True, own_first=True, damage=damage)
+        kept = KeptRows(instance.node)
+        verdict = verdict_of(instance, runs_in_rows(kept.passed(rows))).with_damage(damage)
+        if because := kept.objection(time.time_ns()):
+            return replace(verdict, objection=f"{because}\n{verdict.objection}".strip(), only_parked=False)
+        return verdict
     except (Corrupt, OSError) as problem:
         return RunsVerdict(instance.node, unread=str(problem))

@@ -158,11 +158,13 @@ async def objection_of_running(client: TopologyClient, instance: Instance, timeo
         return str(problem)
 
 
-def objection_of_folders(instance: Instance, folders: list[Path], notes: list[str]) -> str:
+def objection_of_folders(
+    instance: Instance, folders: list[Path], notes: list[str], *, opens_keyless: bool = False
+) -> str:
     """Return why the code of a stopped node cannot open the entities in its folders, or "".
 
     The outboxes and kept answers are tried, too. For a node without keys, only outboxes, kept answers and unfinished
-    steps are tried. Warnings are added to `notes`. Raises `Corrupt` and OSError.
+    steps are tried, unless `opens_keyless`. Warnings are added to `notes`. Raises `Corrupt` and OSError.
     """
     assert instance.sharding, "it has keys or copies"
     shards = instance.sharding.shards
@@ -183,6 +185,9 @@ def objection_of_folders(instance: Instance, folders: list[Path], notes: list[st
     if objection := kept.objection(time.time_ns()):
         return objection
     notes += _warnings(instance, every_row(), shared)
+    if not is_keyed and opens_keyless:
+        copies = {key: copy for key, _, copy in entities_in(_rows_of_entities(every_row()), shared)}
+        return stored_state.objection(instance, copies)
     if not is_keyed:
         return _objection_to_steps(instance, _rows_of_entities(every_row()), shared)
     trial = EntityTrial(instance, shared, None)

@@ -1,0 +1,70 @@
+"""`restore --check`: checks a save without a running topology, and changes nothing."""
+
+from __future__ import annotations
+
+from collections import deque
+from pathlib import Path
+
+import typer
+
+from zactor.cli.common import DEFAULT_FILE, FAILED, say
+from zactor.errors import UserError
+from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, read_save
+from zactor.launchers.backup.forms import given_save, has_shards, sharded_saves
+from zactor.launchers.backup.restoring import check_kinds
+from zactor.launchers.changes import listing
+from zactor.launchers.state.files import StateSurvey, states_in
+from zactor.topology.model import Topology
+from zactor.units import format_size
+from zactor.upgrades.state_checks import SaveVerdict, state_checks
+
+
+def check_save(folder: Path, wanted: Topology | None) -> None:
+    """Check the checksums of a save, and that the code of `wanted` opens its state. Exit with 1 if that code does not.
+
+    Raises `UserError` for a save that is damaged or unfinished.
+    """
+    head, files = read_save(folder)
+    for file in files:
+        deque(content_of(folder, file), 0)
+    saved = states_in(folder / STATE)
+    damaged = list(sharded_saves().damaged_shards(folder / STATE, saved)) if has_shards(saved) else []
+    for damage in damaged:
+        say(f"the state was damaged before it was saved: {damage}")
+    if damaged:
+        raise typer.Exit(FAILED)
+    typer.echo(f"{head.topology}: the save of {head.time} is whole: {counted(files)}")
+    if wanted is None:
+        say(f"no code was tried, since there is no {DEFAULT_FILE}; name the topology with -t FILE")
+        return
+    verdict = _try_code(folder, head, files, saved, wanted)
+    for text in (*verdict.warnings, *verdict.objections):
+        say(text)
+    if verdict.objections:
+        raise typer.Exit(FAILED)
+    if verdict.tried:
+        typer.echo(f"the code of {wanted.file} opens the state of {listing(verdict.tried)}")
+    tried = {name.partition("/")[0] for name in verdict.tried}
+    others = {name.partition("/")[0] for name in (*saved.plain, *saved.durable)} - tried
+    if plain := sorted(others & wanted.nodes.keys()):
+        typer.echo(f"only a start opens the files of {listing(plain)}")
+    if idle := sorted(others - wanted.nodes.keys()):
+        say(f"{wanted.file} has no {listing(idle)}: no code was tried on their state")
+
+
+def _try_code(
+    folder: Path, head: SaveHead, files: list[SavedFile], saved: StateSurvey, wanted: Topology
+) -> SaveVerdict:
+    try:
+        given_save(folder, head, files, wanted)
+        check_kinds(head, folder / STATE, wanted)
+    except UserError as problem:
+        return SaveVerdict(objections=[str(problem)])
+    if not any(node.durable or node.sharding for node in wanted.nodes.values()):
+        return SaveVerdict()
+    return state_checks().try_save(folder / STATE, saved, wanted)
+
+
+def counted(files: list[SavedFile]) -> str:
+    """Return the number and the size of the files of a save, for people."""
+    return f"{len(files)} {'file' if len(files) == 1 else 'files'}, {format_size(sum(each.size for each in files))}"
