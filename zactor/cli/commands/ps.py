@@ -97,6 +97,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     print_table([column.upper().replace("_", " ") for column in columns], shown)
     _print_entities([row for row in rows if "entities" in row])
     _print_limits([row for row in rows if "limit" in row])
+    _print_schedules(rows)
     books = [about["books"] for about in answers if "books" in about]
     dead = [about["dead_letters"] for about in answers if "dead_letters" in about] + [client.book.dead_letters]
     if client.book.rights is None:  # a client with a key does not get the totals of processes
@@ -124,6 +125,13 @@ def _print_limits(rows: list[dict[str, Any]]) -> None:
     names = ("permits", "waiting", "keys")
     if cells := [[row["node"], *(f"{row['limit'][name]:,}" for name in names)] for row in rows]:
         print_table(["LIMIT", *map(str.upper, names)], cells)
+
+
+def _print_schedules(rows: list[dict[str, Any]]) -> None:
+    """Print the next time of each schedule."""
+    found = ((row["node"].partition("/")[0], each) for row in rows for each in row.get("schedules", ()))
+    if cells := sorted([node, each["name"], f"{each['line']} {each['zone']}", each["next"]] for node, each in found):
+        print_table(["NODE", "SCHEDULE", "CRON", "NEXT"], cells)
 
 
 def show_troubles(rows: list[dict[str, Any]]) -> None:

@@ -64,11 +64,12 @@ UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `era
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
 RETENTION = "R"  # the longest `retention` that the timer of a run may have, see `lowered_retention.py`
+SCHEDULE = "C"  # with a slot and the name of a workflow's schedule: its next time, see `workflows/schedules.py`
 
 RETENTION_NS_MAX = (1 << 63) - 1
 
 _OF_ERASURES = ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET + PURGED_RUN
-_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + _OF_ERASURES
+_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + SCHEDULE + _OF_ERASURES
 _SLOT_BYTE = 1  # in the row key of a message in an outbox
 
 IN_THE_HEAD = ATTRIBUTES + NUMBER

@@ -516,7 +516,10 @@ class EntityRuntime:
         if self.has_runs:
             counts["waiting"] = sum(each.waiting.total for each in shards)
         parked = sum(len(each.shell.parked.numbers) for each in shards)
-        return {"set_aside": parked, "troubles": troubles, "entities": counts, **limit_counts(self.shown_actor())}
+        about = {"set_aside": parked, "troubles": troubles, "entities": counts, **limit_counts(self.shown_actor())}
+        if schedules := [each for shard in shards if shard.schedules for each in shard.schedules.about()]:
+            about["schedules"] = schedules
+        return about
 
     def checkpoint(self) -> NoReturn:
         """Raise ValueError: each entity is replayed by itself."""

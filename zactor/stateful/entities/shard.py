@@ -123,6 +123,7 @@ class Shard:
         self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
         self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=runtime.is_keyed)
         self.start: KeylessStart = KeylessStart(self)
+        self.schedules: Any = None  # the `ShardSchedules` of a workflow, whose package is above this one
         self._changes: RowChanges = {}
         self._size = 0  # the bytes of the changes
         self._waiting: deque[DurableRequest] = deque()
@@ -169,6 +170,9 @@ class Shard:
         OldRuns(self).begin()
         if self.runtime.has_runs:
             LoweredRetention(self).begin()
+            workflow: Any = self.cell.kind
+            self.schedules = workflow._schedules_in(self)
+            self.schedules.begin()
 
     def end(self, because: str) -> None:
         """End the term. Waiting asks go back to the routers, which try the next leader."""

@@ -24,6 +24,7 @@ from zactor.stateful.workflows.history import (
     UNSTARTED,
     WITHDRAWN,
     RunHeader,
+    key_prefix,
     read_header,
     read_turn,
 )
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 def has_step(entity: Entity, key: str) -> bool:
     """Return whether an idempotency key is that of a step in the present history of an unfinished run."""
     header = _header_of(entity)
-    return header.status in (RUNNING, PARKED) and key.startswith(header.nonce)
+    return header.status in (RUNNING, PARKED) and key.startswith(key_prefix(header.nonce))
 
 
 def closing_attempt(run: RunState, arrival: RunArrival) -> StepEnded | None:

@@ -32,6 +32,7 @@ from zactor.stateful.workflows.history import (
     STEP,
     RunCommand,
     RunTurn,
+    key_prefix,
     spell_out_functions,
 )
 from zactor.stateful.workflows.python_marks import PythonMarks, portable_path
@@ -146,7 +147,7 @@ class RunCalls:
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
         self._address = address
-        self._nonce = nonce
+        self._nonce = key_prefix(nonce)
         self._now_ns = 0
         self._origin_mark = 0
         self._around = RunSurroundings(workflow)

@@ -69,6 +69,7 @@ from zactor.stateful.workflows.history import (
     UNSTARTED,
     WITHDRAWN,
     RunTurn,
+    next_seed,
     stored,
 )
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunEnded
@@ -131,8 +132,11 @@ class RunDriver:
         self._overdue: tuple[int, ...] = ()  # the numbers of commands whose timeouts count last
 
     # --- inputs
-    def start(self, message: Message[object], *, again: bool = False) -> bool:
-        """Begin a run if the key has none, or with `again` if its run has ended. Return whether a run has begun."""
+    def start(self, message: Message[object], *, again: bool = False, seed: str = "") -> bool:
+        """Begin a run if the key has none, or with `again` if its run has ended. Return whether a run has begun.
+
+        With a `seed`, the idempotency keys of the steps follow from that text and the run's key.
+        """
         run = self.run
         if type(message) not in run.entity._first:
             expected = " or ".join(each.__name__ for each in run.entity._first) or "no message, since it has no `run`"
@@ -147,7 +151,7 @@ class RunDriver:
         run.header.status = RUNNING
         run.header.started_ns = started_ns
         run.context.cell.measured().count("runs_started", 1)
-        run.renew()
+        run.renew(seed)
         self.take(BeginArrival(body))
         return True
 
@@ -510,7 +514,7 @@ class RunDriver:
         if FEED in run.context.entries.values:
             run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):
-            run.renew()
+            run.renew(next_seed(header.nonce))
             if has_got_cancel:
                 header.is_cancelled = False
             self._arrivals.clear()

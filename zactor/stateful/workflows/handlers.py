@@ -30,6 +30,7 @@ from zactor.stateful.workflows.messages import (
     RunStatus,
     StartRun,
     StartRunAgain,
+    StartScheduledRun,
 )
 from zactor.stateful.workflows.rewriting import rewrite_run
 from zactor.stateful.workflows.run_events import note_ignored_start
@@ -65,6 +66,15 @@ def _start(entity: Workflow, message: StartRun | StartRunAgain) -> RunStatus:
     return dataclasses.replace(driver.run.status(), is_new=is_new)
 
 
+def _start_scheduled(entity: Workflow, message: StartScheduledRun) -> None:
+    driver = RunDriver(entity)
+    first = unwrapped(entity._cell, message.message)
+    if type(first) not in entity._first:  # a refusal would only be logged, and a failure parks the start
+        raise TypeError(f"a run of {type(entity).__name__} does not begin with {type(first).__name__} any more")
+    if not driver.start(first, seed=message.seed):
+        note_ignored_start(driver.run, first)
+
+
 def _retry(entity: Workflow, _message: RetryRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.retry()
@@ -88,6 +98,7 @@ def _ask_answered(entity: Workflow, message: AskAnswered) -> None:
 HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     StartRun: _start,
     StartRunAgain: _start,
+    StartScheduledRun: _start_scheduled,
     RetryRun: _retry,
     CancelRun: _cancel,
     EraseRun: lambda entity, _message: RunDriver(entity).erase(),

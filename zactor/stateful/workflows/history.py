@@ -132,8 +132,9 @@ class RunTurn(msgspec.Struct, array_like=True, gc=False):
 
 
 class RunHeader(msgspec.Struct, array_like=True, gc=False):
-    """The part of a run that changes in place. `nonce` is drawn for each history, and begins idempotency keys.
+    """The part of a run that changes in place. `nonce` is drawn for each history, and seeds `self.rng`.
 
+    The nonce also begins the idempotency keys. A run of a schedule has two words there: see `key_prefix`.
     `alarm` is the run's only timer, or 0. `error` says why the run is parked, and `place` where.
     """
 
@@ -152,6 +153,16 @@ class RunHeader(msgspec.Struct, array_like=True, gc=False):
 stored = msgspec.msgpack.Encoder().encode
 read_turn = msgspec.msgpack.Decoder(RunTurn).decode
 read_header = msgspec.msgpack.Decoder(RunHeader).decode
+
+
+def key_prefix(nonce: str) -> str:
+    """Return the beginning of a run's idempotency keys. A scheduled run has this derived word before the drawn one."""
+    return nonce.partition(" ")[0]
+
+
+def next_seed(nonce: str) -> str:
+    """Return the seed for the idempotency keys after `continue_as_new`, or "" if the run's keys are drawn."""
+    return key_prefix(nonce) if " " in nonce else ""
 
 
 def spell_out_functions(commands: list[RunCommand]) -> None:

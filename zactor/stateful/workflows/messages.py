@@ -103,6 +103,16 @@ class StartRunAgain(Message[RunStatus], wire=f"{BUILT_IN}StartRunAgain"):
         return self.message.kept_type(0)
 
 
+class StartScheduledRun(Message[None], wire=f"{BUILT_IN}StartScheduledRun"):
+    """Starts the run of one time of a `Schedule`. The idempotency keys of its steps follow from `seed` and its key."""
+
+    message: WrappedValue
+    seed: str
+
+    def _inner_type(self) -> KeptType | None:
+        return self.message.kept_type(0)
+
+
 class RetryRun(Message[RunStatus], wire=f"{BUILT_IN}RetryRun"):
     """Lets a parked run go on, as `zactor lost retry` does. A client needs only the right `ask` for that."""
 

@@ -99,11 +99,13 @@ class RunState:
         self.context.memory = None
         self.execution = None
 
-    def renew(self) -> None:
+    def renew(self, seed: str) -> None:
         """Begin a history. The time is a part of the nonce, since a state that was restored draws the same numbers."""
         context = self.context
         lot = f"{context.name} {self.now_ns} {self.header.nonce} {context.rng().getrandbits(64)}"
-        self.header.nonce = hashlib.blake2b(lot.encode(), digest_size=10).hexdigest()
+        self.header.nonce = _digest(lot)
+        if seed:
+            self.header.nonce = f"{_digest(f'{seed} {context.key}')} {self.header.nonce}"
         self.table(HISTORY).clear()
 
     def forget_end(self) -> None:
@@ -184,6 +186,10 @@ class RunState:
         """Log an event of the run."""
         cell = self.context.cell
         cell.kernel.log(level, cell, event, fields)
+
+
+def _digest(text: str) -> str:
+    return hashlib.blake2b(text.encode(), digest_size=10).hexdigest()
 
 
 def new_execution(entity: Workflow, address: str, nonce: str) -> Execution:

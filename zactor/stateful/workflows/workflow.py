@@ -41,6 +41,7 @@ from zactor.stateful.workflows.outputs import ToldMessage
 from zactor.stateful.workflows.queries import query_handler
 from zactor.stateful.workflows.recorded_state import state_without_places
 from zactor.stateful.workflows.retention import has_late_alarm
+from zactor.stateful.workflows.schedules import ShardSchedules, check_schedules
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
 from zactor.values.hints import signature_of, type_hints, written_annotations
@@ -130,8 +131,8 @@ class Workflow(Actor):
     tasks, locks, queues and timeouts of asyncio work in it. A plain `@on def` is a query, which reads the attributes
     that `run` has set. Other methods of `Actor` than those here raise TypeError. See `zactor help workflows`.
 
-    A workflow has no timers, `on_start` or `upgrade`. Nothing leaves a run before its turn is committed. A step, an ask
-    or a sleep begins at its call, and not at its await. The rules of queries:
+    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs. Nothing leaves a run before
+    its turn is committed. A step, an ask or a sleep begins at its call, and not at its await. The rules of queries:
 
     - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
       there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
@@ -154,6 +155,7 @@ class Workflow(Actor):
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _has_late_alarm = staticmethod(has_late_alarm)
+    _schedules_in = ShardSchedules
     _has_step = staticmethod(run_feed.has_step)
     _run_ended = RunEnded  # for the shards, which refuse signals after a purge
     _feed_owner = staticmethod(run_feed.feed_owner)
@@ -186,6 +188,7 @@ class Workflow(Actor):
         functions = dict.fromkeys((*cls._first, *signals), handlers.take_message) | handlers.HANDLERS
         for kind in (*cls._first, *signals):
             check_sendable(kind)
+        check_schedules(cls, cls._first, place_of_class(cls))
         declared_handlers = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in functions.items()}
         for kind, handler in cls._handlers.items():
             if handler.function.__module__ != Actor.__module__:  # else it only ignores `LinkChanged`

@@ -1,0 +1,144 @@
+"""A `Schedule` starts the runs of a workflow."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import pytest
+
+from tests.stateful.limits.restarts import restart_within_process
+from zactor import Actor, Attempt, Cron, Message, Workflow
+from zactor.stateful.entities import rows
+from zactor.stateful.workflows.schedules import Schedule
+from zactor.testing import Simulated
+
+HOUR_S = 3600
+charges: list[tuple[str, str]] = []
+
+
+class Due(Message[None]):
+    due: datetime | None = None
+    round: int = 0
+
+
+class Other(Message[None]):
+    pass
+
+
+class WrongDue(Message[None]):
+    due: str = ""
+
+
+def charge(run: str, attempt: Attempt) -> None:
+    attempt.emit(run)
+    charges.append((run, attempt.key))
+
+
+class Billing(Workflow):
+    at: Cron | None = Cron("0 * * * *", "Europe/Berlin")
+    hourly = Schedule(at, Due())
+
+    async def run(self, message: Due) -> float:
+        assert message.due is None or self.wall_ns() >= message.due.timestamp() * 1e9
+        await self.step(charge, self.key)
+        if not message.round:
+            self.continue_as_new(Due(round=1))
+        return self.rng.random()
+
+
+@pytest.fixture(autouse=True)
+def _no_charges():
+    charges.clear()
+
+
+def next_times(stage):
+    return [each["next"] for each in stage.kernel("bills").cells["bills"].durable.about().get("schedules", ())]
+
+
+def test_each_time_starts_one_run_under_the_key_that_was_shown(virtual):
+    virtual.add("bills", Billing, shards=3)
+    shown = []
+    for _ in range(3):
+        virtual.run(1)
+        shown += next_times(virtual)
+        virtual.run(HOUR_S)
+
+    assert virtual.keys("bills") == [f"hourly-{time}" for time in shown]
+    assert len(charges) == len({key for _, key in charges}) == 6
+    assert {len(key) for _, key in charges} == {32}
+
+
+def test_missed_times_count_as_the_last_one(virtual):
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    (first,) = next_times(virtual)
+    restart_within_process(virtual, "bills", down_s=3 * HOUR_S)
+    virtual.run(1)
+    restart_within_process(virtual, "bills")
+    virtual.run(1)
+
+    (key,) = virtual.keys("bills")
+    assert (datetime.fromisoformat(key.removeprefix("hourly-")) - datetime.fromisoformat(first)).seconds == 2 * HOUR_S
+    assert len(virtual.logged("run_scheduled")) == 1
+
+
+def test_a_schedule_follows_its_setting_and_makes_up_for_no_time_while_it_was_off(virtual):
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    restart_within_process(virtual, "bills", at=Cron("7 * * * *"))
+    virtual.run(1)
+    assert next_times(virtual)[0].endswith(":07:00+00:00")
+
+    restart_within_process(virtual, "bills", at=None)
+    virtual.run(2 * HOUR_S)
+    assert next_times(virtual) == []
+    restart_within_process(virtual, "bills", at=Cron("7 * * * *"))
+    virtual.run(1)
+    assert virtual.keys("bills") == []
+
+
+def test_a_repeated_time_has_its_old_keys_and_other_numbers_and_a_run_by_hand_has_new_keys():
+    seen = []
+    for seed in (1, 2):  # two states that know nothing of each other's runs, as before and after a restore
+        charges.clear()
+        with Simulated(seed) as stage:
+            stage.add("bills", Billing, shards=1, at=Cron("*/10 * * * * *"))
+            stage.until(lambda: len(charges) == 2, 30)
+            run = f"bills:{charges[0][0]}"
+            number = stage.result(run)
+            stage.start(run, Due(), again=True)
+            stage.result(run)
+        seen.append((charges[:2], charges[2:], number))
+    (scheduled, by_hand, number), (scheduled_again, by_hand_again, number_again) = seen
+
+    assert scheduled == scheduled_again
+    assert not set(by_hand) & {*by_hand_again, *scheduled}
+    assert number != number_again
+
+
+def test_the_entry_of_a_schedule_follows_its_slot_to_new_shards():
+    assert rows.deal(rows.OWN + f"{rows.SCHEDULE}17hourly".encode(), b"") == 17
+
+
+@pytest.mark.parametrize(
+    ("members", "text"),
+    [
+        ({"nightly": Schedule(Cron("@daily"), Other())}, "its message is a Other, and `run` takes Due or WrongDue"),
+        ({"nightly": Schedule(Cron("@daily"), Due(round="one"))}, "round"),
+        ({"nightly": Schedule(Cron("@daily"), WrongDue())}, "gets the time of its Cron"),
+        ({"nightly": [Schedule(Cron("@daily"), Due())]}, "give each a name of its own"),
+        ({"nightly": Schedule(Cron("@daily"), Due()), "__annotations__": {"nightly": Schedule}}, "make it a setting"),
+    ],
+)
+def test_a_schedule_that_cannot_start_a_run_is_refused_with_its_class(members, text):
+    async def run(self, message: Due | WrongDue) -> None: ...
+
+    with pytest.raises(TypeError, match=text):
+        type("Report", (Workflow,), {"run": run, **members})
+
+
+def test_a_schedule_needs_a_cron_a_message_and_a_workflow():
+    with pytest.raises(TypeError, match="takes a Cron and a message"):
+        Schedule(Cron("@daily"), Due)
+    with pytest.raises((TypeError, RuntimeError), match="Schedule"):  # Python 3.11 wraps the error
+        type("Plain", (Actor,), {"nightly": Schedule(Cron("@daily"), Due())})

@@ -1,0 +1,238 @@
+"""`Schedule` declares the times at which a workflow starts a run, and `ShardSchedules` starts these runs.
+
+An entity with a timer would be simple, but would show among the runs. So the shard in whose slot the name of a schedule
+lies has an entry with the next time. At that time one record advances the entry, and puts the start into an outbox. So
+each time starts one run, through crashes and failovers.
+
+Invariant: the key of the run, and the idempotency keys of its steps, follow from the name and the due time alone. A
+restored state that repeats a time therefore repeats these keys.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from zactor.actor import Actor, describe
+from zactor.errors import Failure
+from zactor.jobs.cron import (
+    LOOK_NS,
+    STAMP_NS,
+    Cron,
+    check_due_field,
+    corrected_ns,
+    last_time_ns,
+    local_time,
+    next_time_ns,
+    with_due,
+)
+from zactor.kernel.addresses import channel_of, slot_of
+from zactor.kernel.cell import NOTHING
+from zactor.message import Message, decoder
+from zactor.stateful.durable.durable_asks import wrapped
+from zactor.stateful.durable.outcomes import stored_value
+from zactor.stateful.durable.timers import FULL_NS
+from zactor.stateful.entities import rows
+from zactor.stateful.workflows.messages import StartScheduledRun
+from zactor.values.codec import read
+from zactor.values.hints import written_annotations
+
+if TYPE_CHECKING:
+    from zactor.stateful.entities.shard import Shard
+
+NAME_SIZE_MAX = 100
+"""The most bytes in the name of a schedule, which begins the keys of its runs."""
+
+_EXAMPLE = 'nightly = Schedule(Cron("0 3 * * *", "Europe/Berlin"), Night())'
+
+
+class Schedule:
+    """Starts a run of a workflow at each time of a `Cron`, with `message` as its first message.
+
+        class Report(Workflow):
+            nightly = Schedule(Cron("0 3 * * *", "Europe/Berlin"), Night())
+
+            async def run(self, night: Night) -> None: ...
+
+    The key of each run is the name of the attribute and the time, such as `nightly-2026-01-05T03:00:00+01:00`. A field
+    `due` of the message gets that time, and missed times count as one: `Cron` has these rules. A run starts also while
+    the run before it has not ended. `zactor ps` shows the next time.
+
+    If `cron` is the default of a setting, the schedule follows that setting, and None turns the schedule off:
+
+        at: Cron | None = Cron("0 3 * * *")
+        nightly = Schedule(at, Night())
+
+    The idempotency keys of the run's steps follow from the schedule's name, the time, the run's key and the calls. So a
+    time that `zactor restore` repeats has its old keys, and two topologies with the same nodes and code have the same
+    keys. `self.rng` still draws other numbers, and so does a run that this run starts. A schedule with a new name is a
+    new schedule: it begins with its next time.
+
+    Raises:
+        TypeError: At the definition of the class, if `run` does not take the message, or if a field does not fit.
+    """
+
+    __slots__ = ("cron", "message")
+
+    cron: Cron
+    """The times, unless a setting replaces them."""
+    message: Message[Any]
+    """The first message of each run."""
+
+    def __init__(self, cron: Cron | None, message: Message[Any]) -> None:
+        if not isinstance(cron, Cron) or not isinstance(message, Message):
+            found = f"{cron!r:.60} and {message!r:.60}"
+            raise TypeError(f"Schedule takes a Cron and a message, and got {found}; write: {_EXAMPLE}")
+        self.cron = cron
+        self.message = message
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        if issubclass(owner, Actor) and not hasattr(owner, "_schedules_in"):
+            fix = "in another actor, call self.every(Cron(...), message) in on_start"
+            raise TypeError(f"{owner.__name__}.{name} is a Schedule, which starts the runs of a Workflow; {fix}")
+
+    def __repr__(self) -> str:
+        return f"Schedule({self.cron!r}, {self.message!r})"
+
+
+def declared_schedules(kind: type) -> dict[str, Schedule]:
+    """Return the schedules of a workflow by name. A subclass ends a schedule of its base by `name = None`."""
+    members = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
+    for name, value in members.items():
+        if value.__class__ in (list, tuple) and Schedule in map(type, value):
+            raise TypeError(f"{kind.__name__}.{name} has several schedules; give each a name of its own: {_EXAMPLE}")
+    return {name: value for name, value in members.items() if isinstance(value, Schedule)}
+
+
+def check_schedules(kind: type, first: tuple[type[Message[Any]], ...], place: str) -> None:
+    """Raise TypeError unless each schedule can start a run. `first` has the classes that `run` takes."""
+    for name, schedule in declared_schedules(kind).items():
+        hints = (written_annotations(base).get(name, "ClassVar") for base in kind.__mro__)
+        if any("ClassVar" not in str(hint) for hint in hints):
+            problem = "an annotation would make it a setting: remove that, and make its Cron a setting instead"
+        elif len(name.encode()) > NAME_SIZE_MAX:
+            problem = f"its name has more than {NAME_SIZE_MAX} bytes: choose a shorter one"
+        elif first and type(schedule.message) not in first:
+            expected = " or ".join(each.__name__ for each in first)
+            problem = f"its message is a {type(schedule.message).__name__}, and `run` takes {expected}"
+        else:
+            problem = _misfit_of(schedule)
+        if problem:
+            raise TypeError(f"{place}: the schedule {kind.__name__}.{name} cannot start a run: {problem}")
+
+
+def _misfit_of(schedule: Schedule) -> str:
+    """Return why the message of a schedule could not be sent or stored, or ""."""
+    kind = type(schedule.message)
+    try:
+        check_due_field(schedule.message, schedule.cron)
+        message = with_due(schedule.message, schedule.cron, 0)
+        stored_value(read(decoder(kind), kind, wrapped(message).body), kind.__name__)
+    except (TypeError, ValueError, Failure) as problem:
+        return str(problem)
+    return ""
+
+
+class _NextTime(NamedTuple):
+    """The entry of a schedule. Further fields of a later version are skipped."""
+
+    line: str
+    zone: str
+    due_ns: int
+
+
+class _OwnSchedule(NamedTuple):
+    entry: str
+    cron: Cron
+    message: Message[Any]
+
+
+class ShardSchedules:
+    """The schedules that belong to one shard, in one term."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self._world = shard.cell.kernel.world
+        self._own: dict[str, _OwnSchedule] = {}
+        for name, schedule in declared_schedules(shard.cell.kind).items():
+            cron = _cron_of(schedule, shard.cell.actor)
+            if cron is not None and shard.runtime.shard_of(name) == shard.store.shard:
+                self._own[name] = _OwnSchedule(f"{rows.SCHEDULE}{slot_of(name):02}{name}", cron, schedule.message)
+
+    def begin(self) -> None:
+        """Compare the entries with the code and the settings, and wait for the next times."""
+        shard = self._shard
+        entries = {each.entry for each in self._own.values()}
+        for name in [rows.SCHEDULE + name for name, _ in shard.entries.of(rows.SCHEDULE)]:
+            if name not in entries:
+                shard.entries.drop(name)
+                shard.shell.must_write = True
+        for name, own in self._own.items():
+            stored = self._stored(own)
+            if stored is None:
+                self._store(own, next_time_ns(own.cron, self._world.wall_ns()))
+            elif (stored.line, stored.zone) != (own.cron.line, own.cron.zone):  # a missed time of both lines stays due
+                self._store(own, next_time_ns(own.cron, min(self._world.wall_ns(), stored.due_ns - 1)))
+            self._look_after(0, name)
+
+    def about(self) -> list[dict[str, object]]:
+        """Describe each schedule with its next time, for `zactor ps`."""
+        found: list[dict[str, object]] = []
+        for name, own in self._own.items():
+            if (stored := self._stored(own)) is not None:
+                time = local_time(own.cron, stored.due_ns).isoformat()
+                found.append({"name": name, "line": stored.line, "zone": stored.zone, "next": time})
+        return found
+
+    def _look_after(self, span_ns: int, name: str) -> None:
+        kernel = self._shard.cell.kernel
+        self._shard.later(min(span_ns, LOOK_NS), partial(kernel.run_for, NOTHING, self._look, name))
+
+    def _look(self, name: str) -> None:
+        """Start the run of a schedule if its time has come, and plan the next look at the wall clock."""
+        own = self._own[name]
+        stored = self._stored(own)
+        assert stored is not None, "`begin` has stored it"
+        now_ns = self._world.wall_ns() - STAMP_NS  # the run's `wall_ns` is rounded down, and must not be before `due`
+        due_ns = corrected_ns(own.cron, stored.due_ns, now_ns)
+        if due_ns <= now_ns:
+            if not self._start(name, last_time_ns(own.cron, due_ns, now_ns)):
+                self._look_after(FULL_NS, name)
+                return
+            due_ns = next_time_ns(own.cron, now_ns)
+        if due_ns != stored.due_ns:
+            self._store(own, due_ns)
+        self._look_after(due_ns - now_ns, name)
+
+    def _start(self, name: str, due_ns: int) -> bool:
+        """Put the start of a run into the outbox. Return False if that is full."""
+        shard = self._shard
+        own = self._own[name]
+        key = f"{name}-{local_time(own.cron, due_ns).isoformat()}"
+        address = f"{shard.node}:{key}"
+        delivery = shard.shell.delivery
+        if delivery.is_full(channel_of(address), 0, 0, slot_of(name)):
+            return False
+        start = StartScheduledRun(message=wrapped(with_due(own.message, own.cron, due_ns)), seed=f"{name} {due_ns}")
+        delivery.add(address, shard.entries.message(start), start, shard.sender(f"{shard.node}:{name}"), slot_of(name))
+        shard.hold(self._world.log, "info", shard.cell.name, "run_scheduled", {"schedule": name, "key": key})
+        return True
+
+    def _stored(self, own: _OwnSchedule) -> _NextTime | None:
+        entry = self._shard.entries.values.get(own.entry)
+        return None if entry is None else _NextTime(*entry[: len(_NextTime._fields)])
+
+    def _store(self, own: _OwnSchedule, due_ns: int) -> None:
+        shard = self._shard
+        shard.entries.put(own.entry, (own.cron.line, own.cron.zone, due_ns))
+        shard.shell.must_write = True
+        shard.wake()
+
+
+def _cron_of(schedule: Schedule, workflow: Any) -> Cron | None:
+    """Return the times of a schedule: the value of the setting whose default the schedule has got, if there is one."""
+    for name in describe(type(workflow)).settings:
+        if any(vars(base).get(name) is schedule.cron for base in type(workflow).__mro__):
+            cron: Cron | None = getattr(workflow, name)
+            return cron
+    return schedule.cron
