@@ -68,6 +68,11 @@ class Failure(ZactorError):
         if own_text := vars(cls).get("__str__"):  # that method may read attributes that have not travelled
             cls.__str__ = lambda self: vars(self).get("_stored_text") or own_text(self)  # type: ignore[method-assign]
         cls.wire = f"{plugin_name(cls.__module__)}.{cls.__name__}"
+        cls._register()
+
+    @classmethod
+    def _register(cls) -> None:
+        """Let `by_wire` find the class by its wire name, and by its name in a process that imports it otherwise."""
         Failure.by_wire[cls.wire] = cls
         other = f"{other_plugin_name(cls.__module__)}.{cls.__name__}"
         known = Failure.by_wire.get(other)
@@ -94,7 +99,10 @@ class Failure(ZactorError):
             found = getattr(sys.modules.get(module), "__dict__", {}).get(name)
             if isinstance(found, type) and issubclass(found, Failure) and plugin_name(module) == package:
                 return found
-        return None
+        # A script has the name `__main__`, and the processes of its topology know the script by its file.
+        of_users = (each for each in cls.by_wire.values() if not each.__module__.startswith(("zactor.", "nodes.")))
+        namesakes = {each for each in of_users if each.__name__ == name and "__main__" in (package, each.__module__)}
+        return namesakes.pop() if len(namesakes) == 1 else None
 
     @classmethod
     def from_wire(cls, wire: str, text: str, detail: str) -> Failure:

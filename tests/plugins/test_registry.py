@@ -344,7 +344,7 @@ def test_a_message_is_taken_however_its_file_was_imported(tmp_path: Path) -> Non
 
     found = registry.find("./bakery/baker_six.py:Miller", tmp_path)
 
-    assert set(found._wires) == {"baker_six.Grind", "bakery.Grind"}
+    assert set(found._wires) == {"baker_six.Grind", "bakery.Grind", "__main__.Grind"}
 
 
 def test_a_file_whose_stem_is_no_name_must_be_renamed(tmp_path: Path) -> None:

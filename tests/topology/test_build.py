@@ -157,13 +157,3 @@ def test_of_two_classes_of_one_name_the_last_counts(folder: Path) -> None:
     for setting in ("first", "second"):
         again: type[Actor] = type("Again", (Actor,), {"__annotations__": {setting: "int"}, "__module__": __name__})
         build.load(Topology(name="t", nodes={"a": Node(again, settings={setting: 1})}), inline=True)
-
-
-def test_the_class_of_a_main_program_is_not_what_its_file_would_give(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    greeter = actor("Greeter")
-    monkeypatch.setattr(greeter, "__module__", "__main__")
-    monkeypatch.setitem(sys.modules, "__main__", sys.modules["actors_here"])
-
-    assert registry.name_of(greeter) is None

@@ -23,7 +23,7 @@ from zactor.errors import UserError
 from zactor.home import discovery
 from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
 from zactor.storage.atomic import write_output
-from zactor.topology.model import RECORDS, Topology
+from zactor.topology.model import RECORDS, Topology, file_and_class
 from zactor.units import format_duration, format_size, parse_duration
 from zactor.values.text import harmless, one_line
 from zactor.values.words import to_json as to_json
@@ -66,6 +66,13 @@ TopologyOption = Annotated[
     typer.Option("-t", "--topology", metavar="NAME|FILE", help="The running topology; default: the only one."),
 ]
 """The type of a parameter for the flag `-t, --topology`."""
+
+HttpOption = Annotated[
+    int | None,
+    typer.Option(
+        "--http", metavar="PORT", min=1, max=65535, help="Serve the actors of a Python file on 127.0.0.1:PORT."
+    ),
+]
 
 DirOption = Annotated[
     Path | None,
@@ -170,7 +177,7 @@ def loaded(given: GivenTopology, *, inline: bool = False, limit_s: float | None 
         return with_notices_said(given.load(inline=inline))
 
 
-def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
+def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None = None) -> GivenTopology:
     """Read the text of a topology's file, and the overrides. Raises `UserError`."""
     from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most commands do not
     from zactor.topology.moved_trials import notice_of_move, present_path
@@ -180,7 +187,7 @@ def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
     present = present_path(file)
     if present != file:
         say(notice_of_move(file))
-    return GivenTopology.of(present, overrides)
+    return GivenTopology.of(present, overrides, http_port)
 
 
 def with_notices_said(topology: Topology) -> Topology:
@@ -192,7 +199,7 @@ def with_notices_said(topology: Topology) -> Topology:
 
 def is_given(path: Path) -> bool:
     """Return whether a path names an existing file, or standard input."""
-    return path == STANDARD or path.is_file()
+    return path == STANDARD or file_and_class(path)[0].is_file()
 
 
 def home_of_file(file: Path, folder: Path | None) -> Home:

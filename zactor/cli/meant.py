@@ -66,6 +66,7 @@ def _local_files(running: Path, *, is_named: bool) -> list[Path]:
             if running.is_relative_to(place) and not (place / DEFAULT_NAME).is_file():
                 break
             files = sorted(filter(_is_topology, place.iterdir()))
+            files = [each for each in files if each.suffix != ".py" or is_named] or files
             if place == here:
                 files = files or sorted(place.glob(f"*/{DEFAULT_NAME}"))
             if files:
@@ -77,6 +78,8 @@ def _is_topology(file: Path) -> bool:
     """Return whether a file looks like a topology. The file may still have errors."""
     if file.suffix not in FILE_SUFFIXES or not file.is_file():
         return False
+    if file.suffix == ".py":  # only an import could tell more
+        return (file.parent / ".zactor" / file.stem.lower()).is_dir()
     try:
         with file.open("rb") as opened:
             head = opened.read(HEAD_BYTES)

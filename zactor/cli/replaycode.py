@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -18,17 +19,32 @@ import msgspec
 from zactor.actor import Actor
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
+from zactor.errors import UserError
 from zactor.home.folders import FILE_SUFFIXES
-from zactor.plugins import registry
+from zactor.moved.main_names import MAIN
+from zactor.plugins import main_file, registry
 from zactor.plugins.apart import quietly
 from zactor.recording.file import Recording
 from zactor.supervision import Supervision
-from zactor.topology.model import Instance, Topology
+from zactor.topology.model import Instance, Topology, file_and_class
 
 
 def instances_of(recording: Recording) -> list[Instance]:
     """Return the instances, such as `store/0`, that the head of a recording lists."""
     return msgspec.convert(recording.head[4]["instances"], list[Instance])
+
+
+def _script_with(name: str, folders: list[Path]) -> Path:
+    """Return the one Python file that defines a class, in the first folder that has any. Raises `UserError`."""
+    definition = re.compile(rf"^class {re.escape(name)}\b".encode(), re.MULTILINE)
+    for folder in folders:
+        scripts = filter(Path.is_file, sorted(folder.glob("*.py")))
+        files = [each for each in scripts if definition.search(each.read_bytes())]
+        if len(files) == 1:
+            return files[0]
+        if files:
+            raise UserError(f"{' and '.join(map(str, files))} have a class {name}; choose the script with -t FILE")
+    raise UserError(f"a script or a notebook has run {name}; name a Python file that has this class with -t FILE")
 
 
 class Project:
@@ -37,8 +53,10 @@ class Project:
     def __init__(self, topology: str | None, run: Path) -> None:
         self._run = run
         self._folders: list[Path] = []  # where the project may be now, the likeliest first
-        if topology is not None and topology.endswith(FILE_SUFFIXES):
-            self._folders.append(Path(os.path.abspath(topology)).parent)
+        named = file_and_class(Path(os.path.abspath(topology or "")))[0]
+        self._script = named if topology and named.suffix == ".py" else None
+        if topology and named.suffix in FILE_SUFFIXES:
+            self._folders.append(named.parent)
         self._folders += [each.parent for each in run.resolve().parents if each.name == ".zactor"][:1]
         self._stack = contextlib.ExitStack()
         self._links: dict[Path, Path] = {}
@@ -64,11 +82,21 @@ class Project:
             if node == instance.name or node.startswith(instance.name + "/"):
                 os.environ.update(self._environment(recording.head[2]))
                 with quietly():
-                    kind = registry.find(*self._moved(instance))
+                    is_of_script = instance.kind.startswith(f"{MAIN}:")
+                    kind = self._of_script(instance) if is_of_script else registry.find(*self._moved(instance))
                 asyncio._set_running_loop(self._loop)
                 if node == instance.name:
                     return kind, None if instance.restart is None else instance.restart.supervision()
         return None, None
+
+    def _of_script(self, instance: Instance) -> type[Actor]:
+        """Import a class that a script has run inline as `__main__:Class`, and give it the names of that time."""
+        name = instance.kind.partition(":")[2]
+        file = self._script or _script_with(name, [*self._folders, Path(instance.folder)])
+        kind = registry.find(f"./{file.name}:{name}", file.parent)
+        if kind.__module__ != MAIN:
+            self._stack.enter_context(main_file.as_script(registry.module_of(file)))
+        return kind
 
     def _environment(self, process: str) -> dict[str, str]:
         with contextlib.suppress(OSError, msgspec.MsgspecError):  # a simulation has no such file

@@ -13,9 +13,10 @@ from zactor.cli.commands.runs import home_and_run
 from zactor.cli.common import STANDARD, given_file, say, shown, write_file
 from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
-from zactor.home.folders import Home
+from zactor.home.folders import FILE_SUFFIXES, Home
 from zactor.plugins.apart import quietly
 from zactor.plugins.libraries import require_libraries
+from zactor.topology.model import file_and_class
 
 if TYPE_CHECKING:
     from zactor.debug.run import RunFolder
@@ -36,13 +37,13 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
     A bundle without recordings is simulated again. The home is None for a bundle, and for the path of a run or of one
     of its files.
     """
-    path = Path(word)
+    path = file_and_class(Path(word))[0]
     if path == STANDARD:
         text = given_file(path).text
         if '"zactor_bundle"' in text:
             return None, _of_bundle(path, folder, text)
         return home_and_run(word, folder, "latest")
-    if path.is_dir() or not (path.is_file() or path.suffix in (".json", ".yaml", ".yml")):
+    if path.is_dir() or not (path.is_file() or path.suffix in (".json", *FILE_SUFFIXES)):
         return home_and_run(topology, folder, word)
     if not path.is_file():
         raise UserError(f"{word}: there is no such file; name a topology's file, a run, or a bundle of `sim`")

@@ -26,6 +26,7 @@ from zactor.home.folders import (
     is_private,
     runtime_folder,
 )
+from zactor.topology.model import file_and_class
 
 REWRITE_S = 2.0
 """The seconds that a launcher gets to write the removed files of its run again."""
@@ -52,6 +53,8 @@ def find_running(
 
         client = KeyHome(Path(topology))
         return client, client.running()
+    if topology is not None and ".py:" in topology:
+        topology = str(file_and_class(Path(topology))[0])
     chosen = chosen_folder(folder)
     is_file = topology is not None and (Path(topology).suffix in FILE_SUFFIXES or "/" in topology)
     beside = Path(topology).parent / ".zactor" if topology is not None and is_file else None

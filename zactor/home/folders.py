@@ -64,7 +64,7 @@ REMOVED = "@removed"
 KEY_SUFFIX = ".key"
 """The suffix of a client's key file, which can replace a topology's file in commands."""
 
-FILE_SUFFIXES = (".yaml", ".yml")
+FILE_SUFFIXES = (".yaml", ".yml", ".py")
 """The suffixes that tell a topology's file from a topology's name."""
 
 FIRST_FOLDER = ".format"

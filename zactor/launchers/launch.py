@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from pathlib import Path
 
+from zactor.actor import Actor
 from zactor.clients.aio import AsyncClient
 from zactor.clients.blocking import Client
 from zactor.errors import UserError
@@ -27,6 +28,8 @@ from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.live.loop import NodeLoop
+from zactor.moved.main_names import MAIN, present_module
+from zactor.plugins import main_file
 from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
 from zactor.units import to_seconds
@@ -40,7 +43,7 @@ _QUIET = frozenset(["created", "linked", "starting", "ready"])
 
 
 def launch(
-    topology: str | os.PathLike[str] | build.Topology,
+    topology: str | os.PathLike[str] | build.Topology | type[Actor],
     *,
     inline: bool = False,
     overrides: Sequence[str] = (),
@@ -55,8 +58,9 @@ def launch(
     Nodes that restart or are given up are logged as warnings of the logger `zactor.launch`.
 
     Args:
-        topology: A file, or a `zactor.Topology` that was made in Python.
-        inline: Run all nodes in a thread of this program, for a debugger. Kinds may then be any classes of the program.
+        topology: A topology's file; a Python file with actors, such as `__file__`; one actor class; or a
+            `zactor.Topology`. A script that has its own actors calls `launch` under `if __name__ == "__main__":`.
+        inline: Run all nodes in a thread of this program: for a debugger, and for the classes of a notebook.
         overrides: Changes such as `greeter.salutation=Hi`, as `--set` takes them.
         folder: The folder for state and runs. By default it is `.zactor` beside the file, or in the current folder.
         timeout_s: The time in which all nodes must be ready.
@@ -69,11 +73,16 @@ def launch(
     require_linux_or_macos()
     if isinstance(overrides, str):
         raise UserError(f"overrides is a list of texts, such as overrides=[{overrides!r}]")
+    main_file.check_not_importing()
     with _reading:
-        if isinstance(topology, build.Topology):
+        if isinstance(topology, type):
+            checked = build.load_class(topology, inline=inline, overrides=overrides)
+        elif isinstance(topology, build.Topology):
             checked = build.load(topology, inline=inline, overrides=overrides)
         else:
             checked = read.load(Path(topology), inline=inline, overrides=overrides)
+    if not inline and _has_kinds_of_script(checked):
+        main_file.check_guard()
     return Launched(checked, home_of(checked, None if folder is None else Path(folder)), to_seconds(timeout_s))
 
 
@@ -202,6 +211,14 @@ class Launched:
         if not self._is_settled:
             self._is_settled = True
             self._starting.release()
+
+
+def _has_kinds_of_script(topology: model.Topology) -> bool:
+    module = present_module(MAIN)
+    if module == MAIN:  # no topology has named the script
+        return False
+    homes = (node.kind.rpartition(":")[0] for node in topology.nodes.values())
+    return any(home == module or main_file.script_at(Path(topology.folder, home)) for home in homes)
 
 
 def _tell(event: str, name: str, state: str, because: str) -> None:

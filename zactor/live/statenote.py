@@ -10,7 +10,16 @@ from zactor.errors import UserError
 from zactor.live.disk import LiveFolder
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import SETBACK, Setback
-from zactor.storage.statefolder import DURABLE, STATE_NOTE, StateNote, carry_out, note_for, noting, parse_note
+from zactor.storage.statefolder import (
+    DURABLE,
+    STATE_NOTE,
+    StateNote,
+    carry_out,
+    is_same_kind,
+    note_for,
+    noting,
+    parse_note,
+)
 
 
 def read_note(folder: Path) -> StateNote | None:
@@ -27,7 +36,7 @@ def read_note(folder: Path) -> StateNote | None:
 def check_note(folder: Path, node: str, kind: str, cluster: str) -> None:
     """Raise `UserError` when a state folder belongs to another node or topology."""
     note = read_note(folder)
-    if note is not None and (note.node, note.kind, note.cluster) != (node, kind, cluster):
+    if note is not None and not ((note.node, note.cluster) == (node, cluster) and is_same_kind(note.kind, kind)):
         owner = f"{note.node} ({note.kind})" + (" of another topology" if note.cluster != cluster else "")
         hint = "move it away" + ("" if kind == DURABLE else f", or remove it with: zactor up --discard-state {node}")
         raise UserError(f"{folder / STATE_NOTE}: the state belongs to {owner}; {hint}")

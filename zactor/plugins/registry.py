@@ -32,7 +32,8 @@ from typing import Annotated, Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
-from zactor.plugins import shipped, unimported
+from zactor.moved.main_names import MAIN, present_module, script_named
+from zactor.plugins import main_file, shipped, unimported
 from zactor.plugins.apart import before_import, import_failed
 from zactor.plugins.loaded_code import note_code, note_modules, note_package
 from zactor.plugins.nearest import missing_file, missing_module
@@ -109,20 +110,21 @@ def name_of(kind: type[Actor], project: Path | None = None) -> str | None:
     """Return the name by which any process on this computer finds a class: in a plugin or a file. None without a name.
 
     The class's module must be named after its file and packages, or its messages would have other names in other
-    processes. Folders within `project` count as packages also without an `__init__.py`.
+    processes. Folders within `project` count as packages also without an `__init__.py`. A class of the running script
+    gets the name of its file here. Raises `UserError` if that file cannot be a module.
     """
     for name, known in _collect().kinds.items():
         if known is kind:
             return name
     module = sys.modules.get(kind.__module__)
     file = getattr(module, "__file__", None)
-    if file is None or kind.__module__ == "__main__":
+    if file is None or vars(module).get(kind.__name__) is not kind:  # it stands within another class, or a function
         return None
     path = Path(os.path.abspath(file))
-    possible_names, _root = module_names(path, project if project in path.parents else None)
-    if kind.__module__ not in possible_names:
-        return None
-    if vars(module).get(kind.__name__) is not kind:  # it stands within another class, or a function
+    project = project if project in path.parents else None
+    if module is main_file.script_at(path) and path.suffix == ".py":
+        _load(path, project)
+    elif kind.__module__ not in module_names(path, project)[0]:
         return None
     return f"{path}:{kind.__name__}"
 
@@ -366,6 +368,8 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
     if not all(part.isidentifier() for part in (*module.split("."), name)):
         raise UserError(f"{shown!r} names no class; expected the form orders.order:Order, or ./greeter.py:Greeter")
     before_import()
+    if (script := _script_of(module)) is not None and module not in sys.modules:
+        _take_script([module], script)
     try:
         imported = _guarded(f"{module} cannot be imported", None, lambda: importlib.import_module(module))
     except UserError as error:
@@ -373,6 +377,8 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
         if missing is None or not f"{module}.".startswith(f"{missing}."):  # the module is there, and its code fails
             raise
         raise UserError(missing_module(module, missing, name, base)) from None
+    if not module.startswith((f"{SHIPPED}.", "zactor.")):
+        main_file.note_candidate(module, imported)
     found = _guarded(f"{kind} cannot be loaded", None, lambda: getattr(imported, name, None))
     if found is None:
         here = [word for word, value in vars(imported).items() if _is_kind(value) and not _is_zactors(value)]
@@ -381,6 +387,12 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
     if not _is_kind(found):
         raise UserError(f"{name!r} in the module {module} is no subclass of Actor")
     return cast("type[Actor]", found)
+
+
+def _script_of(module: str) -> ModuleType | None:
+    """Return the running script if `module` names it, as after `python app.py` or `python -m shop.app`."""
+    script = sys.modules.get(MAIN)
+    return script if getattr(getattr(script, "__spec__", None), "name", None) == module else script_named(module)
 
 
 def _is_zactors(kind: type) -> bool:
@@ -438,10 +450,18 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
     module = _load(path, project)
     found = getattr(module, name, None)
     if found is None:
-        here = [word for word, value in vars(module).items() if wanted(value) and value.__module__ == module.__name__]
+        own = present_module(module.__name__)
+        here = [word for word, value in vars(module).items() if wanted(value) and value.__module__ == own]
         listed = f" It has: {', '.join(sorted(here)) or f'no {what}'}."
+        if re.search(rf"^\s+class {re.escape(name)}\b".encode(), path.read_bytes(), re.MULTILINE):
+            listed += f" Define {name} at the top level, outside of functions and of `if __name__ == ...`."
         raise UserError(f"there is no {name!r} in {path}.{did_you_mean(name, here) or listed}")
     return found, path
+
+
+def module_of(file: Path) -> ModuleType:
+    """Import a file as a topology in its folder does for a kind `./file.py:Class`. Raises `UserError`."""
+    return _load(*file_and_project(file.name, file.parent))
 
 
 def file_and_project(file: str, base: Path) -> tuple[Path, Path | None]:
@@ -460,24 +480,33 @@ def added_folders() -> tuple[Path, ...]:
     return tuple(Path(folder) for folder in sys.path if folder in _added)
 
 
-def _load(path: Path, project: Path | None) -> ModuleType:
-    """Import a file, or return its module from an earlier import. Its folders are added to `sys.path` for good.
-
-    `project` is the folder that holds the file and its topology.
-    """
+def check_file(file: Path) -> None:
+    """Raise `UserError` if a Python file is missing, or has a name that no module can have."""
+    path = Path(os.path.abspath(file))
     # Not Path.is_file, which raises for a name that is too long.
     if not os.path.isfile(path):
         raise UserError(missing_file(path))
     if not path.stem.isidentifier():
         raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _")
+
+
+def _load(path: Path, project: Path | None) -> ModuleType:
+    """Import a file, or return its module from an earlier import. Its folders are added to `sys.path` for good.
+
+    `project` is the folder that holds the file and its topology.
+    """
+    check_file(path)
     known = _loaded.get(path)
     if known is None or sys.modules.get(known.__name__) is not known:
         known = _loaded[path] = _find_or_import(path, *module_names(path, project), project)
+        main_file.note_candidate(present_module(known.__name__), known)
     return known
 
 
 def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Path | None) -> ModuleType:
     """Return the module of a file, imported under the first of `names` that no other module has taken."""
+    if present_module(MAIN) != MAIN and (script := main_file.script_at(path)) is not None:
+        return script
     for name in names:
         if (known := _imported(name, path)) is not None:
             return known
@@ -569,6 +598,8 @@ def _execute(names: Sequence[str], path: Path) -> ModuleType:
     for name in names:
         if (known := _imported(name, path)) is not None:  # by its package
             return known
+    if (script := main_file.script_at(path)) is not None:
+        return _take_script(names, script)
     spec = importlib.util.spec_from_file_location(names[0], path)
     assert spec is not None, "a name that ends in .py has a loader"
     assert spec.loader is not None, "a name that ends in .py has a loader"
@@ -584,6 +615,17 @@ def _execute(names: Sequence[str], path: Path) -> ModuleType:
     for name, package in packages.items():
         setattr(sys.modules[package], name.rpartition(".")[2], module)
     return module
+
+
+def _take_script(names: Sequence[str], script: ModuleType) -> ModuleType:
+    """Register the running script under `names`, in place of an import, and give its classes the first name."""
+    sys.modules.update(dict.fromkeys(names, script))
+    for package, _, stem in (name.rpartition(".") for name in names if "." in name):
+        setattr(sys.modules[package], stem, script)
+    if present_module(MAIN) == MAIN:
+        main_file.rename(script, MAIN, names[0])
+        main_file.note_candidate(names[0], script)
+    return script
 
 
 def _imported(name: str, path: Path) -> ModuleType | None:
@@ -605,7 +647,8 @@ def _is_kind(value: Any) -> bool:
 def _guarded(what: str, folder: Path | None, run: Callable[[], T]) -> T:
     """Run code of users or plugins. An exception becomes a `UserError` that begins with `what`, and names the line."""
     try:
-        return run()
+        with main_file.importing():
+            return run()
     # A file that calls sys.exit() when imported is as wrong as one that raises.
     except (Exception, SystemExit) as error:
         text = error.msg if isinstance(error, SyntaxError) else str(error)

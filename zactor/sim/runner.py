@@ -192,6 +192,9 @@ def _away(topology: Topology, names: Collection[str]) -> list[str]:
 
 def trial_of(topology: Topology) -> Trial:
     """Return the `sim` part of a topology. Raises `UserError` if it has none."""
+    if topology.sim is None and topology.file.endswith(".py"):
+        hint = "give it exactly one subclass of zactor.Workload, whose `run` calls your actors: zactor help simulation"
+        raise UserError(f"{topology.file}: there is nothing to run: {hint}")
     if topology.sim is None:
         raise UserError(
             f"{topology.file}: there is nothing to run: write sim: {{workload: KIND, judges: [NAME]}} into it"

@@ -58,6 +58,11 @@ def note_for(node: str, kind: str, cluster: str) -> StateNote:
     return StateNote(STATE_FORMAT if kind.startswith("@") else PLAIN_FORMAT, node, kind, cluster)
 
 
+def is_same_kind(stored: str, kind: str) -> bool:
+    """Return whether a state of the kind `stored` belongs to `kind`. A script called its class `__main__:Store`."""
+    return stored == kind or (stored.startswith("__main__:") and kind.endswith(stored.removeprefix("__main__")))
+
+
 def replacing(folder: str, file: str, data: bytes, unfinished: str) -> Iterator[DiskOperation]:
     """Yield the operations that replace a file atomically, by way of the temporary file `unfinished`.
 

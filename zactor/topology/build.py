@@ -16,9 +16,12 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
+from zactor.moved.main_names import MAIN
 from zactor.plugins import registry
 from zactor.topology import model
 from zactor.topology.compose import overrides_from
+from zactor.topology.python_file import snake_case
+from zactor.topology.read import load as load_file
 from zactor.topology.read import read
 from zactor.values import words
 from zactor.values.codec import plain_of
@@ -86,6 +89,17 @@ def load(topology: Topology, *, inline: bool = False, overrides: Sequence[str] =
     return read(text, Path(FILE), inline=inline, overrides=overrides_from(overrides))
 
 
+def load_class(kind: type[Actor], *, inline: bool = False, overrides: Sequence[str] = ()) -> model.Topology:
+    """Return the topology of one class, as for `counter.py:Counter`. A class without a file needs `inline`."""
+    if not issubclass(kind, Actor):
+        raise UserError(f"{kind.__name__} is no subclass of Actor; launch an actor class, a file or a Topology")
+    name = _kind(kind, Path.cwd(), inline=inline)
+    if registry.names_class(name):
+        return load_file(Path(name), inline=inline, overrides=overrides)
+    node = snake_case(kind.__name__)
+    return load(Topology(name=node, nodes={node: Node(kind)}), inline=inline, overrides=overrides)
+
+
 def written(topology: Topology, folder: Path, *, inline: bool) -> str:
     """Return the text of an equivalent topology file in `folder`."""
 
@@ -117,13 +131,15 @@ def _settings(node: Node) -> dict[str, Any]:
 
 def _kind(kind: type[Actor], folder: Path, *, inline: bool) -> str:
     """Return the name by which other processes can import a class. With `inline`, any class gets a name."""
-    name = registry.name_of(kind, folder)
-    if name is None and inline:
+    name = None
+    with contextlib.suppress(UserError) if inline else contextlib.nullcontext():  # a script may be called `my-app.py`
+        name = registry.name_of(kind, folder)
+    if inline and (name is None or kind.__module__ == MAIN):  # such a script was also imported, and so has twins
         return registry.lend(kind)
     if name is None:
         raise UserError(
             f"only this program knows {kind.__qualname__} of {kind.__module__}: put it into a file of its own, such as "
-            "actors.py, and import it from there, or into the KINDS of a plugin; or launch it with inline=True"
+            "actors.py, and import it from there, or at the top level of your script; or launch it with inline=True"
         )
     file, colon, word = name.rpartition(":")
     if not colon or not file.startswith(f"{folder}{os.sep}"):

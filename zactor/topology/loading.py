@@ -15,8 +15,9 @@ from zactor.errors import UserError
 from zactor.plugins.apart import apart, quietly
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
 from zactor.topology.diagnostics import Diagnostic, Diagnostics, TopologyError
-from zactor.topology.model import Topology
-from zactor.topology.read import composed, read
+from zactor.topology.model import Topology, file_and_class
+from zactor.topology.python_file import topology_name
+from zactor.topology.read import composed, read, read_python
 from zactor.topology.secrets import SIZE_MAX, wants_piped
 from zactor.topology.values import is_name
 from zactor.units import format_size
@@ -34,14 +35,21 @@ class GivenTopology(msgspec.Struct, frozen=True):
     overrides: Overrides
     piped: str = ""
     """The secret of an override with `@-`."""
+    chosen: str = ""
+    """The class in `counter.py:Counter`. For a Python file, `text` has only the name: the rest needs an import."""
+    http_port: int | None = None
 
     @classmethod
-    def of(cls, path: Path, words: Sequence[str] = ()) -> GivenTopology:
+    def of(cls, path: Path, words: Sequence[str] = (), http_port: int | None = None) -> GivenTopology:
         """Read a file, or standard input for `-`. `words` are the arguments of `--set`. Raises `UserError`."""
         overrides = overrides_from(words)
+        path, chosen = file_and_class(path)
+        if http_port is not None and path.suffix != ".py":
+            raise UserError("--http is for a Python file; give this topology a node of the kind gateway.http")
         if path != Path("-"):
             piped = decode_text(sys.stdin.buffer.read(SIZE_MAX)) if wants_piped(overrides) else ""
-            return cls(read_text(path), path, overrides, piped)
+            text = f'name: "{topology_name(path)}"' if path.suffix == ".py" else read_text(path)
+            return cls(text, path, overrides, piped, chosen, http_port)
         if wants_piped(overrides):
             raise UserError("standard input can be read only once; name a file for the topology or for the secret")
         return cls(_piped_text(sys.stdin), Path(PIPED), overrides)
@@ -75,6 +83,10 @@ class GivenTopology(msgspec.Struct, frozen=True):
         return Topology(name.value, str(self.path), str(Path(os.path.abspath(self.path)).parent), {}, (), ())
 
     def _read(self, *, inline: bool = False) -> Topology:
+        if self.path.suffix == ".py":
+            return read_python(
+                self.path, self.chosen, self.http_port, inline=inline, overrides=self.overrides, piped=self.piped
+            )
         return read(self.text, self.path, inline=inline, overrides=self.overrides, piped=self.piped)
 
 

@@ -335,6 +335,12 @@ class Topology(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, nodes=nodes, processes=processes)
 
 
+def file_and_class(path: Path) -> tuple[Path, str]:
+    """Split `counter.py:Counter` into the file and the class. Any other path is returned with ""."""
+    stem, sign, name = path.name.rpartition(".py:")
+    return (path.with_name(f"{stem}.py"), name) if sign and (name.isidentifier() or not name) else (path, "")
+
+
 def path_in(folder: str | Path, name: str) -> Path:
     """Return the path of a file that a topology in this folder names. `~/` is the user's home."""
     return Path.home() / name[2:] if name.startswith("~/") else Path(folder, name)

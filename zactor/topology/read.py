@@ -21,7 +21,7 @@ from zactor.kernel.addresses import Sharding
 from zactor.plugins import registry
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
-from zactor.topology.diagnostics import Diagnostics, Position, join, word
+from zactor.topology.diagnostics import Diagnostics, Position, TopologyError, join, word
 from zactor.topology.environment import Environments, EnvReader, check_alone, shared, with_environments
 from zactor.topology.facts import with_facts
 from zactor.topology.hosts import HostReader, check_hosts, on_hosts
@@ -46,9 +46,11 @@ from zactor.topology.model import (
     Restart,
     Topology,
     Transport,
+    file_and_class,
 )
 from zactor.topology.moved_trials import present_path
 from zactor.topology.placement import Group
+from zactor.topology.python_file import PythonTopology
 from zactor.topology.resources import read_resources
 from zactor.topology.secrets import SecretReader
 from zactor.topology.sharding import SHARDING_KEYS, read_sharding, with_sharding
@@ -89,12 +91,34 @@ _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
 def load(path: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> Topology:
     """Return the checked and placed topology of a file. `inline` puts every instance into one process.
 
+    The file is YAML, or Python: `counter.py` runs all its actor classes, and `counter.py:Counter` one.
+
     `overrides` are arguments such as `store.capacity=1GiB`; they win over `ZACTOR_SET`. The kinds are imported into
     this process; commands use `loading.py` instead. Raises `TopologyError` with all errors, and a plain `UserError`
     when the file is missing, cannot be read, is no UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
     """
-    path = present_path(path)
+    path, chosen = file_and_class(present_path(path))
+    if path.suffix == ".py":
+        return read_python(path, chosen, inline=inline, overrides=overrides_from(overrides))
     return read(read_text(path), path, inline=inline, overrides=overrides_from(overrides))
+
+
+def read_python(
+    path: Path,
+    chosen: str = "",
+    http_port: int | None = None,
+    *,
+    inline: bool = False,
+    overrides: Overrides | None = None,
+    piped: str = "",
+) -> Topology:
+    """Read the topology of a Python file's actor classes, as `read` does. `PythonTopology` has the arguments."""
+    found = PythonTopology(path, chosen, http_port)
+    found.check_links()
+    try:
+        return read(found.text(), path, inline=inline, overrides=overrides, piped=piped)
+    except TopologyError as error:
+        raise TopologyError(tuple(map(found.in_source, error.diagnostics))) from None
 
 
 def read(

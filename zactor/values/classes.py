@@ -28,7 +28,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.moved import MOVED
+from zactor.moved import MOVED, main_names
 from zactor.values.lazy_imports import imported
 from zactor.values.shapes import is_model, is_row, is_struct, names_of
 
@@ -51,6 +51,10 @@ def without_imports() -> Iterator[None]:
 def class_named(module: str, name: str) -> type | None:
     """Return the class with a module and a qualified name, or None. Imports the module, except in `without_imports`."""
     found: Any = sys.modules.get(module) or sys.modules.get(MOVED.get(module, module))
+    if module == main_names.MAIN:
+        found = main_names.home_of(name)
+    elif found is None:
+        found = main_names.script_named(module)
     if isinstance(usual := getattr(found, name, None), type):
         return usual
     if found is None and _may_import.get() and not module.endswith("__main__"):  # importing a main runs a program

@@ -292,6 +292,8 @@ def systemd(
     if file == STANDARD:
         raise UserError("a unit reads its topology at each start, so it needs a file: name one")
     given = given_file(file, set_ or ())
+    if given.chosen:
+        raise UserError(f"a unit runs a whole file; write one for this class with: zactor new --from {file}")
     topology = given.load()
     home = home_for(topology, folder)
     service = units.SystemdService(topology, home.folder.parent, system, given.overrides, given.piped)

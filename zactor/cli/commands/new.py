@@ -14,13 +14,15 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.common import shown
+from zactor.cli.common import DEFAULT_FILE, LOAD_S_MAX, HttpOption, say, shown, write_file
 from zactor.cli.examples import example_files
+from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.plugins.libraries import LIBRARIES, installer, lack_of
+from zactor.topology.model import file_and_class
 
 app = typer.Typer()
 
@@ -34,10 +36,25 @@ FOR_TESTS |= {each.module: each.requirement for each in LIBRARIES if "http" in e
 
 @app.command()
 def new(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the plugin and of its folder.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the plugin and of its folder.")] = "",
     examples: Annotated[bool, typer.Option("--examples", help="Copy the example topologies there instead.")] = False,
+    source: Annotated[
+        Path | None, typer.Option("--from", metavar="FILE", help="Only write the topology of this Python file.")
+    ] = None,
+    http: HttpOption = None,
 ) -> None:
-    """Create a project in a new folder: a plugin, a topology, and tests in virtual time and under faults."""
+    """Create a project in a new folder: a plugin, a topology, and tests in virtual time and under faults.
+
+    `new --from counter.py` writes what `up counter.py` runs into `topology.yaml` beside that file, or into the file
+    NAME there. The nodes keep their state when you go on with the new file.
+    """
+    if source is not None and examples:
+        raise UserError("--from writes a topology, and --examples copies others; give only one of them")
+    if source is not None:
+        _write_topology(source, name or DEFAULT_FILE.name, http)
+        return
+    if not name or http is not None:
+        raise UserError("expected a NAME such as word-count, or --from FILE; --http goes only with --from")
     folder = Path(name)
     if folder.exists():
         raise UserError(f"{folder} exists already: choose another name, or remove it")
@@ -70,6 +87,35 @@ def new(
     if missing := [each for each in FOR_TESTS if each in too_old or importlib.util.find_spec(each) is None]:
         typer.echo(f"  {installer(python)} {shlex.join(FOR_TESTS[each] for each in missing)}")
     typer.echo(f"  {python} -m pytest {folder}\n  {command} up {folder}/topology.yaml")
+
+
+def _write_topology(source: Path, name: str, http_port: int | None) -> None:
+    """Write the topology of a Python file into the same folder, since the state is kept beside a topology's file."""
+    file, chosen = file_and_class(source)
+    if file.suffix != ".py":
+        raise UserError(f"--from takes a Python file with actor classes, such as counter.py; found {source}")
+    written = Path(name if name.endswith((".yaml", ".yml")) else f"{name}.yaml")
+    if written.parent != Path() and written.parent.resolve() != file.parent.resolve():
+        raise UserError(f"{name}: the topology has to stand beside {file}, where its state is; leave out the folder")
+    path = file.with_name(written.name)
+    if path.exists():
+        raise UserError(f"{path} exists already: remove it, or name another file: new other.yaml --from {source}")
+    with time_limit(LOAD_S_MAX, f"the import of {file} does not end; move its work under `if __name__ == ...`"):
+        text, open_links = apart(_topology_of, file, chosen, http_port)
+    write_file(path, [text.encode()], mode=0o666)
+    typer.echo(path)
+    for link in open_links:
+        say(f"{path}: {link}; choose there")
+    typer.echo(f"try:\n  {command_name()} up {shlex.quote(str(path))}")
+
+
+def _topology_of(file: Path, chosen: str, http_port: int | None) -> tuple[str, list[str]]:
+    """Return the text of a Python file's topology, and a sentence for each link that several nodes fit."""
+    from zactor.topology.python_file import PythonTopology  # reading YAML takes a while to import
+
+    found = PythonTopology(file, chosen, http_port)
+    links = found.open_links().items()
+    return found.text(), [f"{' and '.join(targets)} fit the link {role} of {node}" for (node, role), targets in links]
 
 
 def _copy_examples(folder: Path) -> None:

@@ -21,6 +21,7 @@ from zactor.cli.common import (
     FAILED,
     STANDARD,
     DirOption,
+    HttpOption,
     JsonOption,
     OutputOption,
     RecordOption,
@@ -69,7 +70,9 @@ app = typer.Typer()
 DOWN_S = 10.0
 """Seconds for a launcher to end, in addition to the time that its processes may take to stop."""
 
-FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="The topology; - reads it from standard input.")]
+FileArgument = Annotated[
+    Path, typer.Argument(metavar="FILE", help="The topology, or a Python file with actors; - reads standard input.")
+]
 
 
 @app.command()
@@ -85,6 +88,7 @@ def up(
         list[str] | None,
         typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
     ] = None,
+    http: HttpOption = None,
     metrics: Annotated[
         int | None,
         typer.Option(
@@ -119,6 +123,8 @@ def up(
     The topology stays up until Ctrl-C or `down`. If it runs already, the file's changes are shown and applied: added
     nodes start, removed nodes stop and keep their state, and changed nodes restart. All others keep running.
 
+    `up counter.py` runs each actor class of that file as a node, and `up counter.py:Counter` runs one.
+
     New code counts as a change only for a workflow, and has to replay its waiting runs first. `restart --changed` loads
     new code for all nodes. With `--watch`, both happen whenever a Python file, the topology or an env_file is saved.
     """
@@ -149,7 +155,7 @@ def up(
     # The fork server does its imports while this process reads the topology.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
-        topology = loaded(given_file(file, set_ or ()), inline=inline, limit_s=limit_s)
+        topology = loaded(given_file(file, set_ or (), http), inline=inline, limit_s=limit_s)
     if topology.hosts and not inline and not dry_run:
         require_hosts()
     _check_libraries(topology, is_inline=inline, is_watched=watch)
@@ -166,7 +172,7 @@ def up(
         from zactor.cli.watch.orders import ReloadOrder
         from zactor.cli.watch.watcher import ProjectWatcher
 
-        order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout)
+        order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout, http_port=http)
         watcher = ProjectWatcher(order, topology, began_ns)
     if take:
         from zactor.cli.checks import warn_of_runs

@@ -19,6 +19,7 @@ class ReloadOrder(msgspec.Struct, frozen=True):
     timeout: str | None
     saved: tuple[str, ...] = ()
     """The saved files. If there are none, the process loads nothing, and only reports the files to watch."""
+    http_port: int | None = None
 
 
 class ReloadReport(msgspec.Struct, frozen=True):

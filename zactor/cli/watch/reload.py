@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.cli.apply import change_running, checked_changes, print_outcome
 from zactor.cli.commands.topology import check_file_on_hosts
-from zactor.cli.common import DEFAULT_TIMEOUT, OK, given_file, load_file, recorded, say, seconds, with_stops
+from zactor.cli.common import DEFAULT_TIMEOUT, OK, given_file, loaded, recorded, say, seconds, with_stops
 from zactor.cli.environment import check_launcher
 from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
@@ -29,7 +29,7 @@ from zactor.launchers.control import Nodes
 from zactor.live.exit import end_after
 from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.diagnostics import Diagnostics, TopologyError
-from zactor.topology.model import Topology, path_in
+from zactor.topology.model import Topology, file_and_class, path_in
 from zactor.topology.read import composed
 from zactor.upgrades.new_code import CodeSurvey, changed_processes, remove_bytecode, survey_code
 from zactor.upgrades.state_checks import state_checks
@@ -88,7 +88,9 @@ class _Reload:
         gone = {name for name, state in survey.unknown.items() if state == "gone"}
         survey.unknown = {name: state for name, state in survey.unknown.items() if name not in gone}
         changed = set(changed_nodes(self._running, survey))
-        if gone or not all(path.endswith(".py") for path in self._order.saved):
+        # A Python file that is the topology may have lost a class, which no restart could load.
+        may_have_other_nodes = self._running.file.endswith(".py") and self._has_other_nodes()
+        if gone or may_have_other_nodes or not all(path.endswith(".py") for path in self._order.saved):
             return self._apply(self._read_file(), changed, survey)
         try:
             check_restart(self._home, self._running, changed, survey, self._timeout_s, is_strict=True)
@@ -109,7 +111,7 @@ class _Reload:
 
     def files(self) -> Iterator[str]:
         """Yield the files that the topology and its processes have read."""
-        yield self._order.file
+        yield str(file_and_class(Path(self._order.file))[0])
         yield from self._running.secret_sources
         survey = survey_code(self._home)
         imported: set[str] = set()
@@ -125,6 +127,9 @@ class _Reload:
         composed(given.text, given.path, given.overrides, report)
         yield from filter(os.path.isfile, report.sources)
 
+    def _has_other_nodes(self) -> bool:
+        return self._read_file().nodes.keys() != self._running.nodes.keys()
+
     def _has_other_instances(self, wanted: Topology) -> bool:
         """Return whether `wanted` has new or changed instances, as when new code makes a class durable."""
         nodes = self._running.nodes
@@ -134,7 +139,8 @@ class _Reload:
         return any(running.get(each.name) != each for process in wanted.processes for each in process.instances)
 
     def _read_file(self) -> Topology:
-        wanted = recorded(load_file(Path(self._order.file), overrides=self._order.overrides), self._order.record)
+        given = given_file(Path(self._order.file), self._order.overrides, self._order.http_port)
+        wanted = recorded(loaded(given), self._order.record)
         if wanted.name != self._order.name:
             hint = "for another topology, end this command and call it again"
             raise UserError(f"nothing was changed: {self._order.name} runs, and the file names {wanted.name}; {hint}")

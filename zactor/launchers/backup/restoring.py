@@ -9,6 +9,7 @@ from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.state.files import StateSurvey
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, place_of
 from zactor.storage.durable_states import durable_states, homes_in
+from zactor.storage.statefolder import is_same_kind
 from zactor.topology.model import Instance, Topology
 from zactor.topology.placement import with_replicas
 from zactor.topology.resizes import circles_of, placed
@@ -20,7 +21,8 @@ def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
     homes = homes_in(state)
     for name, (_, instance) in placed(wanted).items():
         was = head.nodes.get(name, instance.kind)
-        if stored_name(was) == stored_name(instance.kind) or (instance.sharding and _may_take(instance, was)):
+        is_same = is_same_kind(stored_name(was), stored_name(instance.kind))
+        if is_same or (instance.sharding and _may_take(instance, was)):
             continue
         text = f"{name} is of the kind {instance.kind} in {wanted.file}, and was {was} when it was saved"
         if name in homes:

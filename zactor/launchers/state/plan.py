@@ -19,7 +19,7 @@ from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
 from zactor.launchers.state.sorts import is_free_to_rename, misfits, stored_kind
 from zactor.live.stamps import hint_text, trouble_text
-from zactor.storage.statefolder import durable_folder
+from zactor.storage.statefolder import durable_folder, is_same_kind
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
 from zactor.topology.statekinds import is_import, state_kind
@@ -258,7 +258,7 @@ class _Planner:
         if record.is_durable != bool(instance.durable):
             was = "durable" if record.is_durable else "plain"
             self._plan.notes.append(f"{name}: starts without the state that it had as a {was} node")
-        elif not record.is_durable and record.kind not in ("", state_kind(instance)):
+        elif not record.is_durable and record.kind and not is_same_kind(record.kind, state_kind(instance)):
             if name in self._adopt or self._is_empty(name):
                 self._plan.renames.setdefault(self._old(name), name)
             else:

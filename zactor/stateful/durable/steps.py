@@ -25,6 +25,7 @@ from zactor.errors import Failure, Forbidden, Refused
 from zactor.introspection.mentions import code_names
 from zactor.kernel.cell import Cell, sender_name
 from zactor.message import BUILT_IN, Message
+from zactor.moved import main_names
 from zactor.stateful.durable.entries import FEED, TIMER, Entries
 from zactor.stateful.durable.kept_shapes import KeptType, kept_type
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
@@ -322,7 +323,8 @@ def _function_at(path: str) -> object:
     """Return the function of a step, or a function that raises LookupError if the code has lost it."""
     module, _, name = path.partition(":")
     try:
-        return functools.reduce(getattr, name.split("."), importlib.import_module(module))
+        home = main_names.home_of(name) if module == main_names.MAIN else importlib.import_module(module)
+        return functools.reduce(getattr, name.split("."), home)
     except (ImportError, AttributeError, ValueError):
         new_path = new_path_of(path)
         return functools.partial(_gone, path) if new_path in (None, path) else _function_at(new_path)

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from zactor.moved.main_names import MAIN, present_module, with_module
 from zactor.values.classes import own_fields
 from zactor.values.fingerprints import Owner
 from zactor.values.lazy_imports import LAZY_IMPORT, imported, imported_submodule
@@ -211,6 +212,10 @@ def _plain_function(function: FunctionType) -> _PlainFunction:
 def _described(function: Any, former: tuple[str, ...]) -> RealFunction:
     named = function if isinstance(getattr(function, "__qualname__", None), str) else type(function)
     module = getattr(named, "__module__", None) or "builtins"
+    if module == MAIN:  # a lambda that a script makes after its classes have got the name of its file
+        module = present_module(module)
+    if former:  # a script has run `@renamed` before that
+        former = tuple(with_module(each, MAIN, present_module(MAIN)) for each in former)
     code = getattr(function, "__code__", None)
     parameters = code.co_varnames[: code.co_argcount] if isinstance(code, CodeType) else ()
     name = named.__qualname__

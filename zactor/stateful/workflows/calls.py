@@ -23,10 +23,12 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 from crc32c import crc32c
 
+from zactor.moved.main_names import MAIN, with_module
 from zactor.stateful.introspection.step_functions import LAMBDA, RealCall, RealFunction
 from zactor.stateful.workflows.history import (
     ASK,
     KEYS_BY_CALL,
+    KEYS_OF_MAIN,
     RECEIVE,
     STARTED,
     STEP,
@@ -151,6 +153,7 @@ class RunCalls:
         self._now_ns = 0
         self._origin_mark = 0
         self._around = RunSurroundings(workflow)
+        self._module = workflow.__class__.__module__
         self.pythons = PythonMarks()
         self.key_format = KEYS_BY_CALL
         self.purpose: Purpose = "run"
@@ -208,7 +211,7 @@ class RunCalls:
             recorded = command
         else:
             is_same = recorded.name == command.name and recorded.function == command.function
-            if is_same or _take_as_renamed(command, call, real, recorded):
+            if is_same or self._take_as_changed(command, call, real, recorded):
                 if self.purpose != "run":
                     self._look_at_arguments(command, call, real, number, recorded)
                 if sort <= ASK:
@@ -217,6 +220,20 @@ class RunCalls:
             return ""
         mark = crc32c(recorded.name.encode()) if recorded.key_mark is None else recorded.key_mark
         return f"{self._nonce}{mark ^ self._origin_mark:08x}{number:04x}"
+
+    def _take_as_changed(self, command: RunCommand, call: Call, real: RealCall | None, recorded: RunCommand) -> bool:
+        """Return whether a command is `recorded` under a former name, or as a script has stored it."""
+        if _take_as_renamed(command, call, real, recorded):
+            return True
+        if MAIN not in recorded.function or self._module == MAIN:
+            return False
+        # Later steps get the keys that the script would have given them, since a restored run may repeat them.
+        if self.key_format == KEYS_BY_CALL:
+            self.key_format = KEYS_OF_MAIN
+            if self.rewritten:
+                self.rewritten[0].key_format = KEYS_OF_MAIN
+        recorded.function = "+".join(with_module(each, MAIN, self._module) for each in recorded.function.split("+"))
+        return _take_as_renamed(command, call, real, recorded)
 
     def _fill_in_plain(self, command: RunCommand, call: Call) -> bool:
         """Fill in a new step as `identify` would, but faster. Return False for a wrapper, a keyword or a time."""
@@ -314,13 +331,16 @@ class RunCalls:
     def _new_key_mark(self, real: RealCall, arguments: list[tuple[int, Any]], fingerprint: bytes) -> int | None:
         """Return the mark of a new step. A restored run repeats the step with the same mark, also after a rename."""
         former_paths = real.functions[0].former_paths
-        if self.key_format != KEYS_BY_CALL:
+        if self.key_format not in (KEYS_BY_CALL, KEYS_OF_MAIN):
             return crc32c(former_paths[0].rpartition(".")[2].encode()) if former_paths else None
         for position, (_, value) in enumerate(arguments):
             # The same step comes at another time after a restore.
             if value.__class__ in _TIME_CLASSES and self._is_time(value):
                 fingerprint = fingerprint[: 4 * position] + bytes(4) + fingerprint[4 * position + 4 :]
-        return crc32c(f"{self._address} {former_paths[0] if former_paths else real.path}".encode() + fingerprint)
+        path = former_paths[0] if former_paths else real.path
+        if self.key_format == KEYS_OF_MAIN:
+            path = "+".join(with_module(each, self._module, MAIN) for each in path.split("+"))
+        return crc32c(f"{self._address} {path}".encode() + fingerprint)
 
     def _is_time(self, value: Any) -> bool:
         """Return whether an argument is a moment, or a number of seconds or nanoseconds within a year from now."""

@@ -72,6 +72,8 @@ SAME_FUNCTION = "="
 # Formats of the keys of steps. Their mark is a checksum of the function's name, or of the whole call.
 KEYS_BY_NAME = 1
 KEYS_BY_CALL = 2
+KEYS_OF_MAIN = -KEYS_BY_CALL
+"""`KEYS_BY_CALL` for a run that began in a script: its marks go on naming the module of the workflow `__main__`."""
 
 
 class RunCommand(msgspec.Struct, array_like=True, gc=False):

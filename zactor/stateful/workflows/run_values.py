@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from zactor.moved.main_names import MAIN
 from zactor.stateful.durable.entries import RUN_SHAPES, with_shapes
 from zactor.stateful.durable.error_changes import classes_of_error, classes_of_failure, migrated_error, migrated_wire
 from zactor.stateful.workflows.arrivals import AnswerArrival, BeginArrival, RunArrival, StepArrival, read_arrival
@@ -26,6 +27,8 @@ from zactor.stateful.workflows.history import (
     ARRIVALS,
     ENDED,
     HISTORY,
+    KEYS_BY_CALL,
+    KEYS_OF_MAIN,
     RAISED,
     REFUSED,
     RETURNED,
@@ -38,7 +41,7 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.waiting_answers import give_stored_form, set_stored_answer, stored_answer
 from zactor.values.changes import Migration, are_current, classes_named_in, decode_shapes
-from zactor.values.stored import TAG, Unkeepable, dumps, has_objects, loads
+from zactor.values.stored import TAG, Unkeepable, dumps, has_objects, loads, names_of_classes
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity
@@ -116,6 +119,10 @@ def _why_outdated(rows: list[bytes]) -> str:
     return mark.removeprefix(_OUTDATED) if mark.startswith(_OUTDATED) else ""
 
 
+def _is_of_main(body: bytes) -> bool:
+    return any(module == MAIN for module, _ in names_of_classes(body))
+
+
 class _Rewriter:
     """Writes values again. `classes` collects the classes in the new values."""
 
@@ -129,6 +136,8 @@ class _Rewriter:
         before = turn.body
         if turn.event in (STARTED, RETURNED, RAISED):
             turn.body = self._body(turn.body, has_failed=turn.event == RAISED)
+        if turn.event == STARTED and turn.key_format == KEYS_BY_CALL and _is_of_main(before) and turn.body != before:
+            turn.key_format = KEYS_OF_MAIN
         return row if turn.body == before else stored(turn)
 
     def last_row(self, row: bytes, status: str) -> bytes:
