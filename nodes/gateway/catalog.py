@@ -56,6 +56,11 @@ class MessageRoute:
         self.decode_json = None if mirror is None else msgspec.json.Decoder(mirror).decode
         self.address = node
 
+    @property
+    def label(self) -> str:
+        """The route in the metrics, such as `orders/Place`. It never has the key of an entity."""
+        return f"{self.node}/{self.name}"
+
     def to(self, address: str) -> MessageRoute:
         """Return a copy of this route that leads to an entity. Each request pays for it, so `__init__` is skipped."""
         route = MessageRoute.__new__(MessageRoute)

@@ -49,6 +49,7 @@ class GatewayService:
         self.client = client
         self.timeout_s = timeout_s
         self.report = report
+        self.count_request = sidecar.request_counter()
         self.catalog = Catalog(client, linked, exposure)
         self._refusals = RefusalLog()
         report.warnings = self._warnings

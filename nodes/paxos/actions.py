@@ -78,6 +78,13 @@ class PaxosActions:
         """The last slot before the first gap, and the number of the promised ballot."""
         return self._paxos.slots.complete, self._paxos.slots.promised.number
 
+    def lags(self) -> dict[str, int]:
+        """Return how far each peer of this leader is behind the last chosen slot, by node."""
+        paxos = self._paxos
+        assert paxos.leadership is not None, "it leads"
+        progress = paxos.leadership.progress
+        return {name: paxos.slots.chosen - max(each.accepted, each.arrived) for name, each in progress.items()}
+
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether a quorum of phase 2 is left without these nodes."""
         return self._paxos.quorums.has_phase2(acceptors_without(self._member, nodes))

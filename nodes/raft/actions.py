@@ -121,6 +121,12 @@ class RaftActions:
         """The term and index of the last entry, by which logs are compared (paper 5.4.1)."""
         return self._raft.log.last_term, self._raft.log.last_index
 
+    def lags(self) -> dict[str, int]:
+        """Return how far each follower of this leader is behind the commit index, by identity."""
+        raft = self._raft
+        assert raft.leadership is not None, "it leads"
+        return {name: raft.commit_index - each.match_index for name, each in raft.leadership.progress.items()}
+
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether a majority is left without these nodes."""
         return not self._raft.members.refuse(lambda name: self._parts.roster.node_of(name) in nodes)

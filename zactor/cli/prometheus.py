@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 import itertools
 import socket
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Coroutine, Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
@@ -18,7 +18,7 @@ from zactor.cli.client import TopologyClient
 from zactor.clients.node_states import states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
-from zactor.kernel.metrics import BOUNDS
+from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
 from zactor.live import http as status
 
 LOOPBACK = "127.0.0.1"
@@ -38,8 +38,9 @@ class Metric(NamedTuple):
 def exposition(topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]]) -> str:
     """Return the text of all metrics. `rows` and `answers` come from `zactor.clients.node_states.states`."""
     lines = []
+    rows = list(rows)
     answers = list(answers)
-    for metric in (*_metrics(list(rows), answers), *_own(answers)):
+    for metric in (*_metrics(rows, answers), *_for_alerts(rows, answers), *_own(answers)):
         if metric.type:  # else these are further series of the histogram before
             lines.append(f"# HELP {metric.name} {metric.help}")
             lines.append(f"# TYPE {metric.name} {metric.type}")
@@ -140,22 +141,85 @@ def _own(answers: Iterable[Mapping[str, Any]]) -> Iterator[Metric]:
     warnings = []
     counts = []
     observed = []
-    for about in answers:
-        for actor in about.get("actors", ()):
-            labels = {"node": actor["name"], "process": about["process"]}
-            measures = actor.get("measures", {})
-            warnings += [(labels | {"warning": name}, 1) for name in actor.get("warnings", ())]
-            counts += [(labels | {"name": name}, total) for name, total in measures.get("counts", {}).items()]
-            observed += [(labels | {"name": name}, each) for name, each in measures.get("observed", {}).items()]
+    for labels, actor in _actors(answers):
+        measures = actor.get("measures", {})
+        warnings += [(labels | {"warning": name}, 1) for name in actor.get("warnings", ())]
+        counts += [(labels | {"name": name}, total) for name, total in measures.get("counts", {}).items()]
+        observed += [(labels | {"name": name}, each) for name, each in measures.get("observed", {}).items()]
     yield Metric("zactor_warning", "gauge", "An early warning of a node: 1 while it lasts.", warnings)
     yield Metric("zactor_counted_total", "counter", "A node's own counters.", counts)
-    yield Metric("zactor_observed", "histogram", "A node's own histograms.", [])
-    bounds = [*map(str, BOUNDS[:-1]), "+Inf"]
+    yield from _histogram("zactor_observed", "A node's own histograms.", BOUNDS, observed)
+
+
+RUN_OUTCOMES = ("done", "refused", "cancelled", "parked")
+"""A node of workflows counts each as `runs_OUTCOME`."""
+
+
+def _for_alerts(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) -> Iterator[Metric]:
+    """Yield failures, durations, requests, outcomes of runs, and the wait of steps."""
+    failures = []
+    durations = []
+    requests = []
+    runs = []
+    waits = []
+    nodes = {row["node"] for row in rows}
+    for labels, actor in _actors(answers):
+        if actor["name"] not in nodes:
+            continue
+        measures = actor.get("measures", {})
+        failures += [(labels | {"message": name}, count) for name, count in measures.get("failures", {}).items()]
+        durations += [(labels | {"message": name}, each) for name, each in measures.get("durations", {}).items()]
+        for route, statuses in measures.get("requests", {}).items():
+            requests += [(labels | {"route": route, "status": code}, count) for code, count in statuses.items()]
+        if "waiting" in actor.get("durable", {}).get("entities", {}):
+            counts = measures.get("counts", {})
+            runs += [(labels | {"outcome": each}, counts.get(f"runs_{each}", 0)) for each in RUN_OUTCOMES]
+        if "durable" in actor:
+            waits.append((labels, actor.get("step_wait_ns", 0) / 1e9))
+    yield Metric("zactor_handler_failures_total", "counter", "Handlers that raised, by message type.", failures)
+    about_durations = "Time from the start of a handler to its end, by message type."
+    yield from _histogram("zactor_handler_duration_seconds", about_durations, DURATION_BOUNDS, durations)
+    yield Metric("zactor_gateway_requests_total", "counter", "Requests of a gateway, by route and status.", requests)
+    yield Metric("zactor_runs_total", "counter", "Runs of workflows that ended or were parked, by outcome.", runs)
+    yield Metric("zactor_oldest_waiting_step_seconds", "gauge", "How long the oldest step has waited to begin.", waits)
+    about_lags = "Committed entries that a copy lacks, as the leader knows; of several shards the most."
+    yield Metric("zactor_copy_behind_entries", "gauge", about_lags, _lags(nodes, answers))
+
+
+def _lags(nodes: Container[str], answers: list[Mapping[str, Any]]) -> list[tuple[dict[str, str], float]]:
+    """Return the largest lag of each node behind each leader. The copy of a shard counts for its node."""
+
+    def node_of(actor: str) -> str:
+        while actor and actor not in nodes:
+            actor = actor.rpartition("/")[0]
+        return actor
+
+    most: dict[tuple[str, str, str], int] = {}
+    for labels, actor in _actors(answers):
+        for copy, lag in actor.get("lags", {}).items():
+            if node_of(copy):  # else it has left the topology
+                key = (node_of(actor["name"]), labels["process"], node_of(copy))
+                most[key] = max(lag, most.get(key, 0))
+    return [({"node": node, "process": process, "copy": copy}, lag) for (node, process, copy), lag in most.items()]
+
+
+def _actors(answers: Iterable[Mapping[str, Any]]) -> Iterator[tuple[dict[str, str], Mapping[str, Any]]]:
+    """Yield the labels and the report of each actor."""
+    for about in answers:
+        for actor in about.get("actors", ()):
+            yield {"node": actor["name"], "process": about["process"]}, actor
+
+
+def _histogram(
+    name: str, about_it: str, bounds: Sequence[float], observed: Iterable[tuple[dict[str, str], Mapping[str, Any]]]
+) -> Iterator[Metric]:
+    yield Metric(name, "histogram", about_it, [])
+    written = [*map(str, bounds[:-1]), "+Inf"]
     for labels, each in observed:
-        below = zip(bounds, itertools.accumulate(each["buckets"]), strict=True)
-        yield Metric("zactor_observed_bucket", "", "", [(labels | {"le": bound}, count) for bound, count in below])
-        yield Metric("zactor_observed_sum", "", "", [(labels, each["sum"])])
-        yield Metric("zactor_observed_count", "", "", [(labels, sum(each["buckets"]))])
+        below = zip(written, itertools.accumulate(each["buckets"]), strict=True)
+        yield Metric(f"{name}_bucket", "", "", [(labels | {"le": bound}, count) for bound, count in below])
+        yield Metric(f"{name}_sum", "", "", [(labels, each["sum"])])
+        yield Metric(f"{name}_count", "", "", [(labels, sum(each["buckets"]))])
 
 
 def _labels(labels: Mapping[str, str]) -> str:

@@ -291,6 +291,7 @@ class Cell:
         "held",
         "inputs",
         "is_closed",
+        "is_timed",
         "kernel",
         "kind",
         "last_error",
@@ -389,6 +390,7 @@ class Cell:
         # For `ps` and the tap.
         self.handled = 0  # the number of inputs: messages, and also timers and the results of waits
         self.busy_ns = 0  # the time of all turns
+        self.is_timed = False  # see `actors/timing.py`
         self.last_error: str | None = None
         self.came = 0  # the number of messages that ever came from other processes
         self.recorded = True

@@ -1,4 +1,4 @@
-"""The counters and histograms of one node: `Actor.count` and `Actor.observe`.
+"""The counters and histograms of one node: those of `Actor.count` and `Actor.observe`, and those for alerts.
 
 No actor can read the values, so a recording does not need them.
 """
@@ -9,7 +9,7 @@ import bisect
 import itertools
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 NAMES_MAX = 100
 """Most counters of a node, and most histograms. Each is a series in Prometheus, and a line in `top`."""
@@ -19,6 +19,15 @@ BEYOND = "measures_beyond_limit"
 
 BOUNDS = (0.0, *(float(f"{digit}e{power}") for power in range(-6, 10) for digit in (1, 2, 5)), math.inf)
 """The upper bounds of a histogram's buckets. The range fits microseconds in seconds, and gigabytes in bytes."""
+
+DURATION_BOUNDS = (0.0001, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 300.0, math.inf)
+"""The upper bounds of the buckets for handlers, in seconds. They are few, since each message type has all."""
+
+ROUTES_MAX = 500
+"""Most routes of a gateway that are counted apart."""
+
+OTHER = "other"
+"""The label of message types and routes beyond their limit, and of requests without a route."""
 
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_.]{0,63}")
 
@@ -30,6 +39,10 @@ class Measures:
         self._counts: dict[str, float] = {}
         self._buckets: dict[str, list[int]] = {}
         self._sums: dict[str, float] = {}
+        self._failures: dict[str, int] = {}  # by message type
+        self._duration_buckets: dict[str, list[int]] = {}
+        self._duration_sums: dict[str, float] = {}
+        self._requests: dict[str, dict[str, int]] = {}  # by route and status
 
     def count(self, name: str, by: float) -> None:
         """Add to a counter. Raises ValueError."""
@@ -50,6 +63,28 @@ class Measures:
         self._buckets[name][bisect.bisect_left(BOUNDS, value)] += 1
         self._sums[name] += float(value)
 
+    def count_failure(self, message: str, by: int = 1) -> None:
+        """Count a failed handler of a message type, or a failed hook."""
+        message = _bounded(message, self._failures, NAMES_MAX)
+        self._failures[message] = self._failures.get(message, 0) + by
+
+    def observe_duration(self, message: str, seconds: float) -> None:
+        """Add the time of a handler to the histogram of its message type."""
+        message = _bounded(message, self._duration_sums, NAMES_MAX)
+        if message not in self._duration_sums:
+            self._duration_buckets[message] = [0] * len(DURATION_BOUNDS)
+            self._duration_sums[message] = 0.0
+        self._duration_buckets[message][bisect.bisect_left(DURATION_BOUNDS, seconds)] += 1
+        self._duration_sums[message] += seconds
+
+    def count_request(self, route: str, status: int) -> None:
+        """Count a request that a gateway has ended. `route` is a pattern of the gateway, and never a caller's text."""
+        statuses = self._requests.get(route)
+        if statuses is None:
+            statuses = self._requests.setdefault(_bounded(route or OTHER, self._requests, ROUTES_MAX), {})
+        label = str(status)
+        statuses[label] = statuses.get(label, 0) + 1
+
     def _has_capacity(self, name: str, count: int) -> bool:
         if _NAME.fullmatch(name) is None:
             raise ValueError(
@@ -63,7 +98,19 @@ class Measures:
     def about(self) -> dict[str, object]:
         """Return all counters and histograms as plain values."""
         observed = {name: {"sum": self._sums[name], "buckets": list(each)} for name, each in self._buckets.items()}
-        return {"counts": dict(self._counts), "observed": observed}
+        durations = {
+            message: {"sum": self._duration_sums[message], "buckets": list(each)}
+            for message, each in self._duration_buckets.items()
+        }
+        requests = {route: dict(statuses) for route, statuses in self._requests.items()}
+        for_alerts = {"failures": dict(self._failures), "durations": durations, "requests": requests}
+        return {"counts": dict(self._counts), "observed": observed} | {
+            name: found for name, found in for_alerts.items() if found
+        }
+
+
+def _bounded(label: str, known: Collection[str], count_max: int) -> str:
+    return label if label in known or len(known) < count_max else OTHER
 
 
 def quantile(buckets: Sequence[int], share: float) -> float:

@@ -158,6 +158,7 @@ class Kernel:
         "streams",
         "subscribing",
         "tap",
+        "times_handlers",
         "trusted_answers",
         "trusted_messages",
         "turning",
@@ -191,6 +192,7 @@ class Kernel:
         # Set by the owner of the kernel.
         self.tap: Tap | None = None
         self.log_debug = False
+        self.times_handlers = False  # see `actors/timing.py`
 
         # Passes and turns.
         self.cells: dict[str, Cell] = {}  # all actors, by name

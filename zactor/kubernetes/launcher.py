@@ -139,6 +139,7 @@ async def _take_over(
     topology = renumbered(given.topology, {name: entry.number for name, entry in book.processes.items()})
     pods.use(topology)
     run = PodRun(topology, home, msgspec.structs.replace(book, run=given.keys.run), pods, tell)
+    run.has_metrics = True
     run.first_version = found.take << TAKE_BITS
     run.curve = home.curve(given.keys.key)
     run.programs = book.programs or client_keys.read(home)

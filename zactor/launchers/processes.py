@@ -82,6 +82,7 @@ class Processes:
         self._version = 0  # books published so far
         self._changes_count = 0  # calls of `_publish_soon` in this pass of the loop
         self._key = secrets.token_hex(16)
+        self.has_metrics = topology.metrics is not None
         self.first_version = 0
         """This launcher's books have higher versions than this number, and the books of earlier launchers lower ones.
         """
@@ -576,6 +577,7 @@ class Processes:
             durable=tuple(name for name, node in self.nodes.items() if node.instance.durable),
             sharded={name: bool(node.keyed) for name, node in self._topology.nodes.items() if node.sharding},
             links=followed_links(self._topology),
+            has_metrics=self.has_metrics,
             gateway_curve=(self.curve or self._home.curve()) if self.programs else "",
         )
 

@@ -58,3 +58,5 @@ class Book(msgspec.Struct, frozen=True):
     """The topology's secret key for its gateways, while clients have keys. A run without hosts has no `curve`."""
     sharded: dict[str, bool] = {}
     """The nodes with keys or copies; True for a keyed node. `durable` does not list their instances."""
+    has_metrics: bool = False
+    """Whether the launcher serves metrics, so that processes measure their handlers."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.clocks import hlc
+from zactor.kernel.actors.timing import time_handlers
 from zactor.kernel.delivery.deferring import ReadersBehind
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.hooks import OwnerHooks
@@ -156,6 +157,8 @@ class LiveWorld:
         if self.book is not None and book.version <= self.book.version:
             return
         self.book = book
+        if book.has_metrics:
+            time_handlers(self.kernel)
         for process, entry in book.processes.items():
             if process == self.kernel.process:
                 continue

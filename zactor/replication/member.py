@@ -187,6 +187,14 @@ class Member(Actor, Generic[C]):
         """Warn when the group has no quorum, would have none after one more failure, or lacks this member."""
         return self._member_parts.group_health.warnings(down)
 
+    def _lags_for_metrics(self) -> dict[str, int]:
+        """Return, at the leader, the number of committed entries that each other member lacks, by its actor."""
+        if self._core is None or self._core.leadership is None:
+            return {}
+        roster = self._member_parts.roster
+        lags = {roster.node_of(name): lag for name, lag in self._member_parts.actions.lags().items()}
+        return {node: max(lag, 0) for node, lag in lags.items() if node != self.own_name}
+
     # --- news of peers
     @on
     def down(self, message: Down) -> None:

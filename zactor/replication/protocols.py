@@ -98,6 +98,9 @@ class CoreActions(Protocol):
     def progress(self) -> tuple[int, ...]:
         """How far the log has come."""
 
+    def lags(self) -> dict[str, int]:
+        """Return how many committed entries each peer of this leader lacks."""
+
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether entries can be committed without saves on these nodes."""
 

@@ -27,6 +27,7 @@ from zactor.kernel.connections.rights import Right as Right
 from zactor.kernel.connections.rights import Rights as Rights
 from zactor.kernel.formats.layouts import Layout as Layout
 from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, INDEPENDENT, JOB, PATIENT, SHIELDED
+from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.capacity import Capacity, GetCapacity
 from zactor.live import speakers, stdout
 from zactor.live.book import Book
@@ -39,6 +40,9 @@ from zactor.topics import Interest
 from zactor.units import to_ns
 
 A = TypeVar("A")
+
+NO_ANSWER = 499
+"""The status in the metrics of a request whose caller left before the answer. nginx logs the same."""
 
 STUCK_QUERY_NS = 500_000_000
 """The time for a worker's kernel to say whether it is stuck. A probe of Kubernetes waits for one second."""
@@ -68,6 +72,15 @@ def log(level: str, event: str, fields: dict[str, Any], message_id: int = 0) -> 
         write(level, event, fields)
         return
     speakers.Speaker(*_caller(), Mail(None, message_id, 0, message_id, 0, None)).write(level, event, fields)
+
+
+def request_counter() -> Callable[[str, int], None]:
+    """Return the function that counts a request of the actor's server by its route and status, for the metrics."""
+    found = stdout.speaker()
+    if found is None:  # the stage of a test
+        return Measures().count_request
+    world, node = found
+    return world.kernel.cells[node].measured().count_request
 
 
 def leave_reader_to_server(stream: AsyncStream[Any]) -> None:

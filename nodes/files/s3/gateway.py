@@ -21,6 +21,7 @@ from zactor.servers.http.access import cannot_listen, renewing, url_of
 from zactor.servers.http.exchange import HttpExchange
 from zactor.servers.http.readers import Log as Log
 from zactor.servers.http.rules import HttpFault
+from zactor.servers.sidecar import NO_ANSWER
 
 from ..clients.client import FilesClient
 from . import checksums, multipart, signature
@@ -53,6 +54,7 @@ class S3Gateway:
     def __init__(self, settings: S3Settings, folder: Path, log: Log) -> None:
         self.served = 0
         self.refused = 0
+        self.count_request: Callable[[str, int], None] = lambda _call, _status: None
         self._settings = settings
         self._log = log
         self._address = settings.address()
@@ -101,7 +103,14 @@ class S3Gateway:
     # --- requests
     async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
         """Answer one HTTP request, with its result or with an error document. This is the ASGI application."""
-        request = S3Request(self._files, self._large_body_slots, HttpExchange(scope, receive, send), self._url)
+        exchange = HttpExchange(scope, receive, send)
+        request = S3Request(self._files, self._large_body_slots, exchange, self._url)
+        try:
+            await self._serve_or_refuse(request, scope)
+        finally:
+            self.count_request(request.call_name, exchange.status or NO_ANSWER)
+
+    async def _serve_or_refuse(self, request: S3Request, scope: Any) -> None:
         log_fields: dict[str, Any] = {}
         self.served += 1
         try:
@@ -139,6 +148,7 @@ class S3Gateway:
         request.cors = self._origins.headers(head.headers)
         # The call is found before the signature is checked: an unserved call may be signed by an unknown method.
         call = call_of(head)
+        request.call_name = call.name
         log_fields["key"] = self._authenticate(request)
         if head.query and (presigned := signature.presigned_headers(head)):
             head.headers = checksums.without_guesses(presigned) | head.headers

@@ -65,6 +65,7 @@ class S3Request:
         self.id = new_id()
         self.gateway_url = gateway_url
         self.access = ANYBODY
+        self.call_name = ""  # such as "PutObject", once it is known
         self.chain: SignatureChain | None = None  # verifies the chunks of a signed body
         self.cors: Mapping[str, str] = {}  # the headers that let a web page read the answer
         self.write = exchange.write

@@ -54,6 +54,7 @@ class Running:
     async def start(self, metadata: Sequence[str]) -> str:
         """Start the gateway on these replicas of the metadata server, and return its URL. Raises `UserError`."""
         self._gateway = new_gateway(self._settings, sidecar.folder(), lambda *event: self._events.append(event))
+        self._gateway.count_request = sidecar.request_counter()
         self._metadata = metadata
         return await self._server.listen()
 

@@ -52,6 +52,9 @@ LOOK_S = 0.5
 
 _FORWARDED = frozenset((b"x-forwarded-for", b"x-forwarded-proto"))
 
+_WEBSOCKET_STATUS = {"websocket.accept": 101, "websocket.close": 403}
+"""The HTTP status of a handshake, by the first event that the app sends."""
+
 
 async def serve_application(
     named: Any, settings: WebSettings, proxy: ProxySettings, report: ServerReport, ready: Ready
@@ -111,6 +114,7 @@ class AppServer:
         # without tokens, CORS is the app's job
         self._cors = AppCors(admission.origins if admission.needs_token else AllowedOrigins(()))
         self._refusals = RefusalLog()
+        self._count_request = sidecar.request_counter()
         self._calls: dict[object, _Call] = {}  # by task
         self._is_time_over = False
         client.on_book(self._end_revoked)
@@ -119,16 +123,27 @@ class AppServer:
     async def answer(self, scope: Any, receive: Any, send: Any) -> None:
         """Serve a request or a WebSocket."""
         self._report.requests += 1
+        status = 0
+
+        def send_noting_status(event: Any) -> Any:
+            nonlocal status
+            status = status or event.get("status") or _WEBSOCKET_STATUS.get(event["type"], 0)
+            return send(event)
+
         try:
             if scope["type"] == "http":
-                await self._serve_request(scope, receive, send)
+                await self._serve_request(scope, receive, send_noting_status)
             else:
-                await self._serve_websocket(scope, receive, send)
+                await self._serve_websocket(scope, receive, send_noting_status)
+        except Exception:
+            status = status or 500  # uvicorn sends it
+            raise
         except asyncio.CancelledError:
             if not self._is_time_over:  # else the caller has been told, and the log has `requests_cancelled`
                 raise
         finally:
             self._calls.pop(asyncio.current_task(), None)
+            self._count_request(route_of(scope), int(status) or sidecar.NO_ANSWER)
 
     async def _serve_request(self, scope: Any, receive: Any, send: Any) -> None:
         headers = dict(scope["headers"])
@@ -239,6 +254,12 @@ def _end_websocket(connection: WebSocketConnection, error: GatewayError) -> None
     else:
         code = INTERNAL_ERROR
     connection.end(code, f"{error.name}: {error}")
+
+
+def route_of(scope: Any) -> str:
+    """Return the pattern of the route that an app has matched, such as `/orders/{id}`; "" if the app does not say."""
+    pattern = scope.get("path_template") or getattr(scope.get("route"), "path", "")  # Litestar; FastAPI and Starlette
+    return pattern if isinstance(pattern, str) else ""
 
 
 def _about(scope: Any) -> dict[str, Any]:

@@ -82,6 +82,7 @@ class WebRequest:
         "last_id",
         "lines",
         "reconnects",
+        "route",
         "scope",
         "size",
         "task",
@@ -94,6 +95,7 @@ class WebRequest:
         self.budget = budget
         self.task: Any = None  # the future of the answer, until the task has begun
         self.lines = b""
+        self.route = ""  # for the metrics
         self.id = 0  # the id of the message
         self.size = 0  # the bytes of the body
         self.key: str | None = None  # the hash of the token, once the request was admitted

@@ -20,7 +20,7 @@ from zactor.servers.http.readers import Fullness
 from zactor.servers.http.rules import HttpFault
 from zactor.servers.http.server import ServerOptions
 from zactor.servers.running import Ready
-from zactor.servers.sidecar import Rights, SubscriptionLosses
+from zactor.servers.sidecar import NO_ANSWER, Rights, SubscriptionLosses
 from zactor.topics import PATTERN_LENGTH_MAX
 from zactor.values.text import did_you_mean
 
@@ -101,6 +101,7 @@ class WebGateway:
         request.key = ask.head.key
         request.lines = ask.head.lines
         request.task = answer
+        request.route = ask.route.label
         request.sent_as(ask.id)
         self._requests.add(request)
         exchange.on_lost(answer.cancel)
@@ -132,6 +133,7 @@ class WebGateway:
             request.exchange.release()
             self._budget.held_bytes -= request.size
             self._requests.discard(request)
+            self._service.count_request(request.route, request.exchange.status or NO_ANSWER)
 
     async def _serve(self, request: WebRequest) -> None:
         """Admit a request, and choose by its path: probe, OpenAPI document, feed, subscription or message."""
@@ -139,6 +141,7 @@ class WebGateway:
         headers = request.headers
         method = request.scope["method"]
         path = request.scope["path"]
+        request.route = path if path in ("/ready", "/openapi.json") else ""
         if admission.origins:
             request.lines = admission.cors(headers)
         if len(headers) < len(request.scope["headers"]):
@@ -161,8 +164,11 @@ class WebGateway:
         catalog = self._service.catalog
         if name == FEED and (node, name) not in catalog.routes and (node, name) not in catalog.topics:
             self._service.check_feed(address, rights)
+            request.route = f"{node}/{FEED}"
             _check_method(request, ("GET", "HEAD"))
             return await serve_feed(self._service, request, address, query)
+        if (node, name) in catalog.routes:  # also if the request is refused later
+            request.route = f"{node}/{name}"
         if method != "POST" or (node, name) not in catalog.routes:
             if catalog.exposure.covers(node, name) and (node, name) not in catalog.topics:
                 await catalog.settled()
@@ -182,6 +188,7 @@ class WebGateway:
         if is_tell and (known := service.catalog.routes.get((address, name))) is not None:
             is_tell = not known.is_stream  # a server may ignore a preference (RFC 7240)
         route = await service.route(address, name, "tell" if is_tell else "ask", rights)
+        request.route = route.label
         for parameter in query:  # only names like a field are refused: callers add others against caches
             if did_you_mean(parameter.lower(), map(str.lower, route.contract.definition["properties"])):
                 hint = "a POST takes no fields from its address: write them into its body, as JSON"
@@ -271,6 +278,7 @@ class WebGateway:
         exchange.finish(b'event: end\ndata: {"items":%d}\n\n' % count)
 
     async def _subscribe(self, request: WebRequest, route: MessageRoute, query: Query) -> None:
+        request.route = route.label
         key, *further = query.get("key", ["*"])
         if further:
             raise invalid(route.name, ("key",), "a subscription has one pattern of keys; open one for each")

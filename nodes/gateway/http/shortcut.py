@@ -16,6 +16,7 @@ import msgspec
 from zactor.message import KEY_SIZE_MAX, Opaque, format_id
 from zactor.servers.http.connection import HttpConnection
 from zactor.servers.http.rules import HeaderPairs
+from zactor.servers.sidecar import NO_ANSWER
 from zactor.units import to_ns
 
 from ..bodies import bounded_json
@@ -77,6 +78,7 @@ class ShortAsk(msgspec.Struct, eq=False):
     def cancel(self) -> None:
         """Cancel the ask, since its caller has left."""
         self.shortcut.release(self).cancel()
+        self.shortcut.count_request(self.route.label, NO_ANSWER)
 
     def _send(self, output: Opaque) -> bool:
         """Send an answer, and return True. Return False if the answer is large, or only its node can render it."""
@@ -91,6 +93,7 @@ class ShortAsk(msgspec.Struct, eq=False):
         else:
             return False
         self.shortcut.asks.remove(self)
+        self.shortcut.count_request(self.route.label, 204 if self.route.contract.output is None else 200)
         return True
 
 
@@ -107,6 +110,7 @@ class AskShortcut:
         go_on: Callable[[ShortAsk, asyncio.Future[Opaque]], None],
     ) -> None:
         self.asks: set[ShortAsk] = set()
+        self.count_request = service.count_request
         self._service = service
         self._admission = admission
         self._go_on = go_on

@@ -42,7 +42,7 @@ EVENTS_MAX = 10
 class _Work:
     """A request in flight. `awaited` is its future or task, and `owner` the name of its caller's key."""
 
-    __slots__ = ("awaited", "client", "envelope", "id", "node", "owner")
+    __slots__ = ("awaited", "client", "envelope", "id", "node", "owner", "route")
 
     def __init__(self, client: RouterClient, envelope: list[bytes]) -> None:
         self.client = client
@@ -51,6 +51,7 @@ class _Work:
         self.id = 0
         self.node = ""
         self.owner = ""
+        self.route = ""  # for the metrics
 
 
 class ZeroMQServer:
@@ -169,6 +170,7 @@ class ZeroMQServer:
             rights = self._rights(client, request.node)
             work.owner = "" if rights is None else rights.name
             route = self._service.known_route(request.node, request.name)
+            work.route = "" if route is None else route.label
             if route is not None and route.decode_json is not None:
                 self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
@@ -209,11 +211,12 @@ class ZeroMQServer:
         error = GatewayError(409, "Cancelled", "the client has cancelled the request; it may have been handled")
         others = [work for work in cancel.client.work if work is not cancel and work.envelope == cancel.envelope]
         for work in others:
-            self._end(work, protocol.error(error, work.id))
+            self._end(work, protocol.error(error, work.id), error.status)
         self._end(cancel, protocol.error(error, 0) if cancel.client.is_req and not others else None)
 
     async def _check(self, work: _Work, request: ZeroMQRequest, rights: Rights | None) -> None:
         route = await self._service.route(request.node, request.name, "ask", rights)
+        work.route = route.label
         self._begin(work, request, route, await self._service.message(route, request.fields, "plain"))
 
     def _checked(self, size: int, _task: object) -> None:
@@ -289,15 +292,16 @@ class ZeroMQServer:
     def _fail(self, work: _Work, problem: Exception) -> None:
         if work in work.client.work:
             error = self._service.problem(problem, work.id, target=work.node[:100], key=work.owner)
-            self._end(work, protocol.error(error, work.id))
+            self._end(work, protocol.error(error, work.id), error.status)
 
-    def _end(self, work: _Work, last: bytes | None) -> None:
+    def _end(self, work: _Work, last: bytes | None, status: int = 200) -> None:
         """End a request: send its `last` reply unless that is None, forget the request, and cancel its ask or task."""
         if last is not None:
             self._send(work, last)
         if work in work.client.work:  # else the client has gone, perhaps just now
             del work.client.work[work]
             self._in_flight -= 1
+            self._service.count_request(work.route, status)
             if work.awaited is not None:
                 work.awaited.cancel()
 
@@ -308,7 +312,7 @@ class ZeroMQServer:
     def _on_end(self, client: RouterClient) -> None:
         self._rooms.pop(client, None)
         for work in list(client.work):
-            self._end(work, None)
+            self._end(work, None, sidecar.NO_ANSWER)
 
 
 def _overloaded(because: str) -> GatewayError:

@@ -34,6 +34,7 @@ from zactor.kernel.actors.awaiting import advice_for
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.actors.stopping import KILLED, UNFINISHED
 from zactor.kernel.actors.tasks import begin
+from zactor.kernel.actors.timing import label_of, time_handlers_of
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
@@ -208,6 +209,8 @@ class Lifecycle:
         if self._kernel.tap is not None:
             self._kernel.tap.is_new_turn = True
             self._kernel.tap.input(cell, "boot")
+        if self._kernel.times_handlers and not cell.is_timed:
+            time_handlers_of(cell)
         given = cell.given
         if given:  # the object may change a mutable setting, and a restart must not inherit that change
             cell.given = _copy_of(cell.kind, given)
@@ -501,6 +504,7 @@ class Lifecycle:
         rendered = _rendered(error)
         cell.last_error = text
         self.has_failed = True
+        cell.measured().count_failure(label_of(mail.message) if where == "handler" else where)
         fields: dict[str, object] = {"where": where, "message": shown_text(cell, mail.message)[:200]}
         if len(batch := mails_of(mail)) > 1:  # `message` is only the first, and any of them may be the cause
             fields |= {"batch_size": len(batch), "batch_ids": [format_id(each.id) for each in batch[:BATCH_IDS_MAX]]}

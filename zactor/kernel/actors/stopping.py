@@ -51,6 +51,9 @@ or its `on_stop` was then cut off."""
 class StoppingSteps(Protocol):
     """The steps of a durable node, which end before the node does: see `zactor.stateful.durable.draining`."""
 
+    def longest_wait_ns(self) -> int:
+        """Return how long the oldest step has waited to begin, for the metrics; 0 if none waits."""
+
     def begin_stop(self, now_ns: int) -> None:
         """Begin no more attempts."""
 

@@ -133,7 +133,20 @@ def _about(cell: Cell) -> dict[str, Any]:
         about["measures"] = cell.measured().about()
     if warnings:
         about["warnings"] = warnings
+    if cell.kernel.times_handlers:
+        about |= _gauges(cell)
     return about
+
+
+def _gauges(cell: Cell) -> dict[str, object]:
+    """Return the values that only the metrics need: the wait of the oldest step, and the lags of a leader's peers."""
+    gauges: dict[str, object] = {}
+    if (steps := cell.kernel.stopping.steps.get(cell)) is not None:
+        gauges["step_wait_ns"] = steps.longest_wait_ns()
+    lags = getattr(cell.kind, "_lags_for_metrics", None)  # of `zactor.replication.member.Member`
+    if lags is not None and cell.state == "ready":
+        gauges["lags"] = lags(cell.actor)
+    return gauges
 
 
 def _awaited(wait: Wait) -> str | None:

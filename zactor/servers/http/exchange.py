@@ -23,6 +23,8 @@ class HttpExchange:
         """Whether some of the body is still to be read."""
         self.has_begun = False
         """Whether the head of the answer was sent."""
+        self.status = 0
+        """The status in that head."""
         self._receive = receive
         self._send = send
         self._connection: HttpConnection = scope["state"]["connection"]
@@ -74,6 +76,7 @@ class HttpExchange:
         if self.has_body:  # the next request would be read as the rest of the body
             lines.append((b"connection", b"close"))
         self.has_begun = True
+        self.status = status
         await self._send({"type": "http.response.start", "status": status, "headers": lines})
 
     async def write(self, piece: bytes, *, is_last: bool = False) -> None:
@@ -135,6 +138,7 @@ class DirectExchange(HttpExchange):
         self._cycle = connection.running
         self.has_body = False
         self.has_begun = False
+        self.status = 0
         self.is_streaming = False
         self._is_head = False
         self._is_chunked = True
@@ -185,6 +189,7 @@ class DirectExchange(HttpExchange):
         if not cycle.keep_alive:
             lines += b"connection: close\r\n"
         self.has_begun = cycle.response_started = True
+        self.status = status
         date = cycle.default_headers[0][1] if cycle.default_headers else b""
         self._write(b"%bdate: %b\r\n%b\r\n%b" % (STATUS_LINE[status], date, lines, b"" if self._is_head else body))
 

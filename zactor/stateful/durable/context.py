@@ -12,6 +12,7 @@ Subclasses say where the changes go: `JournaledActor`, and `Entity` in `../entit
 from __future__ import annotations
 
 import contextlib
+import functools
 import random
 import traceback
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.classes.callables import UNRUN, check_result, unrun_error
 from zactor.classes.constructors import initialize
 from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, UserError
+from zactor.kernel.actors.timing import call_timed
 from zactor.kernel.addresses import NotYet, channel_of
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
@@ -234,6 +236,8 @@ class DurableContext:
         value = None
         kept = None
         refusal = None
+        if self.cell.is_timed and values:
+            function = functools.partial(call_timed, self.cell, function)
         self._in_transaction = True
         try:
             try:

@@ -62,6 +62,9 @@ class Drainable(Protocol):
     def leave(self) -> list[str]:
         """Give each step without a result back to the owner. Return the names of the steps that are cut off."""
 
+    def longest_wait_ns(self) -> int:
+        """Return how long the oldest attempt has waited to begin; 0 if none waits."""
+
 
 class _Drain:
     """One runner waits for attempts until `until_ns`, and from `left_ns` on for the record of the steps left."""
@@ -94,6 +97,10 @@ class NodeSteps:
     def remove(self, runner: Drainable) -> None:
         """Forget a runner that is closed."""
         self._runners.pop(runner, None)
+
+    def longest_wait_ns(self) -> int:
+        """Return how long the node's oldest attempt in this process has waited to begin; 0 if none waits."""
+        return max((runner.longest_wait_ns() for runner in self._runners), default=0)
 
     @property
     def _timeout_ns(self) -> int:

@@ -138,5 +138,6 @@ class StepJob(msgspec.Struct, eq=False):
     signals: Attempt | None = None
     ended: Message[None] | None = None
     batches: RecordedBatches | None = None
+    admitted_ns: int | None = None  # when the turn that gave the attempt was committed
     has_emitted: bool = False  # the feed has items of this attempt
     variables: Context | None = None  # what the owner's `on_start` has left; without one, those of the program

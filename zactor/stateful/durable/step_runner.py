@@ -187,6 +187,13 @@ class StepRunner:
         jobs = (job for job in self._jobs.values() if job.owner == owner)
         return [job.key for job in jobs if not (job.is_alone or job.target or job.ended)]
 
+    def longest_wait_ns(self) -> int:
+        """Return how long the oldest attempt has waited for a permit, a thread or a place; 0 if none waits."""
+        now_ns = self._kernel.world.now_ns()
+        waiting = (job for job in self._jobs.values() if not (job.deadline_ns or job.target or job.ended))
+        own_ns = max((now_ns - job.admitted_ns for job in waiting if job.admitted_ns is not None), default=0)
+        return own_ns if self._gate is None else max(own_ns, self._gate.longest_wait_ns())
+
     def withdraw_waiting(self, owner: str) -> None:
         """Cancel the steps of an owner that have not begun."""
         for key in self.keys_of(owner):
@@ -294,6 +301,7 @@ class StepRunner:
     # --- steps
     def _admit(self, job: StepJob) -> None:
         job.mail = without_ask(self._kernel.current)
+        job.admitted_ns = self._kernel.now_ns
         if job.target:
             if job.function is None:
                 self._find_out(job)

@@ -126,6 +126,11 @@ class StepGate:
         """Return whether a step waits for its permit."""
         return self._find(owner, key) is not None
 
+    def longest_wait_ns(self) -> int:
+        """Return how long the oldest step has waited for its permit, also before a restart; 0 if none waits."""
+        wall_ns = self._kernel.world.wall_ns()
+        return wall_ns - min((waiter.since_ns for waiter in self._all()), default=wall_ns)
+
     def awaited_limit(self, owner: str) -> str:
         """Return the node of a limit for which a step of an owner waits, or ""."""
         return next((waiter.limit.node for waiter in self._waiters.get(owner, {}).values()), "")

@@ -139,6 +139,7 @@ class RunState:
         self.log("error", "run_parked", error=header.error, place=place, **more)
         self.context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
         self.context.effect(self.context.wake_askers)
+        self.context.cell.measured().count(f"runs_{PARKED}", 1)
 
     def park_for(self, differs: RunDiffers) -> None:
         """Park the run for a difference between code and history."""
