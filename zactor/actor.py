@@ -25,6 +25,7 @@ from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
 from zactor.classes.handlers import Handler as Handler
 from zactor.classes.handlers import OwnHandlers, check_durable_handlers, read_handlers, read_own_handlers
 from zactor.classes.handlers import on as on
+from zactor.classes.method_names import bind_overrides, check_method_names
 from zactor.classes.methods import check_super_calls, classes_of, members_of
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
@@ -41,7 +42,7 @@ from zactor.declarations import describe as describe
 from zactor.declarations import has_following_link, join_hook_names
 from zactor.declarations import link as link
 from zactor.jobs.cron import Cron, check_due_field
-from zactor.message import Message, Opaque, Ref, Stream, decoder
+from zactor.message import Message, Opaque, Ref, Sendable, Stream, decoder
 from zactor.seams.seam import Seam
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
@@ -49,6 +50,7 @@ from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
 
 A = TypeVar("A")
+T = TypeVar("T")
 M = TypeVar("M", bound=Message[Any])
 P = ParamSpec("P")
 
@@ -261,6 +263,8 @@ class Actor:
         if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
             raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
         super().__init_subclass__(**options)
+        bind_overrides(cls)
+        check_method_names(cls, COMMON_NAMES)
         cls._own_handlers = read_own_handlers(cls, {})
         _read_class(cls, chosen if durable else None)
 
@@ -384,7 +388,11 @@ class Actor:
         """The address of this actor, to put into messages. `self.ref.name` is its name, such as `store/1`."""
         return self._cell.ref()
 
-    def tell(self, target: Ref[M], message: M) -> None:
+    @overload
+    def tell(self, target: Ref[M], message: M) -> None: ...
+    @overload
+    def tell(self, target: Ref[T], message: Sendable[T, Any]) -> None: ...
+    def tell(self, target: Ref[Any], message: Any) -> None:
         """Send a message, and go on at once. Messages to one target arrive at most once, and in order.
 
             self.tell(self.printer, Print(text="hello"))
@@ -417,10 +425,30 @@ class Actor:
             if not kernel.armed:
                 kernel.arm()
 
+    @overload
+    def ask(
+        self,
+        target: Ref[T],
+        message: Sendable[T, A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        later: Later[Any] | None = None,
+        retry: bool = False,
+    ) -> Awaitable[A]: ...
+    @overload
+    def ask(
+        self,
+        target: Ref[Opaque],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        later: Later[Any] | None = None,
+        retry: bool = False,
+    ) -> Awaitable[A]: ...
     def ask(
         self,
         target: Ref[Any],
-        message: Message[A],
+        message: Message[A] | Any,
         timeout_s: TimeSpan = 5.0,
         *,
         later: Later[Any] | None = None,
@@ -650,7 +678,11 @@ class Actor:
         """
         self._cell.kernel.mailroom.take_back(self._cell, cast("Wait", ask))
 
-    def send(self, target: Ref[M], message: M, timeout_s: TimeSpan = 1.0) -> Awaitable[None]:
+    @overload
+    def send(self, target: Ref[M], message: M, timeout_s: TimeSpan = 1.0) -> Awaitable[None]: ...
+    @overload
+    def send(self, target: Ref[T], message: Sendable[T, Any], timeout_s: TimeSpan = 1.0) -> Awaitable[None]: ...
+    def send(self, target: Ref[Any], message: Any, timeout_s: TimeSpan = 1.0) -> Awaitable[None]:
         """Send a message as `tell` does, but wait while the target is full.
 
         Raises:

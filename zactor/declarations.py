@@ -344,11 +344,20 @@ def has_following_link(kind: type) -> bool:
 
 
 def _messages_of(annotation: Any) -> tuple[Any, ...]:
-    """Return the classes in the brackets of a `Ref` or a `Topic`."""
+    """Return the classes in the brackets of a `Ref` or a `Topic`. The class of an actor stands for its messages."""
     takes = typing.get_args(annotation)[0] if typing.get_args(annotation) else Message
     if typing.get_origin(takes) in (typing.Union, types.UnionType):
-        return typing.get_args(takes)
-    return (takes,) if isinstance(takes, type) and takes is not Message else ()
+        named = typing.get_args(takes)
+    else:
+        named = (takes,) if isinstance(takes, type) and takes is not Message else ()
+    return tuple(dict.fromkeys(message for each in named for message in _messages_in(each)))
+
+
+def _messages_in(kind: Any) -> list[Any]:
+    """Return the messages that users send to the class of an actor. Any other class stands for itself."""
+    if not hasattr(kind, "__zactor_handler_names__"):
+        return [kind]
+    return [message for message in kind._handlers if not message.wire.startswith("zactor.")]
 
 
 def read_topic(where: str, annotation: Any) -> tuple[type[Message[Any]], ...]:

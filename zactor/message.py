@@ -10,7 +10,8 @@ import functools
 import re
 import typing
 from collections.abc import Callable
-from typing import Any, ClassVar, Generic, TypeVar
+from types import MemberDescriptorType
+from typing import Any, ClassVar, Generic, Protocol, Self, TypeVar
 
 import msgspec
 
@@ -126,6 +127,45 @@ This value and `_may_change` keep a stream off the fast paths of `tell` and `ask
 which checks that the stream has a reader.
 """
 
+CLASS_ATTRIBUTES = frozenset(("wire", "signed", "former_names", "idempotent"))
+"""The names that zactor reads on each message. No field can have one of them."""
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+class Sendable(Protocol[T_co, A_co]):
+    """For type checkers: a message that a `Ref[T_co]` takes, and that is answered by an `A_co`.
+
+    Python cannot say "an `M` that is also a `Message[A]`". So each message tells both types by a method. The functions
+    that take one have overloads, since only then does mypy check each type of a union by itself.
+    """
+
+    def __zactor_fits__(self) -> T_co: ...
+    def __zactor_message__(self) -> Message[A_co]: ...
+
+
+class _FieldAnswer:
+    """The attribute `answer` of a message class that also has a field `answer`: the type, or the field's value."""
+
+    def __init__(self, field: Any, answer_type: Any) -> None:
+        self.field = field
+        self._answer_type = answer_type
+
+    def __get__(self, message: object, kind: type | None = None) -> Any:
+        return self._answer_type if message is None else self.field.__get__(message, kind)
+
+    def __set__(self, message: object, value: object) -> None:
+        self.field.__set__(message, value)
+
+
+def _set_answer(kind: Any, answer_type: Any) -> None:
+    """Set the type of the answer to a class of messages, and keep a field of the name `answer` readable."""
+    if "answer" in kind.__struct_fields__:
+        members = (vars(base).get("answer") for base in kind.__mro__)
+        found = next(each for each in members if isinstance(each, MemberDescriptorType | _FieldAnswer))
+        answer_type = _FieldAnswer(found.field if isinstance(found, _FieldAnswer) else found, answer_type)
+    kind.answer = answer_type
+
 
 if typing.TYPE_CHECKING:
     # Checkers see no Struct here: mypy lets the transform declared on msgspec's own metaclass win over
@@ -153,6 +193,9 @@ if typing.TYPE_CHECKING:
         """Whether the protocol repeats a lost message: `class Heartbeat(Message[None], repeated=True)`."""
         _is_sent_by_users: ClassVar[bool]
         """Whether users' code sends this message although its wire name begins with `BUILT_IN`."""
+
+        def __zactor_fits__(self) -> Self: ...
+        def __zactor_message__(self) -> Message[A_co]: ...
 
     # For checkers a stream is no message. So they refuse `ask` and `tell` of a stream, and `stream` of a message.
     class Stream(Generic[A_co], metaclass=MessageType):
@@ -182,17 +225,21 @@ else:
             namespace |= {key: namespace[key].of_struct for key in former}
             cls = super().__new__(mcls, name, bases, namespace, **options)
             if bases != (msgspec.Struct, Generic):
+                for taken in sorted(CLASS_ATTRIBUTES.intersection(cls.__struct_fields__)):
+                    raise TypeError(f"{name} has the field `{taken}`, which each message has; choose another name")
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
                 cls._is_repeated = bool(repeated)
                 cls.signed = NEVER_SIGNED if cls._is_stream else UNSIGNED
                 cls.former_names = former_names_of.__wrapped__(cls) | former
                 cls._may_change = True
+                answer_type = next(base.answer for base in bases if issubclass(base, Message))
                 for base in reversed(cls.__orig_bases__):
                     if typing.get_origin(base) is Message:
-                        cls.answer = typing.get_args(base)[0]
+                        answer_type = typing.get_args(base)[0]
                     elif "_is_stream" in vars(typing.get_origin(base) or object):
                         cls._item_type = typing.get_args(base)[0]
+                _set_answer(cls, answer_type)
             return cls
 
     class Message(msgspec.Struct, Generic[A_co], metaclass=MessageType):

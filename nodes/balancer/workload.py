@@ -65,7 +65,8 @@ class BalancerWorkload(Workload):
 
     def _begin(self, message: Job | Order | Lookup | Score) -> tuple[int, Awaitable[Any]]:
         operation = self.invoke(type(message).__name__.lower(), message.number)
-        return operation, self.ask(self.target, message, self.rng.choice((0.2, 5.0)))
+        target: Ref[Any] = self.target  # only some settings send a `Lookup` or a `Score`, so the link demands neither
+        return operation, self.ask(target, message, self.rng.choice((0.2, 5.0)))
 
     async def _end(self, operation: int, ask: Awaitable[Any], expected: int | None = None) -> None:
         """Await a request, and record its outcome. Report a bad answer unless it is the number `expected`, if given."""
@@ -152,7 +153,8 @@ class BalancerWorkload(Workload):
 
     async def _hold(self) -> None:
         """Send a `Hold`, and cancel it after a random time: in flight, in a queue, or in its handler."""
-        ask = self.ask(self.target, Hold(number=self._next()), HOLD_S)
+        target: Ref[Any] = self.target
+        ask = self.ask(target, Hold(number=self._next()), HOLD_S)
         self.then(ask, lambda _answer, _error: None)
         await self.sleep(self.rng.choice((0.0, 0.01, 0.1, 0.6)) * self.rng.random())
         self.cancel(ask)

@@ -251,12 +251,23 @@ class Catalog:
                     if self._serves(actor, contract, message):
                         mirror = self._mirror(message, known)
                         self.routes[actor, name] = MessageRoute(actor, node, message, mirror, is_published=False)
+                self._add_former_names(actor, node, contract, known)
             published = self._contracts[own].published if own in self._contracts else {}
             is_whole = all(each in self.linked for each in self._client.book.nodes if _node_of(each) == own)
             for name, message in published.items():
                 for place in {actor, own if is_whole else actor}:  # the node's name means all its replicas
                     if self.exposure.covers(place, name):
                         self.topics[place, name] = MessageRoute(place, own, message, None, is_published=True)
+
+    def _add_former_names(self, actor: str, node: str, contract: NodeContract, known: dict[bytes, Any]) -> None:
+        """Serve a message that has kept its wire name also by the last part of that name, which its callers know."""
+        for message in contract.handled.values():
+            former = message.wire.rpartition(".")[2]
+            is_free = former not in contract.handled and (actor, former) not in self.routes
+            is_of_user = not message.wire.startswith((OWN_PREFIX, "balancer."))
+            if is_free and is_of_user and self.exposure.covers(actor, former):
+                mirror = self._mirror(message, known)
+                self.routes[actor, former] = MessageRoute(actor, node, message, mirror, is_published=False)
 
     def _serves(self, actor: str, contract: NodeContract, message: MessageContract) -> bool:
         if contract.passes_on and message.wire.startswith("balancer."):  # a balancer's own messages are for operators

@@ -15,7 +15,7 @@ import pytest
 GOOD = """\
 from collections.abc import AsyncIterator
 from zactor.message import Stream
-from zactor import AsyncClient, Client, Down, Up
+from zactor import AsyncClient, Client, Down, Keyed, Up, method
 from zactor.actor import Actor, link, on
 from zactor.message import Envelope
 from zactor.context import Later
@@ -68,6 +68,40 @@ class Model(Actor):
                 yield token
 
 
+class Counter(Actor):
+    others: Refs["Counter | Bye"]
+    carts: Keyed["Counter"]
+
+    @method
+    def add(self, amount: int = 1) -> int:
+        return amount + self.add(2)
+
+    @method(interleave=True, idempotent=True)
+    async def total(self) -> float:
+        self.tell(self.others[0], Counter.add(2))
+        self.tell(self.others[0], Bye())
+        await self.send(self.carts["ada"], Counter.add())
+        self.after(1, Counter.add())
+        number: int = await self.ask(self.carts["ada"], Counter.add(amount=2))
+        return number + await self.total()
+
+    @method
+    def wait(self) -> Later[str]:
+        return self.later()
+
+    @method(concurrency=2)
+    async def words(self, text: str) -> AsyncIterator[str]:
+        yield text
+
+
+def count(client: Client, either: Greet | Bye, both: Ref[Greet | Bye]) -> str:
+    client.ask(both, either)
+    client.send(both, either)
+    total: float = client.ask("counter", Counter.total())
+    words: list[str] = list(client.stream("counter", Counter.words(text=f"{total}")))
+    return client.ask("counter", Counter.wait()) + words[0]
+
+
 def read(client: Client) -> list[str]:
     return list(client.stream("model", Generate(prompt="Hi")))
 
@@ -93,7 +127,7 @@ async def outside_with_asyncio() -> str:
 """
 
 BAD = """\
-from zactor import AsyncClient, Client
+from zactor import AsyncClient, Client, method
 from zactor.actor import Actor
 from zactor.message import Message, Ref, Stream
 
@@ -110,10 +144,30 @@ class Bye(Message[None]):
     pass
 
 
+class Counter(Actor):
+    @method
+    def add(self, amount: int) -> int:
+        return self.add("two")  # another type
+
+
+class Printer(Actor):
+    @method
+    def show(self) -> None: ...
+
+
 class Caller(Actor):
     greeter: Ref[Greet]
+    counter: Ref[Counter]
 
     async def on_start(self) -> None:
+        Counter.add(amount="two")  # another type
+        Counter.add(amuont=2)  # misspelt
+        Counter.add()  # an argument is missing
+        text: str = await self.ask(self.counter, Counter.add(amount=2))  # another answer
+        await self.ask(self.greeter, Bye())  # not what the link takes
+        await self.ask(self.greeter, Counter.add(amount=2))  # not what the link takes
+        await self.ask(self.counter, Printer.show())  # a method of another class
+        self.tell(self.counter, Printer.show())  # a method of another class
         number: int = await self.ask(self.greeter, Greet(name="world"))  # another answer
         Greet(nmae="world")  # misspelt
         Greet("world")  # by position
@@ -140,6 +194,7 @@ def outside(client: Client) -> None:
 async def outside_with_asyncio(client: AsyncClient, greeter: Ref[Greet]) -> None:
     text: str = client.ask("greeter", Greet(name="world"))  # not awaited
     number: int = await client.ask("greeter", Greet(name="world"))  # another answer
+    await client.ask(greeter, Bye())  # not what it takes
     await client.send(greeter, Bye())  # not what it takes
 """
 ROOT = Path(__file__).parents[2]

@@ -18,7 +18,8 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, overload
 import msgspec
 
 from zactor.classes import constructors
-from zactor.classes.callables import is_async, never_runs, place_of
+from zactor.classes.callables import is_async, is_marked, never_runs, place_of
+from zactor.classes.method_messages import MessageMethod, has_keywords, spreading
 from zactor.classes.methods import ClassMethod, classes_of, members_of
 from zactor.context import Later
 from zactor.errors import Failure
@@ -45,6 +46,8 @@ WAIT_NS_MAX = 86_400_000_000_000
 """The longest `wait_s`: one day."""
 
 _STREAM_FORM = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
+_HOLDS_UP = "yields, so one slow reader would hold up all messages of its actor"
+_PARAMETERS = "a handler takes a message and, if it likes, `envelope`; for plain parameters write @method"
 _NO_PROPERTY = "a handler is called with a message, so it cannot be a property; remove one of the two decorators"
 
 
@@ -69,6 +72,10 @@ class Handler(msgspec.Struct):
     """How long a batch that is not full waits for more messages."""
     takes_laters: bool = False
     """Whether a batch handler gets a `Later` for each message, and returns nothing."""
+    takes_fields: bool = False
+    """Whether the handler is a `@method`, which takes the fields of the message as its arguments."""
+    shortcut: tuple[Callable[..., Any], Callable[..., Any]] | None = None
+    """For a `@method` that takes all fields by position: the `function` that only passes them on, and the method."""
 
     @property
     def is_pooled(self) -> bool:
@@ -171,7 +178,11 @@ def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
     for name, member in members_of(owner):
         if name in known and known[name].member is member:
             own[name] = known[name]
-        elif member is not None and (method := ClassMethod(owner, name, member)).marked is not None:
+        elif type(member) is MessageMethod:
+            if member.name != name:  # a second name, as in `plus = add`
+                continue
+            own[name] = MarkedMethod(member, [_read_message_method(owner, member)])
+        elif member is not None and _is_marked(method := ClassMethod(owner, name, member)):
             if getattr(method.written, "__name__", name) != name and _is_alias(method):
                 continue
             own[name] = MarkedMethod(member, read_handler(method))
@@ -184,6 +195,42 @@ def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
                     f"{place}: {owner.__name__} handles {handler.message.__name__} twice: in {other} and in {name}"
                 )
     return own
+
+
+def _is_marked(method: ClassMethod) -> bool:
+    """Return whether a method has `@on`. Raises TypeError if it has `@method` below another decorator."""
+    if any(type(each) is MessageMethod and each.name == method.name for each in method.layers):
+        raise TypeError(f"{method.where} has a decorator above @method, which hides its message; write @method first")
+    return method.marked is not None
+
+
+def _read_message_method(owner: type, member: MessageMethod) -> Handler:
+    """Check a method with `@method`, and return the entry for its message. Raises TypeError."""
+    kind = member.message_class()
+    method = ClassMethod(owner, member.name, member.function)
+    where = method.where
+    if method.marked is not None or is_marked(member):
+        raise TypeError(f"{where} has both @method and @on; remove @on, and give its options to @method")
+    concurrency, _, _ = _limits(where, _HandlerOptions(member.concurrency))
+    mode = _mode(where, method, concurrency, interleave=member.interleave)
+    if is_stream(kind) and method.yields and mode != INTERLEAVED:
+        raise TypeError(f"{where} {_HOLDS_UP}; write @method(interleave=True) or @method(concurrency=8)")
+    _check_form(where, method, kind)
+    is_bulk = bool(bulk_fields(kind))
+    entry = Handler(member.function, mode, kind, decoder(kind), is_bulk, concurrency=concurrency, takes_fields=True)
+    return _calling_with_fields(entry, method)
+
+
+def _calling_with_fields(entry: Handler, method: ClassMethod) -> Handler:
+    """Return the entry of a `@method` with the functions that call `method`."""
+    kind = entry.message
+    if is_stream(kind):
+        function = _writing(spreading(method.function(is_awaited=False), kind))
+        return msgspec.structs.replace(entry, function=function, shortcut=None)
+    direct = method.function(is_awaited=entry.mode != SYNC)
+    function = spreading(direct, kind)
+    shortcut = None if has_keywords(kind) else (function, direct)
+    return msgspec.structs.replace(entry, function=function, shortcut=shortcut)
 
 
 def _is_alias(method: ClassMethod) -> bool:
@@ -237,6 +284,9 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
 def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     """Return the entry for a method without `@on`. It takes the message and the options of the overridden handler."""
     kind = inherited.message
+    if inherited.takes_fields:  # a mock: `bind_overrides` has made a `@method` of each override in a class's body
+        mode = inherited.mode if inherited.mode == INTERLEAVED else ASYNC if method.is_async else SYNC
+        return _calling_with_fields(msgspec.structs.replace(inherited, mode=mode), method)
     where = f"{method.where} overrides the handler of {kind.__name__}, and"
     fix = "give it the parameters of that handler, or another name"
     signature = method.signature(method.written)
@@ -303,11 +353,11 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     if batch and not (parameters and parameters[1:] in ([], ["laters"])):
         raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
     if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
-        raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
+        raise TypeError(f"{where} takes {parameters}; {_PARAMETERS}")
     if any(each.kind is each.KEYWORD_ONLY for each in signature.parameters.values()):
         raise TypeError(f"{where} has a parameter after `*`, but a handler gets its values by position; remove the `*`")
     hints, returned = _hints_of(method, function)
-    mode = _mode(where, method, concurrency)
+    mode = _mode(where, method, concurrency, interleave=method.marked.__zactor_interleave__)
     takes_laters = parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned.bare is not type(None)):
         raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
@@ -393,13 +443,13 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
     return options.concurrency or 0, options.batch, wait_ns
 
 
-def _mode(where: str, method: ClassMethod, concurrency: int) -> int:
+def _mode(where: str, method: ClassMethod, concurrency: int, *, interleave: bool) -> int:
     if method.is_async:
-        return INTERLEAVED if method.marked.__zactor_interleave__ or concurrency else ASYNC
+        return INTERLEAVED if interleave or concurrency else ASYNC
     if concurrency:
         fix = "write `async def`, and run code that blocks with `await self.in_thread(...)`"
         raise TypeError(f"{where} has concurrency={concurrency}, but a plain def handles one message at a time; {fix}")
-    if method.marked.__zactor_interleave__:
+    if interleave:
         raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
     return SYNC
 
@@ -415,6 +465,8 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
             fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
             if isinstance(kind, TypeVar):
                 fix = "; write @on in the subclass that knows the class of the message"
+            elif not fix and not batch and kind is not None:
+                fix = "; for plain parameters write @method"
             raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
     return kinds
 
@@ -429,8 +481,7 @@ def _check_stream(
     if not method.yields:
         raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
     if mode != INTERLEAVED:
-        fix = "write @on(interleave=True) or @on(concurrency=8)"
-        raise TypeError(f"{where} yields, so one slow reader would hold up all messages of its actor; {fix}")
+        raise TypeError(f"{where} {_HOLDS_UP}; write @on(interleave=True) or @on(concurrency=8)")
     expected = type(None) if item_type(kind) is None else item_type(kind)
     iterators = [each for each in returned if typing.get_origin(each) in (AsyncIterator, AsyncGenerator, AsyncIterable)]
     yielded = [next(iter(typing.get_args(each)), Any) or type(None) for each in iterators]

@@ -26,6 +26,7 @@ from zactor.classes.callables import (
 )
 from zactor.classes.pauses import pause_by_actor, retried_actor
 from zactor.introspection.bytecode import line_of_dropped_super_call
+from zactor.introspection.members import function_in
 from zactor.values.hints import signature_of
 
 OWN_MODULES = {"zactor.actor"}
@@ -119,11 +120,11 @@ class ClassMethod:
 
 
 def _caller_of(member: Any, *, takes_self: bool) -> Callable[..., Any]:
-    def call_bound(actor: Any, *values: Any) -> Any:
-        return member.__get__(actor, type(actor))(*values)
+    def call_bound(actor: Any, *values: Any, **named: Any) -> Any:
+        return member.__get__(actor, type(actor))(*values, **named)
 
-    def call_object(actor: Any, *values: Any) -> Any:
-        return member(actor, *values) if takes_self else member(*values)
+    def call_object(actor: Any, *values: Any, **named: Any) -> Any:
+        return member(actor, *values, **named) if takes_self else member(*values, **named)
 
     return call_bound if hasattr(type(member), "__get__") else call_object
 
@@ -131,10 +132,10 @@ def _caller_of(member: Any, *, takes_self: bool) -> Callable[..., Any]:
 def _awaiting(call: Callable[..., Any], *, has_retry: bool) -> Callable[..., Any]:
     """Wrap `call` in an async function. A plain decorator may return the wrapped coroutine, or its own answer."""
 
-    async def call_and_await(actor: Any, *values: Any) -> Any:
+    async def call_and_await(actor: Any, *values: Any, **named: Any) -> Any:
         if has_retry:
             retried_actor.set(actor)  # in the handler's own context variables
-        result = call(actor, *values)
+        result = call(actor, *values, **named)
         return await result if inspect.isawaitable(result) else result
 
     return call_and_await
@@ -183,7 +184,7 @@ def check_super_calls(kind: type, names: Iterable[str]) -> None:
     for name in names:
         owners = [each for each in kind.__mro__ if name in vars(each)]
         for owner, base in itertools.pairwise(owners):
-            if not inspect.iscoroutinefunction(vars(base)[name]):
+            if not inspect.iscoroutinefunction(function_in(vars(base)[name])):
                 continue
             written = layers_of(vars(owner)[name], name)[-1]
             if line := line_of_dropped_super_call(written, name):

@@ -293,4 +293,5 @@ def _named(kind: KindDescription, name: str) -> list[MessageDescription]:
     """Return the messages of a kind that a name may mean. Classes of different modules can share a name."""
     if name in kind.messages:
         return [kind.messages[name]]
-    return [each for key, each in kind.messages.items() if each.wire == name or key.endswith(f".{name}")]
+    # A message that has kept its wire name also keeps the name by which callers knew it.
+    return [each for each in kind.messages.values() if name in (each.wire, each.wire.rpartition(".")[2], each.name)]

@@ -43,7 +43,7 @@ from zactor.kernel.connections.rights import Right
 from zactor.kernel.formats.wire import Inspect, Layouts, Taken
 from zactor.live import tells
 from zactor.live.world import Book
-from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Stream
+from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.model import Instance
 from zactor.units import TimeSpan, to_ns, to_seconds
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from zactor import Erasure, IdempotencyKey, QueryResult
 
 A = TypeVar("A")
+T = TypeVar("T")
 M = TypeVar("M", bound=Message[Any])
 
 
@@ -192,11 +193,31 @@ class AsyncClient(AsyncRunCalls):
         await asyncio.gather(self._joined.close(), *self._retiring)
 
     # --- the calls of a program
+    @overload
+    def ask(
+        self,
+        node: str | Ref[Opaque],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> Awaitable[A]: ...
+    @overload
+    def ask(
+        self,
+        node: Ref[T],
+        message: Sendable[T, A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> Awaitable[A]: ...
     @marked_async
     def ask(
         self,
         node: str | Ref[Any],
-        message: Message[A],
+        message: Message[A] | Any,
         timeout_s: TimeSpan = 5.0,
         *,
         retry: bool = False,
@@ -342,8 +363,12 @@ class AsyncClient(AsyncRunCalls):
         wait = connection.caller.ask_soon(make_for_this_run, to_ns(timeout_s))
         return SharedAskFuture(loop, connection, wait, self._unsettled)
 
+    @overload
+    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]: ...
+    @overload
+    def send(self, node: Ref[T], message: Sendable[T, Any], timeout_s: TimeSpan = 5.0) -> Awaitable[None]: ...
     @marked_async
-    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
+    def send(self, node: str | Ref[Any], message: Any, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
 
         A message to an entity is repeated until its shard has committed it, and takes effect once: see `flush`.

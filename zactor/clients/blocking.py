@@ -38,13 +38,14 @@ from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.home.folders import Home
 from zactor.kernel.asking.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
-from zactor.message import Message, Ref, Stream
+from zactor.message import Message, Opaque, Ref, Sendable, Stream
 from zactor.units import TimeSpan, to_seconds
 
 if TYPE_CHECKING:
     from zactor import Erasure, IdempotencyKey, QueryResult
 
 A = TypeVar("A")
+T = TypeVar("T")
 M = TypeVar("M", bound=Message[Any])
 
 SUBSCRIBE_S = 5.0
@@ -129,10 +130,30 @@ class Client(RunCalls):
         """Wait until the messages of `send` to entities are committed. Raises as `AsyncClient.flush` does."""
         self._wait(lambda: self._client.flush(timeout_s))
 
+    @overload
+    def ask(
+        self,
+        node: str | Ref[Opaque],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> A: ...
+    @overload
+    def ask(
+        self,
+        node: Ref[T],
+        message: Sendable[T, A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> A: ...
     def ask(
         self,
         node: str | Ref[Any],
-        message: Message[A],
+        message: Message[A] | Any,
         timeout_s: TimeSpan = 5.0,
         *,
         retry: bool = False,
@@ -243,7 +264,11 @@ class Client(RunCalls):
 
         return blocking_map(self._wait, self._connected().loop, self._wait(begin), iter(messages), input_in_thread)
 
-    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
+    @overload
+    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None: ...
+    @overload
+    def send(self, node: Ref[T], message: Sendable[T, Any], timeout_s: TimeSpan = 5.0) -> None: ...
+    def send(self, node: str | Ref[Any], message: Any, timeout_s: TimeSpan = 5.0) -> None:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
 
         Args:

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import Any, NamedTuple
 
+from zactor.introspection.members import function_in
+
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 _STATEMENT_ENDS = ("POP_", "STORE_", "RETURN_")
 
@@ -69,7 +71,7 @@ def _reads_by_name(code: CodeType) -> bool:
 
 def code_of(member: Any) -> CodeType | None:
     """Return the code of a function, or of a property's getter, below its decorators; None for any other member."""
-    function = member.fget if isinstance(member, property) else member
+    function = member.fget if isinstance(member, property) else function_in(member)
     return getattr(inspect.unwrap(function), "__code__", None) if inspect.isfunction(function) else None
 
 

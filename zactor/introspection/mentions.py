@@ -6,6 +6,8 @@ import inspect
 import sys
 from types import CodeType
 
+from zactor.introspection.members import function_in
+
 
 def code_names(kind: type, names: frozenset[str]) -> bool:
     """Return whether a method of a class, or a function of the class's module, has one of these names in its code.
@@ -14,9 +16,8 @@ def code_names(kind: type, names: frozenset[str]) -> bool:
     """
     own = [base for base in kind.__mro__ if not base.__module__.startswith("zactor.")]
     holders = (*own, *filter(None, (sys.modules.get(base.__module__) for base in own)))
-    functions = (
-        inspect.unwrap(each) for holder in holders for each in vars(holder).values() if inspect.isfunction(each)
-    )
+    members = (function_in(each) for holder in holders for each in vars(holder).values())
+    functions = (inspect.unwrap(each) for each in members if inspect.isfunction(each))
     return any(not names.isdisjoint(names_in(each.__code__)) for each in functions if inspect.isfunction(each))
 
 

@@ -26,6 +26,8 @@ from collections.abc import Callable
 from contextvars import copy_context
 from typing import Any, TypeVar
 
+from msgspec.structs import astuple
+
 from zactor.actor import SYNC, Actor, LinkChanged
 from zactor.classes.callables import UNRUN, unrun_error
 from zactor.clocks import hlc
@@ -558,12 +560,18 @@ class Kernel:
                     kind = message.__class__
                     is_sync = handler.mode == SYNC
                     function = handler.function
+                    # A `@method` is called without the function that passes the fields on, unless that was wrapped.
+                    shortcut = handler.shortcut
+                    method = shortcut[1] if shortcut is not None and shortcut[0] is function else None
                 if ask is not None and ask.deadline_ns <= self.now_ns:
                     expired(self, cell, mail)
                 elif is_sync:
                     if variables:  # an empty context is as good as new, and a copy adds 3 % to a local message
                         variables = cell.variables.copy()
-                    result = variables.run(function, actor, message)
+                    if method is None:
+                        result = variables.run(function, actor, message)
+                    else:
+                        result = variables.run(method, actor, *astuple(message))
                     if result is not None and result.__class__ in NO_ANSWERS:
                         no_answer(self, cell, mail, result, variables)
                         variables = cell.variables.copy()  # a coroutine keeps the other one

@@ -70,6 +70,8 @@ def class_named(module: str, name: str) -> type | None:
     kind = getattr(found, last + bracket + arguments, None)
     if kind is None and bracket and isinstance(generic := getattr(found, last, None), type):
         kind = next((each for each in with_subclasses(generic) if each.__qualname__ == name), None)
+    if not isinstance(kind, type) and isinstance(found, type) and (handler := vars(found).get("_wires", {}).get(name)):
+        kind = handler.message  # the message of a `@method` that was renamed or written out, and has kept its wire name
     return kind if isinstance(kind, type) else None
 
 

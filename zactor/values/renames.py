@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 _FORMER = "__former_names__"
+_PARAMETERS = "__renamed_parameters__"
 
 
 def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = msgspec.NODEFAULT) -> Any:
@@ -23,7 +24,7 @@ def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = 
 
     zactor then reads stored values with the former name, and talks to processes that have the older class. `was=""`
     says that the field is new, and is not the renamed form of a removed field. `default` and `default_factory` work as
-    in `dataclasses.field`.
+    in `dataclasses.field`. A parameter of a `@method` is renamed in the same way.
     """
     renamed = Renamed(was, default, default_factory)
     body = sys._getframe(1).f_locals
@@ -64,7 +65,14 @@ class _PendingFields:
                 renamed.__set_name__(owner, name)
                 if not issubclass(owner, msgspec.Struct):
                     setattr(owner, name, renamed)
+            else:  # it is the default of a method's parameter
+                setattr(owner, _PARAMETERS, renamed_parameters_of(owner) | {id(renamed.of_struct): renamed})
         delattr(owner, own_name)
+
+
+def renamed_parameters_of(owner: type) -> dict[int, Renamed]:
+    """Return each `field(was=...)` that is a default of a method of this class, by the id of that default."""
+    return dict(vars(owner).get(_PARAMETERS, {}))
 
 
 @functools.lru_cache(maxsize=4096)

@@ -100,7 +100,8 @@ def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
     writer = _OperationWriter(service, has_tokens=rights is not None)
     paths: dict[str, dict[str, Any]] = {}
     for (node, name), route in sorted(catalog.routes.items()):
-        if rights is None or rights.allow("ask", node) or rights.allow("tell", node):
+        is_allowed = rights is None or rights.allow("ask", node) or rights.allow("tell", node)
+        if is_allowed and name == route.name:  # a former name of the message is served, and not listed
             address = f"{node}:{{key}}" if service.is_keyed(route) else node
             paths.setdefault(f"/v1/{address}/{name}", {})["post"] = writer.post(route)
     for (node, name), route in sorted(catalog.topics.items()):

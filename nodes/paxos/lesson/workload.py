@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from zactor.errors import Failure
 from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
@@ -37,9 +39,7 @@ class LessonWorkload(Workload):
                 await self.sleep(self.rng.randrange(self.rest_ms) / 1000)
                 await self._do(self.learner, WhatChosen(), "look")
 
-    async def _do(
-        self, target: Ref[Propose] | Ref[WhatChosen], message: Message[str] | Message[str | None], *call: str
-    ) -> None:
+    async def _do(self, target: Ref[Any], message: Message[str] | Message[str | None], *call: str) -> None:
         operation = self.invoke(*call)
         try:
             self.answered(operation, await self.ask(target, message, PATIENCE_S))

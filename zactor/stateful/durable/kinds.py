@@ -22,6 +22,8 @@ from zactor.actor import DURABLE_CLASSES, SYNC, WITH_ENVELOPE, Actor, Handler, d
 from zactor.classes.callables import place_of, place_of_class
 from zactor.classes.methods import mark_own_module
 from zactor.declarations import read_description
+from zactor.introspection.attribute_uses import uses_of
+from zactor.introspection.members import function_in
 from zactor.kernel.cell import Cell
 from zactor.kernel.runtime import DurableRuntime, runtime_of
 from zactor.message import Message, Opaque, Ref, decoder
@@ -43,7 +45,6 @@ from zactor.stateful.durable.steps import (
 from zactor.stateful.durable.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.stateful.feeds.feed import ITEMS, ITEMS_MAX
 from zactor.stateful.feeds.messages import ReadFeed
-from zactor.stateful.introspection.attribute_uses import uses_of
 from zactor.stateful.introspection.schedule_inputs import schedule_inputs
 from zactor.stateful.limits.messages import PermitsWait, StepDueByPermit
 from zactor.stateful.limits.process import permits_wait
@@ -319,7 +320,7 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
 
 
 def _check(kind: type[Actor], version: int) -> None:
-    members = dict(_members(kind))
+    members = {name: function_in(value) for name, value in _members(kind)}
     for name, value in members.items():
         if name in _OWN and name not in kind.__zactor_handler_names__:
             place = place_of(value) if inspect.isfunction(value) else place_of_class(kind)

@@ -20,9 +20,10 @@ from types import CodeType, FunctionType
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.introspection.attribute_uses import closures_over, loads
+from zactor.introspection.members import function_in
 from zactor.introspection.mentions import names_in
 from zactor.kernel.runtime import class_of
-from zactor.stateful.introspection.attribute_uses import closures_over, loads
 from zactor.stateful.sql.scans.messages import ClassOutline
 from zactor.table import Table
 from zactor.values.comparing import same
@@ -170,7 +171,7 @@ def _functions_of(kind: type[Actor]) -> Iterator[FunctionType]:
             elif isinstance(member, functools.cached_property | functools.singledispatchmethod):
                 functions = [member.func]
             else:
-                functions = [member]
+                functions = [function_in(member)]
             for each in functions:
                 if isinstance(each, FunctionType) and not str(each.__module__).startswith("zactor."):
                     yield each
@@ -204,7 +205,7 @@ def _methods_of(kind: type[Actor]) -> dict[str, list[CodeType]]:
     methods: dict[str, list[CodeType]] = {}
     for base in reversed(kind.__mro__):
         for name, member in () if base in Actor.__mro__ else vars(base).items():
-            function = member.fset if isinstance(member, property) else member
+            function = member.fset if isinstance(member, property) else function_in(member)
             if not inspect.isfunction(function) or function.__module__.startswith("zactor."):
                 continue
             code = getattr(inspect.unwrap(function), "__code__", function.__code__)

@@ -18,6 +18,7 @@ from types import CodeType, FunctionType
 from typing import NamedTuple
 
 from zactor.actor import Actor
+from zactor.introspection.members import function_in
 
 _STARTS = ("__init__", "__post_init__", "__attrs_post_init__", "on_start")
 
@@ -45,7 +46,7 @@ def schedule_inputs(kind: type[Actor]) -> tuple[ScheduleInput, ...]:
     methods: dict[str, list[FunctionType]] = defaultdict(list)
     for base in kind.__mro__:
         for name, member in vars(base).items() if base not in Actor.__mro__ else ():
-            if (function := _function_of(member)) is not None:
+            if (function := _function_of(function_in(member))) is not None:
                 methods[name].append(function)
     if not any(_names_every(each.__code__) for own in methods.values() for each in own):
         return ()

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
+from zactor.introspection.members import function_in
 from zactor.message import Message
 from zactor.values.lazy_imports import imported
 
@@ -50,6 +51,7 @@ def _code_of(value: object) -> Iterator[tuple[CodeType, dict[str, object]]]:
         for member in vars(value).values():
             if not isinstance(member, type):
                 yield from _code_of(member.__func__ if isinstance(member, staticmethod | classmethod) else member)
+    value = function_in(value)
     while inspect.isfunction(value):
         if value.__globals__.get("__name__", "").partition(".")[0] not in _LIBRARIES and _may_wait(value.__code__):
             cells = dict(zip(value.__code__.co_freevars, value.__closure__ or (), strict=True))

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
+from zactor.introspection.members import function_in
 from zactor.stateful.introspection.step_functions import WRAPPERS_MAX
 from zactor.values.lazy_imports import imported
 
@@ -163,7 +164,7 @@ def _names_in(codes: tuple[CodeType, ...], kind: type) -> frozenset[str]:
         for name in set(code.co_names) - names:
             names.add(name)
             member = inspect.getattr_static(kind, name, None)
-            member = member.fget if isinstance(member, property) else member
+            member = member.fget if isinstance(member, property) else function_in(member)
             if inspect.isfunction(member) and not member.__module__.startswith("zactor."):
                 waiting.append(inspect.unwrap(member).__code__)
     return frozenset(names)

@@ -199,7 +199,7 @@ class RunCalls:
             if real.lambdas and (recorded is None or self.purpose == "rewrite"):
                 self.pythons.note_lambdas(number, real)
             command.function = real.path.removesuffix(command.name) if real.last_name == command.name else real.path
-        elif sort == ASK and call.subject.answer not in _PLAIN_ANSWERS:  # see `waiting_answers.py`
+        elif sort == ASK and call.subject.__class__.answer not in _PLAIN_ANSWERS:  # see `waiting_answers.py`
             command.function = f"{call.subject.__module__}:{call.subject.__class__.__qualname__}"
         if recorded is None:
             arguments = _arguments_of(call, real)

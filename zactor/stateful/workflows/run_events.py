@@ -59,7 +59,7 @@ def note_ignored_start(run: RunState, message: Message[object]) -> None:
     cell = context.cell
     kernel = cell.kernel
     cell.measured().count("starts_ignored", 1)
-    level = "info" if context.is_asked and message.answer not in (None, type(None)) else "warning"
+    level = "info" if context.is_asked and type(message).answer not in (None, type(None)) else "warning"
     quiet_until_ns: dict[tuple[str, str], int] = vars(kernel).setdefault("ignored_starts", {})
     if kernel.now_ns < quiet_until_ns.get((cell.name, level), 0):
         return

@@ -20,7 +20,7 @@ from zactor.classes.constructors import has_generated_init, own_fields
 from zactor.classes.methods import mark_own_module
 from zactor.context import BoundLog
 from zactor.declarations import place_of
-from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
+from zactor.message import Message, Opaque, Ref, Sendable, check_sendable, decoder, detached, is_stream
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.step_jobs import span_ns, step_name, step_options
 from zactor.stateful.feeds import run_feed
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 mark_own_module(__name__)
 
 A = TypeVar("A")
+T = TypeVar("T")
 M = TypeVar("M", bound=Message[Any])
 
 _REFUSED = {
@@ -285,7 +286,11 @@ class Workflow(Actor):
         details.limit = limit
         return self._execution.command(command, details, call)
 
-    def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan | None = None) -> Awaitable[A]:  # type: ignore[override]
+    @overload  # type: ignore[override]
+    def ask(self, target: Ref[T], message: Sendable[T, A], timeout_s: TimeSpan | None = None) -> Awaitable[A]: ...
+    @overload
+    def ask(self, target: Ref[Opaque], message: Message[A], timeout_s: TimeSpan | None = None) -> Awaitable[A]: ...
+    def ask(self, target: Ref[Any], message: Message[A] | Any, timeout_s: TimeSpan | None = None) -> Awaitable[A]:
         """Send a message when this turn is committed, and return an awaitable for its answer.
 
         A durable actor, an entity or a workflow handles it exactly once, however long that takes. A plain actor handles
@@ -359,7 +364,11 @@ class Workflow(Actor):
         return await awaiting.first(self._execution, awaitables)
 
     # --- what does not wait
-    def tell(self, target: Ref[M], message: M) -> None:
+    @overload
+    def tell(self, target: Ref[M], message: M) -> None: ...
+    @overload
+    def tell(self, target: Ref[T], message: Sendable[T, Any]) -> None: ...
+    def tell(self, target: Ref[Any], message: Any) -> None:
         """Send a message when this turn is committed: exactly once to a durable actor, at most once to a plain one."""
         call = call_of(message)
         message = call.subject

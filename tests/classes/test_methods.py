@@ -1,0 +1,313 @@
+"""`@method`: the message that a signature makes, its overrides, and what is refused when the class is defined."""
+
+from __future__ import annotations
+
+import abc
+import functools
+import pickle
+import re
+import textwrap
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from unittest import mock
+
+import pytest
+
+from zactor import Actor, Bulk, Later, Message, Ref, Refs, Refused, field, method, on
+from zactor.actor import describe
+from zactor.kernel.formats.layouts import layout_of, misfit
+from zactor.testing import Stage
+from zactor.values.classes import class_named
+
+
+@dataclass
+class Item:
+    name: str
+
+
+def doubled(function):
+    @functools.wraps(function)
+    def call(*values, **named):
+        return 2 * function(*values, **named)
+
+    return call
+
+
+class Counter(Actor):
+    total: int = 0
+
+    def on_start(self) -> None:
+        self.waiting: list[Later[str]] = []
+
+    @method
+    def add(self, amount: int = 1) -> int:
+        """Add to the total."""
+        if amount < 0:
+            raise Refused("only upwards")
+        self.total += amount
+        return self.total
+
+    @method
+    def add_twice(self, amount: int) -> int:
+        self.add(amount)
+        return self.add(amount=amount)
+
+    @method(idempotent=True)
+    def show(self, first: str, /, second: str = "b", *, third: str, items: list[Item] = [Item("x")]) -> str:  # noqa: B006, B008
+        items.append(Item("y"))
+        return first + second + third + "".join(each.name for each in items)
+
+    @method
+    @doubled
+    def size(self, *, content: Bulk) -> int:
+        return len(content)
+
+    @method(interleave=True)
+    async def slowly(self, seconds: float) -> int:
+        await self.sleep(seconds)
+        return self.total
+
+    @method(concurrency=2)
+    async def words(self, text: str, *, times: int = 1) -> AsyncIterator[str]:
+        for word in text.split() * times:
+            yield word
+
+    @method
+    def wait(self) -> Later[str]:
+        self.waiting.append(self.later())
+        return self.waiting[-1]
+
+    @method
+    def release(self, answer: str, listener: Ref[Caller] | None = None) -> None:
+        self.waiting.pop().reply(answer)
+
+    @method
+    def count(self) -> int:
+        return len(self.waiting)
+
+
+class Caller(Actor):
+    counter: Ref[Counter]
+    others: Refs[Counter.add | Counter.size]
+
+    @method
+    async def burst(self, times: int) -> int:
+        for number in range(times):
+            self.tell(self.counter, Counter.add(number))
+        return await self.ask(self.counter, Counter.add(0))
+
+
+def test_the_signature_is_the_message() -> None:
+    message = Counter.add(amount=2)
+
+    assert isinstance(message, Message)
+    assert (message, message.amount, repr(message)) == (Counter.add(2), 2, "add(amount=2)")
+    assert (Counter.add.wire, Counter.add.answer, Counter.add.__doc__) == ("Counter.add", int, "Add to the total.")
+    assert (Counter.show.idempotent, Counter.add.idempotent) == (True, False)
+    assert pickle.loads(pickle.dumps(message)) == message
+    assert class_named(__name__, "Counter.add") is Counter.add
+    with pytest.raises(TypeError, match="amuont"):
+        Counter.add(amuont=2)
+    with pytest.raises(AttributeError):
+        message.amount = 3
+
+
+def test_a_method_and_a_written_class_have_one_layout() -> None:
+    class Add(Message[int]):
+        amount: int = 1
+
+    assert layout_of(Counter.add).mark == layout_of(Add).mark
+
+
+def test_each_form_of_method_answers(virtual: Stage) -> None:
+    counter = virtual.add("counter", Counter)
+    slow = virtual.start_ask(counter, Counter.slowly(1.0))
+    waiting = virtual.start_ask(counter, Counter.wait())
+
+    assert virtual.ask(counter, Counter.add()) == 1
+    assert virtual.ask(counter, Counter.add_twice(3)) == 7
+    assert [virtual.ask(counter, Counter.show("a", third="c")) for _ in range(2)] == ["abcxy"] * 2
+    assert virtual.ask(counter, Counter.size(content=b"abc")) == 6
+    assert list(virtual.stream(counter, Counter.words("a b", times=2))) == ["a", "b", "a", "b"]
+    assert virtual.ask(counter, Counter.count()) == 1
+    assert virtual.ask(counter, Counter.release(answer="go")) is None
+    assert (waiting.result(), slow.result()) == ("go", 7)
+    with pytest.raises(Refused, match="only upwards"):
+        virtual.ask(counter, Counter.add(-1))
+
+
+@pytest.mark.parametrize("process", ["", "shared"], ids=["two processes", "one process"])
+def test_many_calls_in_one_turn_keep_their_arguments(virtual: Stage, process: str) -> None:
+    virtual.add("counter", Counter, process=process)
+    caller = virtual.add("caller", Caller, process=process, counter="counter")
+
+    assert virtual.ask(caller, Caller.burst(100)) == sum(range(100))
+
+
+def test_a_link_to_a_class_takes_its_messages() -> None:
+    links = describe(Caller).links
+
+    assert set(links["counter"].messages) == set(describe(Counter).messages.values())
+    assert links["others"].messages == (Counter.add, Counter.size)
+
+
+class Shape(Actor, abc.ABC):
+    @method
+    @abc.abstractmethod
+    def area(self, scale: int = 1) -> int: ...
+
+
+class Square(Shape):
+    @method
+    def area(self, scale: int = 1) -> int:
+        return 4 * scale
+
+
+class Cube(Square):
+    def area(self, scale: int = 1) -> int:
+        return 6 * super().area(scale)
+
+
+class Mixin:
+    @method
+    def name(self) -> str:
+        return type(self).__name__
+
+
+@dataclass
+class Named(Mixin, Cube):
+    pass
+
+
+@pytest.mark.parametrize(("kind", "area"), [(Square, 8), (Cube, 48), (Named, 48)])
+def test_an_override_takes_the_message_of_its_base(virtual: Stage, kind: type[Shape], area: int) -> None:
+    shape = virtual.add("shape", kind)
+
+    assert kind.area is Shape.area
+    assert virtual.ask(shape, Shape.area(2)) == area
+
+
+def test_a_mixin_brings_its_methods(virtual: Stage) -> None:
+    assert virtual.ask(virtual.add("shape", Named), Named.name()) == "Named"
+
+
+def test_a_mock_replaces_the_function(virtual: Stage) -> None:
+    message = Square.area(3)
+
+    with mock.patch.object(Square, "area", lambda _self, scale: -scale):
+        assert virtual.ask(virtual.add("shape", Square), message) == -3
+
+
+class Bank(Actor):
+    @method(wire="bank.Pay")
+    def pay(self, amount: int = field(was="cents"), note: str = field(was="", default="none")) -> str:
+        return f"{amount} {note}"
+
+    @method
+    def pay_seven(self) -> str:
+        return self.pay(7)
+
+
+class Pay(Message[str], wire="bank.Pay"):
+    cents: int
+    account: str = field(was="", default="")
+
+
+def test_a_caller_with_the_written_class_and_the_former_field_is_understood(virtual: Stage) -> None:
+    bank = virtual.add("bank", Bank)
+
+    assert misfit(layout_of(Pay), layout_of(Bank.pay)) == ""
+    assert virtual.ask(bank, Pay(cents=5)) == "5 none"
+    assert virtual.ask(bank, Bank.pay_seven()) == "7 none"
+    with pytest.raises(TypeError, match="amount"):
+        Bank.pay()
+
+
+class Add(Message[int], wire="Counter.add"):
+    amount: int
+
+
+class WrittenCounter(Actor):
+    @on
+    def add(self, message: Add) -> int:
+        return message.amount
+
+
+def test_a_caller_with_the_method_is_understood_by_the_written_class(virtual: Stage) -> None:
+    assert virtual.ask(virtual.add("counter", WrittenCounter), Counter.add(4)) == 4
+
+
+def test_a_written_message_may_have_the_field_answer() -> None:
+    class Submit(Message[bool]):
+        answer: str
+
+    class Again(Submit):
+        times: int = 2
+
+    assert (Submit(answer="42").answer, Submit.answer) == ("42", bool)
+    assert (Again(answer="42").answer, Again.answer) == ("42", bool)
+
+
+HEAD = """\
+import functools, threading
+from collections.abc import AsyncIterator
+from zactor import *
+from tests.classes.test_methods import Counter, doubled
+"""
+
+REFUSED = {
+    "def f(self, a) -> int: ...": "`a` has no annotation; write its type",
+    "def f(self, a: int): ...": "has no return type; write",
+    "def f(self, *args: int) -> int: ...": r"takes \*args, but a message has fixed fields; write one parameter",
+    "def f(self, **more: int) -> int: ...": r"takes \*\*more",
+    "def f() -> int: ...": "takes no `self`",
+    "def f(self, thread: threading.Thread) -> int: ...": "f.thread is a Thread, which no message can hold: make it",
+    "def f(self) -> threading.Thread: ...": "the answer to f is a Thread",
+    "def f(self, a: 'Missing') -> int: ...": "'Missing' is not defined; define or import it above",
+    "def f(self, envelope: Envelope) -> int: ...": "takes an Envelope.*write @on",
+    "def f(self, signed: bool) -> int: ...": "`signed`, which each message has; choose another name",
+    "def f(self) -> list[int]: yield 1": "yields in a plain def; write `async def`",
+    "async def f(self) -> int: yield 1": "yields; write the type of its items",
+    "async def f(self) -> AsyncIterator[int]: yield 1": r"write @method\(interleave=True\)",
+    "def f(self, a: int = 1, b: int = field(was='c')) -> int: ...": "`b` has no default.*write `\\*,` before it",
+    "def stop(self) -> None: ...": "Actor.stop is zactor's own; choose another name",
+    "def on_start(self) -> None: ...": "Actor.on_start is zactor's own",
+    "def total(self) -> int: ...": "a setting or a link has that name",
+    "def waiting(self) -> int: ...": r"line \d+ assigns self.waiting",
+    "def add(self, cents: int = 1) -> int: ...": "overrides Counter.add, and so takes its message; write `def add",
+    "def add(self, amount: int = 1) -> str: ...": "overrides Counter.add",
+    "def add(self, amount: int = 2) -> int: ...": "give it the defaults of Counter.add",
+    "@staticmethod\ndef f(a: int) -> int: ...": "a `def` that takes `self`",
+    "@on\ndef f(self, a: int) -> int: ...": "has both @method and @on",
+}
+
+
+def _error_of(body: str) -> str:
+    source = f"{HEAD}class Wrong(Counter):\n{textwrap.indent(body, '    ')}\n"
+    with pytest.raises(TypeError) as caught:
+        exec(compile(source, "wrong.py", "exec", dont_inherit=True), {"__name__": "wrong"})
+    return str(caught.value)
+
+
+@pytest.mark.parametrize(("definition", "expected"), REFUSED.items(), ids=range(len(REFUSED)))
+def test_a_wrong_method_is_refused_with_its_line_and_a_fix(definition: str, expected: str) -> None:
+    error = _error_of(f"@method\n{definition}")
+
+    assert error.startswith("wrong.py:6: Wrong."), error
+    assert re.search(expected, error), error
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("@doubled\n@method\ndef f(self) -> int: ...", "write @method first"),
+        ("@on\n@method\ndef f(self) -> int: ...", "has both @method and @on"),
+        ("@method(interleave=True)\ndef f(self) -> int: ...", "only an async handler"),
+        ("@method(idempotent=True)\ndef add(self, amount: int = 1) -> int: ...", "belong to Counter.add"),
+        ("@on\ndef f(self, amount: int) -> int: ...", "for plain parameters write @method"),
+        ("class Sign(Message[None]):\n    signed: bool", "Sign has the field `signed`"),
+    ],
+    ids=range(6),
+)
+def test_a_wrong_decorator_or_field_is_refused(body: str, expected: str) -> None:
+    assert expected in _error_of(body)

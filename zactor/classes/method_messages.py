@@ -1,0 +1,388 @@
+"""`@method` makes a message class from the signature of a method. `handlers.py` makes the method a handler.
+
+    Counter.add       the message class: its fields are the parameters, and its answer is the return type
+    self.add          the function itself
+
+The class is an ordinary `Message` or `Stream`, so no other part of zactor needs to know where it came from. Its wire
+name is `Counter.add`, which is also the name under which a reader of stored values finds the class.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+import sys
+import typing
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Coroutine
+from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, overload
+
+import msgspec
+
+from zactor.classes.callables import layers_of, place_of
+from zactor.context import Later
+from zactor.introspection.members import FunctionHolder
+from zactor.message import CLASS_ATTRIBUTES, Envelope, Message, MessageType, Ref, Stream, check_sendable
+from zactor.values.hints import signature_of, type_hints
+from zactor.values.renames import Renamed, renamed_parameters_of
+from zactor.values.shapes import arms_of, bare, class_of
+
+A = TypeVar("A")
+K = TypeVar("K")
+R = TypeVar("R")
+P = ParamSpec("P")
+
+_NO_DEFAULT = inspect.Parameter.empty
+_ITERATORS = (AsyncIterator, AsyncGenerator, AsyncIterable)
+
+
+class MessageOptions(NamedTuple):
+    """The options of `@method` that a written message has in its `class` line."""
+
+    wire: str | None = None
+    idempotent: bool = False
+    repeated: bool = False
+
+
+class MessageMethod(FunctionHolder):
+    """A method with `@method`, as its class has it: the class gets the message class, and `self` the function.
+
+    `interleave` and `concurrency` are the options of `@on`.
+    """
+
+    def __init__(self, function: Any, options: MessageOptions, *, interleave: bool, concurrency: int | None) -> None:
+        self.function = function
+        self.options = options
+        self.interleave = interleave
+        self.concurrency = concurrency
+        self.__wrapped__ = function
+        self.__doc__ = getattr(function, "__doc__", None)
+        self.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
+        self._place: tuple[type, str] | None = None
+        self._message: type[Message[Any]] | None = None
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        # The first place counts: `plus = add` is a second name of one message, and `@dataclass` may copy the class.
+        self._place = self._place or (owner, name)
+
+    def __get__(self, actor: object, kind: type | None = None) -> Any:
+        if actor is None:
+            return self._message or self.message_class()
+        return self.function.__get__(actor, kind)
+
+    def __call__(self, *values: Any, **named: Any) -> Any:
+        """Call the function. As a callable, a wrongly decorated method is found, and refused, by `handlers.py`."""
+        return self.function(*values, **named)
+
+    @property
+    def name(self) -> str:
+        """The name under which the method was defined."""
+        return str(self.function.__name__) if self._place is None else self._place[1]
+
+    def message_class(self) -> type[Message[Any]]:
+        """Return the class of the method's message. Raises TypeError for a signature that no message can have."""
+        if self._message is None:
+            if self._place is None:
+                raise TypeError(f"{place_of(self.function)}: @method belongs above a `def` in the body of a class")
+            owner, name = self._place
+            self._message = _message_class(_Signature(owner, name, self.function), self.options)
+        return self._message
+
+
+def overridden_method(owner: type, name: str) -> MessageMethod | None:
+    """Return the nearest `@method` of this name in the bases of a class, or None."""
+    members = (vars(base).get(name) for base in owner.__mro__[1:])
+    return next((each for each in members if type(each) is MessageMethod), None)
+
+
+def spreading(function: Callable[..., Any], kind: type[Message[Any]]) -> Callable[..., Any]:
+    """Return the handler `(actor, message)` that calls a method with the fields of the message as its arguments."""
+    count = len(kind.__match_args__)
+    keywords = kind.__struct_fields__[count:]  # type: ignore[attr-defined]
+    astuple: Any = msgspec.structs.astuple
+
+    def by_position(actor: Any, message: Any) -> Any:
+        return function(actor, *astuple(message))
+
+    def with_keywords(actor: Any, message: Any) -> Any:
+        values = astuple(message)
+        return function(actor, *values[:count], **dict(zip(keywords, values[count:], strict=True)))
+
+    return functools.update_wrapper(with_keywords if keywords else by_position, function, updated=())
+
+
+def has_keywords(kind: Any) -> bool:
+    """Return whether the method of a message class has parameters after `*`."""
+    return len(kind.__match_args__) < len(kind.__struct_fields__)
+
+
+class _Signature:
+    """The parameters and the types of a method, checked for what a message can hold."""
+
+    def __init__(self, owner: type, name: str, function: Any) -> None:
+        self.owner = owner
+        self.name = name
+        self.written = layers_of(function, name)[-1]
+        self.where = f"{place_of(self.written)}: {owner.__name__}.{name}"
+        if isinstance(function, staticmethod | classmethod) or not inspect.isfunction(self.written):
+            raise TypeError(f"{self.where} has @method, so it is a `def` that takes `self`; remove the other decorator")
+        parameters = list(signature_of(self.written).parameters.values())
+        if not parameters or parameters[0].kind is inspect.Parameter.KEYWORD_ONLY:
+            raise TypeError(f"{self.where} takes no `self`; write def {name}(self, ...)")
+        for each in parameters:
+            if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
+                stars, instead = ("*", "list[int]") if each.kind is each.VAR_POSITIONAL else ("**", "dict[str, int]")
+                fix = f"write one parameter such as `{each.name}: {instead}`"
+                raise TypeError(f"{self.where} takes {stars}{each.name}, but a message has fixed fields; {fix}")
+        self.parameters = parameters[1:]
+        self.hints = self._hints()
+        for each in self.parameters:
+            self._check(each.name)
+
+    def _hints(self) -> dict[str, Any]:
+        names = self.written.__globals__ | getattr(sys.modules.get(self.owner.__module__), "__dict__", {})
+        nested = {name: each for name, each in vars(self.owner).items() if isinstance(each, type)}
+        needed = {"return", *(each.name for each in self.parameters)}
+
+        def is_needed(name: str, known: Any) -> bool:
+            # The brackets of a `Ref` mean nothing on the wire, and may name an actor that is defined later.
+            arms = [class_of(each) for each in arms_of(known) if each is not type(None)]
+            return name in needed and arms != [Ref]
+
+        try:
+            scope = names | nested | {self.owner.__name__: self.owner}
+            return type_hints(self.written, scope, include_extras=True, is_needed=is_needed)
+        except NameError as problem:
+            fix = f"define or import it above {self.owner.__name__}, and not under TYPE_CHECKING"
+            raise TypeError(f"{self.where} has a type whose {problem}; {fix}") from None
+
+    def _check(self, name: str) -> None:
+        if name not in self.hints:
+            fix = f"write its type, as in `{name}: int`"
+            raise TypeError(f"{self.where}: its parameter `{name}` has no annotation; {fix}")
+        if name in CLASS_ATTRIBUTES or name.startswith("__"):
+            raise TypeError(f"{self.where} has the parameter `{name}`, which each message has; choose another name")
+        if Envelope in arms_of(self.hints[name]):
+            fix = "write @on and a class for the message"
+            raise TypeError(f"{self.where} takes an Envelope, but each parameter is a field of its message; {fix}")
+
+    def base(self) -> Any:
+        """Return the base of the message class: `Message[answer]`, or `Stream[item]`."""
+        if "return" not in self.hints:
+            fix = "write the type of its answer, such as `-> int` or `-> None`"
+            raise TypeError(f"{self.where} has no return type; {fix}")
+        returned = self.hints["return"]
+        outer = class_of(bare(returned))
+        inner = next(iter(typing.get_args(bare(returned))), Any)
+        base: Any = Stream if outer in _ITERATORS else Message
+        answer = inner if outer in _ITERATORS or outer is Later else returned
+        if base is Message and inspect.isasyncgenfunction(self.written):
+            raise TypeError(f"{self.where} yields; write the type of its items as `-> AsyncIterator[str]`")
+        if inspect.isgeneratorfunction(self.written):
+            fix = "write `async def` and `-> AsyncIterator[str]` for a stream, or return a list"
+            raise TypeError(f"{self.where} yields in a plain def; {fix}")
+        return base[None if answer is type(None) else answer]
+
+    def fields(self) -> list[tuple[str, bool, Any]]:
+        """Return the name, whether it is keyword-only, and the type of each field."""
+        return [(each.name, each.kind is each.KEYWORD_ONLY, self.hints[each.name]) for each in self.parameters]
+
+
+def _message_class(signature: _Signature, options: MessageOptions) -> type[Message[Any]]:
+    base = signature.base()
+    renamed = renamed_parameters_of(signature.owner)
+    defaults = {each.name: renamed.get(id(each.default), each.default) for each in signature.parameters}
+    _give_function_its_defaults(signature, defaults)
+    if (overridden := overridden_method(signature.owner, signature.name)) is not None:
+        return _inherited(signature, overridden, base, options)
+
+    def body(*, is_keyword_only: bool) -> dict[str, Any]:
+        types = {name: hint for name, is_keyword, hint in signature.fields() if is_keyword is is_keyword_only}
+        given = {name: _field_default(defaults[name]) for name in types if defaults[name] is not _NO_DEFAULT}
+        return {"__module__": signature.owner.__module__, "__annotations__": types, **given}
+
+    # msgspec makes all fields of one class positional, or none. So the positional ones stand in a base class.
+    positional = body(is_keyword_only=False)
+    former = {name: each.was for name, each in positional.items() if isinstance(each, Renamed)}
+    positional |= {name: positional[name].of_struct for name in former}
+    namespace = body(is_keyword_only=True) | {
+        "__qualname__": f"{signature.owner.__qualname__}.{signature.name}",
+        "__doc__": signature.written.__doc__,
+    }
+    make_struct: Any = msgspec.StructMeta
+    make_message: Any = MessageType
+    try:
+        struct = make_struct(f"{signature.name}_fields", (msgspec.Struct,), positional, frozen=True)
+        struct.former_names = former
+        namespace["__orig_bases__"] = (struct, base)
+        wire = options.wire or f"{signature.owner.__name__}.{signature.name}"
+        made: type[Message[Any]] = make_message(
+            signature.name, (struct, class_of(base)), namespace, **options._replace(wire=wire)._asdict()
+        )
+        check_sendable(made)
+    except (TypeError, NameError) as problem:
+        raise TypeError(f"{signature.where}: {problem}") from None
+    return made
+
+
+def _field_default(default: Any) -> Any:
+    """Return the default of a field. A list, a dict or a set is copied for each message."""
+    if default.__class__ in (list, dict, set, bytearray):
+        factory = functools.partial(copy.deepcopy, default) if default else default.__class__
+        return msgspec.field(default_factory=factory)
+    return default
+
+
+def _give_function_its_defaults(signature: _Signature, defaults: dict[str, Any]) -> None:
+    """Replace each `field(was=...)` among the defaults of the function by its value, for calls such as `self.add()`."""
+    if not any(isinstance(each, Renamed) for each in defaults.values()):
+        return
+    by_position: list[Any] = []
+    by_keyword: dict[str, Any] = {}
+    for each in signature.parameters:
+        value = _plain_default(defaults[each.name])
+        if each.kind is each.KEYWORD_ONLY:
+            if value is not _NO_DEFAULT:
+                by_keyword[each.name] = value
+        elif value is not _NO_DEFAULT:
+            by_position.append(value)
+        elif by_position:
+            fix = "give it `default=`, or write `*,` before it"
+            raise TypeError(f"{signature.where}: `{each.name}` has no default, and follows a parameter with one; {fix}")
+    signature.written.__defaults__ = tuple(by_position) or None
+    signature.written.__kwdefaults__ = by_keyword or None
+
+
+def _plain_default(default: Any) -> Any:
+    if not isinstance(default, Renamed):
+        return default
+    if default.of_struct.default_factory is not msgspec.NODEFAULT:
+        return default.of_struct.default_factory()
+    return _NO_DEFAULT if default.of_struct.default is msgspec.NODEFAULT else default.of_struct.default
+
+
+def _inherited(
+    signature: _Signature, overridden: MessageMethod, base: Any, options: MessageOptions
+) -> type[Message[Any]]:
+    """Return the message class of an overridden method: a caller of the base reaches each subclass by one message."""
+    kind = overridden.message_class()
+    theirs = _Signature(*typing.cast("tuple[type, str]", overridden._place), overridden.function)
+    first = f"{signature.where} overrides {kind.__qualname__}, and so takes its message"
+    if signature.fields() != theirs.fields() or base != theirs.base():
+        wanted = f"def {signature.name}{signature_of(theirs.written)}"
+        raise TypeError(f"{first}; write `{wanted}`, or choose another name")
+    if [each.default for each in signature.parameters] != [each.default for each in theirs.parameters]:
+        raise TypeError(f"{first}, whose defaults the caller fills in; give it the defaults of {kind.__qualname__}")
+    if options not in (MessageOptions(), overridden.options):
+        raise TypeError(f"{first}; remove `wire`, `idempotent` and `repeated`, which belong to {kind.__qualname__}")
+    return kind
+
+
+if typing.TYPE_CHECKING:
+
+    class MethodCall(Message[A], Generic[K, A]):
+        """For type checkers: the message of a method of the actor class `K`. A `Ref[K]` takes it."""
+
+        def __zactor_fits__(self) -> K: ...  # type: ignore[override]
+
+        def __getattr__(self, name: str) -> Any: ...
+
+    class MethodStream(Stream[A], Generic[K, A]):
+        """For type checkers: the message of a method that yields."""
+
+        def __getattr__(self, name: str) -> Any: ...
+
+    class Method(Generic[P, R, A]):
+        """For type checkers: a method that returns an `R`, and whose message is answered by an `A`."""
+
+        @overload
+        def __get__(self, actor: None, kind: type[K]) -> Callable[P, MethodCall[K, A]]: ...
+        @overload
+        def __get__(self, actor: object, kind: type) -> Callable[P, R]: ...
+        def __get__(self, actor: object, kind: type) -> Any: ...
+
+    class StreamMethod(Generic[P, A]):
+        """For type checkers: a method that yields items of the type `A`."""
+
+        @overload
+        def __get__(self, actor: None, kind: type[K]) -> Callable[P, MethodStream[K, A]]: ...
+        @overload
+        def __get__(self, actor: object, kind: type) -> Callable[P, AsyncIterator[A]]: ...
+        def __get__(self, actor: object, kind: type) -> Any: ...
+
+    class MethodDecorator(Protocol):
+        """For type checkers: the result of `method(idempotent=True)`."""
+
+        @overload
+        def __call__(self, function: Callable[Concatenate[Any, P], AsyncIterator[A]], /) -> StreamMethod[P, A]: ...  # type: ignore[overload-overlap]
+        @overload
+        def __call__(
+            self, function: Callable[Concatenate[Any, P], Coroutine[Any, Any, A]], /
+        ) -> Method[P, Coroutine[Any, Any, A], A]: ...
+        @overload
+        def __call__(self, function: Callable[Concatenate[Any, P], Later[A]], /) -> Method[P, Later[A], A]: ...
+        @overload
+        def __call__(self, function: Callable[Concatenate[Any, P], A], /) -> Method[P, A, A]: ...
+
+
+@overload
+def method(function: Callable[Concatenate[Any, P], AsyncIterator[A]], /) -> StreamMethod[P, A]: ...  # type: ignore[overload-overlap]
+@overload
+def method(
+    function: Callable[Concatenate[Any, P], Coroutine[Any, Any, A]], /
+) -> Method[P, Coroutine[Any, Any, A], A]: ...
+@overload
+def method(function: Callable[Concatenate[Any, P], Later[A]], /) -> Method[P, Later[A], A]: ...
+@overload
+def method(function: Callable[Concatenate[Any, P], A], /) -> Method[P, A, A]: ...
+@overload
+def method(
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    idempotent: bool = False,
+    repeated: bool = False,
+    wire: str | None = None,
+) -> MethodDecorator: ...
+def method(
+    function: Any = None,
+    /,
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    idempotent: bool = False,
+    repeated: bool = False,
+    wire: str | None = None,
+) -> Any:
+    """Make a method of an actor a handler, and make the class of its message from its signature.
+
+        @method
+        def add(self, amount: int = 1) -> int: ...
+
+        total = client.ask("counter", Counter.add(amount=2))
+
+    `Counter.add` is the message class: the parameters are its fields, and the return type is its answer. An `async def`
+    that yields makes a `Stream`. `self.add(2)` calls the function. An override takes the message of the method that it
+    overrides. For an `Envelope` or a batch, write `@on`.
+
+    Args:
+        interleave: As for `on`.
+        concurrency: As for `on`.
+        idempotent: As for `Message`.
+        repeated: As for `Message`.
+        wire: The message's name between processes and on disk. By default it is that of class and method:
+            `Counter.add`. Give the former name when you rename either, or replace a written class.
+
+    Raises:
+        TypeError: When the class is made, for a signature that no message can have, or for a name that is taken.
+    """
+
+    def mark(handler: Any) -> MessageMethod:
+        if isinstance(handler, property):
+            raise TypeError(f"{place_of(handler.fget)}: a method cannot be a property; remove one of the decorators")
+        if not callable(handler) and not isinstance(handler, classmethod):
+            raise TypeError(f"@method takes options by keyword, as in @method(wire={handler!r})")
+        options = MessageOptions(wire, idempotent, repeated)
+        return MessageMethod(handler, options, interleave=interleave, concurrency=concurrency)
+
+    return mark if function is None else mark(function)
