@@ -75,7 +75,7 @@ def crashed(work: Callable[[], object], effect: int) -> bool:
     child = os.fork()
     if child == 0:
         left = effect
-        write = archive._write
+        write = archive.write_all
 
         def count(event: str, *_values: object) -> None:
             nonlocal left
@@ -88,7 +88,7 @@ def crashed(work: Callable[[], object], effect: int) -> bool:
             count("write")
             write(file, content)
 
-        archive._write = counted_write
+        archive.write_all = counted_write
         sys.addaudithook(count)
         work()
         os._exit(0)

@@ -64,6 +64,13 @@ WITHOUT_CHOICE = _commands(
 """Commands that never choose a running topology: they need none, or take a file, by default that of this folder."""
 
 
+TAKE_URLS = frozenset(["save folder", "restore folder", "restore --purges"])
+"""The commands with their parameters that take a URL in place of a path. Any other local path refuses a URL."""
+
+OTHER_PATHS = frozenset(["new name"])
+"""The local paths that neither their type, their name nor their placeholder shows to be one."""
+
+
 class IdleFlags(NamedTuple):
     """A rule: `flags` have no effect together with any flag of `beside`, or unless a flag of `without` is given.
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import copy
 import fnmatch
+import os
+import re
 from collections import Counter
 from contextvars import ContextVar
 from typing import Any, NamedTuple
@@ -18,9 +20,13 @@ from typer.exceptions import TyperException
 
 from zactor.cli import effects
 from zactor.errors import UserError
+from zactor.values.urls import is_url, masked
 
 TARGETS = ("-t", "-n", "--dir")
 """The flags that select a command's target."""
+
+_PLACEHOLDER_OF_A_PATH = re.compile(r"\b(FILE|DIR|LOCAL|RUN)\b")
+_NAMES_OF_PATHS = ("file", "local")
 
 
 class GivenValues(NamedTuple):
@@ -107,7 +113,8 @@ CURRENT: ContextVar[Invocation] = ContextVar("invocation", default=Invocation())
 
 
 def read_invocation(root: Any, words: list[str]) -> Invocation:
-    """Parse a command line. Raises `UserError` for a flag of a group that the subcommand does not take.
+    """Parse a command line. Raises `UserError` for a flag of a group that the subcommand does not take,
+    and for a URL in place of a local path.
 
     Words that cannot be parsed are returned as they are: running them reports the error.
     """
@@ -127,7 +134,28 @@ def read_invocation(root: Any, words: list[str]) -> Invocation:
             given, rest = _parsed(command, words[len(path) :] if words[: len(path)] == path else rest[1:])
     except TyperException:
         return Invocation(" ".join(path), tuple(words))
+    if "--help" not in given:
+        _refuse_urls(command, " ".join(path), given)
     return Invocation(" ".join(path), tuple(words), given)
+
+
+def _refuse_urls(command: Any, path: str, given: dict[str, GivenValues]) -> None:
+    """Raise `UserError` for a URL where a command takes a local path. Else `s3://a` would be the folder `s3:/a`."""
+    for parameter in command.params:
+        name = parameter.opts[0] if parameter.param_type_name == "option" else parameter.name
+        values = given[name].values if name in given else (os.environ.get(parameter.envvar or "", ""),)
+        url = next(filter(is_url, values), None)
+        if url is not None and _is_local_path(parameter, f"{path} {name}"):
+            hint = "a local path of that name begins with ./"
+            raise UserError(f"nothing was done: {masked(url)} is a URL, and `{path}` takes a local path there; {hint}")
+
+
+def _is_local_path(parameter: Any, full_name: str) -> bool:
+    if full_name in effects.TAKE_URLS:
+        return False
+    if parameter.type.name in ("path", "file", "directory", "filename") or parameter.name in _NAMES_OF_PATHS:
+        return True
+    return full_name in effects.OTHER_PATHS or _PLACEHOLDER_OF_A_PATH.search(parameter.metavar or "") is not None
 
 
 def _moved(given: dict[str, GivenValues], inner: Any, path: str) -> list[str]:

@@ -310,8 +310,9 @@ def _to_cluster(words: list[str]) -> None:
 def _refuse(problem: TyperException) -> int:
     """Report a usage error, and return its exit code. A group that is called without a command shows its help."""
     from zactor.cli.common import USAGE
+    from zactor.values.urls import masked
 
-    text = problem.format_message().rstrip(".")
+    text = masked(problem.format_message()).rstrip(".")
     context: typer.Context | None = getattr(problem, "ctx", None)
     if context is None:
         return _say(text, USAGE)

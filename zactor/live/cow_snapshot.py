@@ -12,7 +12,7 @@ import contextlib
 import os
 import shutil
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -62,6 +62,20 @@ class ImageStep(msgspec.Struct, frozen=True):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Was | Overwritten).decode
+
+
+class SizedPieces:
+    """The content of a file in pieces, which can be read once. Together the pieces have `size` bytes."""
+
+    def __init__(self, size: int, pieces: Iterable[bytes]) -> None:
+        self.size = size
+        self._pieces = iter(pieces)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self._pieces
+
+    def __next__(self) -> bytes:
+        return next(self._pieces)
 
 
 class _Change(NamedTuple):
@@ -280,7 +294,7 @@ class Image:
                 if was.kept:
                     file = opened.enter_context(open(f"{log.place}/{was.kept}", "rb", buffering=0))
             if file is not None:
-                yield os.fsdecode(name), _pieces(name, file.fileno(), size, logs)
+                yield os.fsdecode(name), SizedPieces(size, _pieces(name, file.fileno(), size, logs))
 
 
 def _find(name: bytes, logs: tuple[_Log, ...]) -> tuple[_Log, Was] | None:

@@ -9,13 +9,12 @@ import typer
 
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
 from zactor.errors import UserError
-from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, read_save
+from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.forms import given_save, has_shards, sharded_saves
 from zactor.launchers.backup.restoring import check_kinds
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology
-from zactor.units import format_size
 from zactor.upgrades.state_checks import SaveVerdict, state_checks
 
 
@@ -28,12 +27,18 @@ def check_save(folder: Path, wanted: Topology | None) -> None:
     for file in files:
         deque(content_of(folder, file), 0)
     saved = states_in(folder / STATE)
-    damaged = list(sharded_saves().damaged_shards(folder / STATE, saved)) if has_shards(saved) else []
+    damaged = []
+    if has_shards(saved):
+        damaged += sharded_saves().damaged_shards(folder / STATE, saved)
+        absent = [name for name in head.nodes if name not in saved.plain]
+        damaged += () if damaged else sharded_saves().shards_without_majority(folder / STATE, saved, absent)
     for damage in damaged:
         say(f"the state was damaged before it was saved: {damage}")
     if damaged:
         raise typer.Exit(FAILED)
-    typer.echo(f"{head.topology}: the save of {head.time} is whole: {counted(files)}")
+    typer.echo(
+        f"{head.topology}: the save of {head.time} is whole: {counted(len(files), sum(each.size for each in files))}"
+    )
     if wanted is None:
         say(f"no code was tried, since there is no {DEFAULT_FILE}; name the topology with -t FILE")
         return
@@ -63,8 +68,3 @@ def _try_code(
     if not any(node.durable or node.sharding for node in wanted.nodes.values()):
         return SaveVerdict()
     return state_checks().try_save(folder / STATE, saved, wanted)
-
-
-def counted(files: list[SavedFile]) -> str:
-    """Return the number and the size of the files of a save, for people."""
-    return f"{len(files)} {'file' if len(files) == 1 else 'files'}, {format_size(sum(each.size for each in files))}"

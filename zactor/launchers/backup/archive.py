@@ -14,6 +14,7 @@ import shutil
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import Any, Self
 
@@ -28,6 +29,7 @@ from zactor.storage.atomic import sync
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
 from zactor.system.files import FINDER_FILE, sync_file, sync_tree
 from zactor.topology.model import Topology
+from zactor.units import format_size
 from zactor.version import VERSION
 
 FORMAT = STATE_FORMAT
@@ -35,6 +37,8 @@ FORMAT = STATE_FORMAT
 
 ABOUT = "save.jsonl"
 STATE = "state"
+
+_TIME = "%Y-%m-%d %H:%M:%S UTC"
 
 
 class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,9 +76,27 @@ def head_of(topology: Topology, home: Home) -> SaveHead:
         topology=topology.name,
         file=topology.file,
         cluster=home.known_cluster(),
-        time=time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime()),
+        time=time.strftime(_TIME, time.gmtime()),
         nodes=kinds_of(topology),
     )
+
+
+def head_for(head: SaveHead, saved: Path) -> SaveHead:
+    """Return the head of a save that has this file, too. An older zactor must refuse a newer state by the head."""
+    note = read_note(saved.parent) if saved.name == STATE_NOTE else None
+    if note is not None and note.format > head.format:
+        return msgspec.structs.replace(head, format=note.format)
+    return head
+
+
+def moment_of(head: SaveHead) -> datetime:
+    """Return when a save began."""
+    return datetime.strptime(head.time, _TIME).replace(tzinfo=UTC)
+
+
+def counted(files: int, size: int) -> str:
+    """Return the number and the size of the files of a save, for people."""
+    return f"{files} {'file' if files == 1 else 'files'}, {format_size(size)}"
 
 
 def kinds_of(topology: Topology) -> dict[str, str]:
@@ -97,12 +119,9 @@ class SaveWriter:
         self._line(file)
         self._files += 1
         self._bytes += file.size
-        folder, _, name = path.rpartition("/")
-        note = read_note(self._folder / STATE / folder) if name == STATE_NOTE else None
-        if note is not None and note.format > self._head.format:
-            # An older zactor must refuse this save before it replaces any state. The first line keeps its length.
-            self._head = msgspec.structs.replace(self._head, format=note.format)
-            os.pwrite(self._about.fileno(), _line_of(self._head), 0)
+        if (head := head_for(self._head, self._folder / STATE / path)) is not self._head:
+            self._head = head
+            os.pwrite(self._about.fileno(), line_of(head), 0)  # the first line keeps its length
 
     def finish(self) -> SaveTrailer:
         """Sync all saved files, then write and return the trailer, the last line, which marks the save as complete."""
@@ -113,24 +132,25 @@ class SaveWriter:
         return end
 
     def _line(self, value: Any) -> None:
-        _write(self._about, _line_of(value))
+        write_all(self._about, line_of(value))
 
     def close(self) -> None:
         self._about.close()
 
 
-def _line_of(value: object) -> bytes:
-    # In ASCII, since file names may not be UTF-8.
+def line_of(value: object) -> bytes:
+    """Return a line of `save.jsonl`. It is ASCII, since file names may not be UTF-8."""
     return json.dumps(msgspec.to_builtins(value), separators=(",", ":")).encode() + b"\n"
 
 
-def _write(file: io.FileIO, content: bytes) -> None:
+def write_all(file: io.FileIO, content: bytes) -> None:
+    """Write to a file without a buffer. Raises OSError, which names the file."""
     rest = memoryview(content)
     try:
         while rest:
             rest = rest[file.write(rest) :]
     except OSError as problem:
-        problem.filename = os.fsdecode(file.name)
+        problem.filename = str(file.name)
         raise
 
 
@@ -139,7 +159,7 @@ def _write_file(path: Path, name: str, pieces: Iterable[bytes]) -> SavedFile:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with path.open("xb", buffering=0) as file:
         for piece in pieces:
-            _write(file, piece)
+            write_all(file, piece)
             size += len(piece)
             checksum = crc32c(piece, checksum)
     return SavedFile(name, size, checksum)
@@ -182,9 +202,14 @@ def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
         raise UserError(f"{path} is damaged: it is not what was written")
     files = [msgspec.convert(json.loads(line), SavedFile) for line in lines]
     for file in files:
-        if PurePosixPath(file.path).is_absolute() or ".." in file.path.split("/"):
+        if leads_outside(file.path):
             raise UserError(f"{path}: {file.path!r} leads out of the save")
     return head, files
+
+
+def leads_outside(path: str) -> bool:
+    """Return whether a path from a save would name a file outside of the save's folder."""
+    return PurePosixPath(path).is_absolute() or ".." in path.split("/") or "\0" in path
 
 
 def _read_head(line: bytes, path: Path) -> SaveHead:

@@ -9,6 +9,7 @@ its standard error.
 
 from __future__ import annotations
 
+import itertools
 import os
 import struct
 import time
@@ -29,7 +30,7 @@ from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.launchers.state.files import Files as Files
 from zactor.launchers.state.files import StateFiles, StateJob, StateJobResult
 from zactor.launchers.state.memory import StatePlace
-from zactor.live.cow_snapshot import Image, forget_all_images
+from zactor.live.cow_snapshot import Image, SizedPieces, forget_all_images
 from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
 from zactor.storage.statefolder import DURABLE, durable_folder
@@ -40,6 +41,7 @@ HAND_S = 5.0
 
 HAS_STATE = b"it has state"
 TAKES_JOBS = b"it takes jobs"
+SENDS_SIZES = b"it sends sizes"
 
 _LENGTH = struct.Struct(">I")
 
@@ -47,13 +49,15 @@ _LENGTH = struct.Struct(">I")
 class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first frame to a host: replace its state, read the snapshot `image` (0: as it is now), or do a `StateJob`.
 
-    `without` are nodes that now run on other hosts, so that their old state on this host is useless.
+    `without` are nodes that now run on other hosts, so that their old state on this host is useless. With
+    `with_sizes`, a host that answers `SENDS_SIZES` sends the size of each file as the file's first piece.
     """
 
     replace: bool = False
     image: int = 0
     without: tuple[str, ...] = ()
     job: StateJob | None = None
+    with_sizes: bool = False
 
 
 class Frames:
@@ -193,10 +197,11 @@ class RemoteState:
             raise UserError(f"host {self._name}: {self._pipes.failure()}") from None
 
     def files(self) -> Files:
-        self._begun()
+        has_sizes = self._begun() == SENDS_SIZES
         with self._there():
-            for path, pieces in self._frames.files():
-                yield path, self._pieces(pieces)
+            for path, frames in self._frames.files():
+                pieces = self._pieces(frames)
+                yield path, SizedPieces(int(next(pieces)), pieces) if has_sizes else pieces
 
     def _pieces(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
         with self._there():
@@ -298,10 +303,11 @@ def _read(home: Home, frames: Frames, task: TransferRequest) -> None:
     elsewhere = tuple(f"{node}/" for node in task.without)
     try:
         with LocalState(home, task.image) as state:
-            frames.say()
+            frames.say(SENDS_SIZES if task.with_sizes else b"")
             for path, pieces in state.files():
                 if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
-                    frames.send_file(path, pieces)
+                    assert isinstance(pieces, SizedPieces), "a snapshot knows the sizes of its files"
+                    frames.send_file(path, itertools.chain([b"%d" % pieces.size] if task.with_sizes else [], pieces))
             frames.say()
             frames.hear()  # returns when the snapshot is no longer needed
     finally:
@@ -338,7 +344,9 @@ def sources(
             topology,
             home,
             name,
-            TransferRequest(image=image, without=tuple(node for node in living if living[node] != name)),
+            TransferRequest(
+                image=image, without=tuple(node for node in living if living[node] != name), with_sizes=True
+            ),
         )
         for name in topology.hosts
         if name not in silent

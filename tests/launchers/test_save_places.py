@@ -1,0 +1,299 @@
+"""A save goes through a pipe or to a URL and comes back whole. A stream that is cut or crafted changes nothing."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import math
+import os
+import random
+import sys
+import tarfile
+from pathlib import Path
+
+import fsspec
+import pytest
+from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
+
+from tests.launchers.test_saves import NEW, OLD, home_with, kept
+from zactor.cli import main
+from zactor.cli.commands import save as commands
+from zactor.errors import Refused, UserError
+from zactor.home.folders import Home
+from zactor.launchers.backup import archive, places, transfer
+from zactor.launchers.backup.ages import save_age_s
+from zactor.launchers.backup.tarstream import unpack
+from zactor.live.cow_snapshot import SizedPieces
+from zactor.topology.read import read
+from zactor.values.urls import is_url, masked
+
+TOPOLOGY = "name: t\nnodes: {kv: {kind: raft.peer, replicas: 1, links: {peers: kv}, settings: {machine: kv.store}}}"
+FILES = NEW | {"b/" + "long" * 40: b"its name needs a header of its own"}
+
+
+class Upload(AbstractBufferedFile):
+    def _initiate_upload(self) -> None:
+        self.parts = b""
+
+    def _upload_chunk(self, final: bool = False) -> None:
+        self.parts += self.buffer.getvalue()
+        if len(self.parts) > Bucket.capacity:
+            raise ConnectionError(f"{self.fs.storage_options} is full")
+        if final:
+            Bucket.objects[self.path] = self.parts[: len(self.parts) - Bucket.loses]
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        return Bucket.objects[self.path][start:end]
+
+
+class Bucket(AbstractFileSystem):
+    """An object store, as fsspec's own classes make one: `close` commits an upload."""
+
+    protocol = "bucket"
+    cachable = False
+    objects: dict[str, bytes]
+    capacity: int
+    loses: int
+
+    @staticmethod
+    def _get_kwargs_from_urls(path: str) -> dict[str, str]:
+        return {"login": path.partition("://")[2].rpartition("@")[0]}
+
+    def ls(self, path: str, detail: bool = True, **_options: object) -> list:
+        below = {name[len(path) + 1 :].partition("/") for name in self.objects if name.startswith(f"{path}/")}
+        found = [{"name": f"{path}/{name}", "type": "directory" if more else "file"} for name, more, _ in below]
+        found = [each | {"size": len(self.objects.get(each["name"], b""))} for each in found]
+        return found if detail else [each["name"] for each in found]
+
+    def _open(self, path: str, mode: str = "rb", block_size: int = 0, **_options: object) -> Upload:
+        return Upload(self, path, mode, block_size)
+
+
+@pytest.fixture(autouse=True)
+def world(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    fsspec.register_implementation("bucket", Bucket, clobber=True)
+    Bucket.objects = {}
+    Bucket.capacity = sys.maxsize
+    Bucket.loses = 0
+    topology = read(TOPOLOGY, tmp_path / "t.yaml")
+    monkeypatch.setattr(commands, "stopped_topology", lambda _file: topology)
+    monkeypatch.setattr(places, "PART_SIZE", 1024)
+    monkeypatch.setattr(archive, "sync_tree", lambda _folder: None)
+    monkeypatch.setattr("os.fsync", lambda _handle: None)
+    monkeypatch.chdir(tmp_path)
+
+
+def save(target: str, folder: Path = Path("one")) -> Home:
+    home = home_with(folder, FILES)
+    commands.save(target, "t.yaml", folder)
+    return home
+
+
+def restore(source: str, folder: Path = Path("other")) -> dict[str, bytes]:
+    commands.restore(source, "t.yaml", True, folder)
+    return {path: content for path, content in kept(Home(folder / "t", "t")).items() if "@setback" not in path}
+
+
+def stream() -> bytes:
+    save("bucket://b/stream")
+    return Bucket.objects["b/stream"]
+
+
+def tar_of(*members: tuple[str, bytes]) -> bytes:
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as made:
+        for name, sort in members:
+            member = tarfile.TarInfo(name)
+            member.type = sort
+            member.linkname = "../outside"
+            made.addfile(member)
+    return content.getvalue()
+
+
+def test_a_save_goes_through_a_pipe_and_nothing_else_does(capfdbinary, monkeypatch) -> None:
+    save("-")
+    out, err = capfdbinary.readouterr()
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(out)))
+
+    assert restore("-") == FILES
+    assert err.startswith(b"t: saved 5 files")
+    assert sorted(os.listdir("other/t")) == ["hand.lock", "lock", "memory.json", "state"]
+
+
+@pytest.mark.parametrize("url", ["bucket://nightly/monday", "file://saves/monday.tar"])
+def test_a_save_goes_to_a_new_url_and_says_that_it_is_not_encrypted(url: str, capsys) -> None:
+    home = save(url)
+
+    assert "not encrypted" in capsys.readouterr().err
+    assert save_age_s(home) < math.inf
+    assert restore(url) == FILES
+    assert "old, and goes to other/t/state on this computer" in capsys.readouterr().err
+    with pytest.raises(UserError, match="exists; name a new file"):
+        save(url)
+
+
+def test_a_url_with_a_slash_gets_a_name_which_restore_lists() -> None:
+    save("bucket://nightly/shop/")
+
+    with pytest.raises(UserError, match=r"is a folder; name a save in it, such as: t-\d{8}T\d{6}Z.tar"):
+        restore("bucket://nightly/shop/")
+
+
+def test_tar_makes_a_folder_of_a_stream_and_a_folder_may_be_packed_or_uploaded(tmp_path: Path) -> None:
+    unpack(io.BytesIO(stream()), "it", (tmp_path / "saved").mkdir() or tmp_path / "saved")
+    with tarfile.open("packed.tgz", "w:gz") as packed:
+        packed.add("saved")
+    Bucket.objects |= {f"b/{path}": path.read_bytes() for path in Path("saved").rglob("*") if path.is_file()}
+
+    assert [restore(each) for each in ("saved", "packed.tgz", "bucket://b/saved")] == [FILES] * 3
+
+
+def test_a_stream_that_is_cut_or_changed_anywhere_changes_nothing() -> None:
+    whole = stream()
+    home = home_with(Path("other"), OLD)
+    cuts = {0, 1, len(whole) - 1, *range(0, len(whole), 512), *random.Random(1).sample(range(len(whole)), 5)}
+    broken = [whole[:cut] for cut in cuts] + [whole.replace(b"after", b"later", 1), gzip.compress(whole)[:-30]]
+
+    for content in broken:
+        Path("cut.tar").write_bytes(content)
+        with pytest.raises(UserError, match=r"^cut\.tar(/state/a/0/both is damaged| is no save)"):
+            restore("cut.tar")
+
+    assert kept(home) == OLD
+    assert not list(home.folder.glob("*.*.*")) + list(home.folder.glob(f"{places.UNPACKED}*"))
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        [("../outside", tarfile.REGTYPE)],
+        [("state/a/../../../outside", tarfile.REGTYPE)],
+        [("/outside", tarfile.REGTYPE)],
+        [("state", tarfile.SYMTYPE)],
+        [("state/a", tarfile.LNKTYPE)],
+        [("state/a", tarfile.FIFOTYPE)],
+    ],
+)
+def test_a_tar_that_leads_outside_is_refused(members: list, tmp_path: Path) -> None:
+    members = [
+        (name.replace("/outside", f"{tmp_path}/outside") if name[0] == "/" else name, sort) for name, sort in members
+    ]
+    Path("bad.tar").write_bytes(tar_of(*members))
+
+    with pytest.raises(UserError, match=r"leads? out of the save"):
+        restore("bad.tar")
+
+    assert not list(tmp_path.rglob("outside"))
+    assert not Path("other/t").exists()
+
+
+def test_the_folder_that_a_killed_restore_has_left_is_removed() -> None:
+    left = Path("other/t", f"{places.UNPACKED}x", "state")
+    left.mkdir(parents=True)
+    save("saved")
+
+    restore("saved")
+
+    assert not left.parent.exists()
+
+
+@pytest.mark.parametrize(("capacity", "loses"), [(3000, 0), (sys.maxsize, 1)])
+def test_a_target_that_is_full_or_loses_bytes_fails_the_save_without_its_secret(capacity: int, loses: int) -> None:
+    Bucket.capacity = capacity
+    Bucket.loses = loses
+
+    with pytest.raises(Refused, match=r"the save to bucket://me:\*\*\*@b/x failed: .*(is full|bytes that)") as caught:
+        save("bucket://me:hunter2@b/x")
+
+    assert "hunter2" not in str(caught.value)
+    assert save_age_s(Home(Path("one/t"), "t")) == math.inf
+
+
+def test_an_upload_is_not_committed_if_the_save_fails(monkeypatch) -> None:
+    def files(_self: object):
+        yield "a/file", iter([b"1" * 5000])  # a host of the version before sends no size
+        raise UserError("host a: gone")
+
+    monkeypatch.setattr(transfer.LocalState, "files", files)
+    with pytest.raises(UserError, match="gone"):
+        save("bucket://b/x")
+
+    assert Bucket.objects == {}
+
+
+def test_a_host_sends_the_sizes_of_its_files_to_who_asks(monkeypatch) -> None:
+    home = home_with(Path("host"), {"a/file": b"123", "a/empty": b""})
+    request = transfer.TransferRequest(with_sizes=True)
+    asked = io.BytesIO()
+    answer = io.BytesIO()
+    transfer.Frames(answer, asked).say(transfer.msgspec.json.encode(request))
+    transfer.serve(home, io.BytesIO(asked.getvalue()), answer)
+    remote = transfer.RemoteState("a", [], request)
+    remote._frames = transfer.Frames(io.BytesIO(answer.getvalue()), asked)
+
+    found = {
+        path: (pieces.size, b"".join(pieces)) for path, pieces in remote.files() if isinstance(pieces, SizedPieces)
+    }
+
+    assert found == {"a/file": (3, b"123"), "a/empty": (0, b"")}
+
+
+@pytest.mark.parametrize(
+    ("url", "text"),
+    [
+        ("gs://nightly/monday", "needs gcsfs, .* install gcsfs"),
+        ("s4://nightly/monday", "fsspec knows no s4://"),
+        ("memory://monday", "ends with this command"),
+        ("s3:/nightly/monday", "a URL begins with s3://"),
+    ],
+)
+def test_a_url_that_cannot_hold_a_save_is_named(url: str, text: str, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "gcsfs", None)
+
+    with pytest.raises(UserError, match=text):
+        save(url)
+
+
+@pytest.mark.parametrize(
+    ("url", "shown"),
+    [
+        ("sftp://me:a%40b@host:22/x", "sftp://me:***@host:22/x"),
+        ("s3://KEY:se/cr+et@bucket/x", "s3://KEY:***@bucket/x"),
+        ("https://token@host/x?X-Amz-Signature=abc&b=2", "https://***@host/x?X-Amz-Signature=***&b=***"),
+        ("simplecache::ftp://me:pw@host/x", "simplecache::ftp://me:***@host/x"),
+        ("sftp://me@host:22/shop@2", "sftp://me@host:22/shop@2"),
+        ("sftp://host:22/shop@2", "sftp://host:22/shop@2"),
+    ],
+)
+def test_the_secrets_of_a_url_are_masked(url: str, shown: str) -> None:
+    assert is_url(url)
+    assert masked(url) == shown
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "graph t.yaml -o URL",
+        "up URL",
+        "ps --dir URL",
+        "ps -t URL",
+        "logs -r URL",
+        "new URL",
+        "kv save URL",
+        "fs get /a URL",
+        "fs save URL",
+        "save saved --dir URL",
+    ],
+)
+def test_no_other_local_path_takes_a_url(line: str, capsys) -> None:
+    assert main.run(line.replace("URL", "s3://me:hunter2@nightly/x").split()) == 2
+
+    assert "s3://me:***@nightly/x is a URL" in capsys.readouterr().err
+    assert not list(Path().glob("s3*"))
+
+
+def test_the_variable_for_the_folder_takes_no_url(monkeypatch, capsys) -> None:
+    monkeypatch.setenv("ZACTOR_DIR", "s3://nightly")
+
+    assert main.run(["up"]) == 2
+    assert "is a URL" in capsys.readouterr().err

@@ -1,0 +1,100 @@
+"""`restore`: makes a save the state of a stopped topology, and says what its next start will repeat."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import msgspec
+import typer
+
+from zactor.cli.backups.hosts import free_hosts
+from zactor.cli.commands.topology import confirm_removal
+from zactor.cli.common import DEFAULT_FILE, say, shown
+from zactor.home.folders import CLUSTER, Home, command_name, make_folder
+from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
+from zactor.launchers.backup.forms import GivenSave, given_save
+from zactor.launchers.backup.restoring import check_kinds, memory_of
+from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
+from zactor.launchers.state.memory import forget, write_memory
+from zactor.storage.atomic import write_whole
+from zactor.storage.setbacks import SETBACK, Setback
+from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.topology.model import Topology
+from zactor.units import format_duration
+
+
+def restore_state(folder: Path, wanted: Topology, home: Home, *, yes: bool) -> None:
+    """Replace the state of a stopped topology by the save in a folder. Raises `UserError` before any change."""
+    head, files = read_save(folder)
+    for file in files:  # before they are parsed
+        if file.path.startswith(f"{DURABLE}/") or file.path.endswith(f"/{STATE_NOTE}"):
+            deque(content_of(folder, file), 0)
+    given = given_save(folder, head, files, wanted)
+    check_kinds(head, folder / STATE, wanted)
+    say(f"the save is {_age_of(head)}, and goes to {_places_of(wanted, home)}")
+    free_hosts(wanted, home)
+    with ExitStack() as opened:
+        places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
+        if any(place.has_state for place in places.values()):
+            confirm_removal(home, yes=yes)
+        opened.enter_context(given.dealt(home))
+        _replace(places, given, wanted, home)
+    typer.echo(f"{home.name}: restored {counted(len(files), sum(each.size for each in files))}, saved at {head.time}")
+    for note in given.notes:
+        say(note)
+    if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
+        say(f"{wanted.file} has no {', '.join(idle)}: their state was restored, too")
+    _say_next_start(wanted)
+
+
+def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topology, home: Home) -> None:
+    """Write the files to their places, and then make them the state on all hosts."""
+    for path, read in given.files():
+        for name in places_of(path, wanted):
+            places[name].add(path, read())
+    memory = memory_of(given.head, given.saved, wanted)
+    setback = msgspec.json.encode(Setback("restored", time.time_ns()))
+    for path in (f"{node}/{SETBACK}" for node in given.saved.plain):
+        for name in places_of(path, wanted):
+            places[name].add(path, [setback])
+    forget(home)  # the old memory would refuse the restored state as an older copy
+    for place in places.values():
+        place.commit(is_part=bool(wanted.hosts))
+    if wanted.hosts and given.head.cluster:
+        make_folder(home.state)
+        write_whole(home.state / CLUSTER, given.head.cluster.encode())
+    for place in places.values():
+        place.done()
+    make_folder(home.folder)
+    write_memory(home, memory)
+    if given.is_dealt:
+        home.bar_older_versions()
+
+
+def _age_of(head: SaveHead) -> str:
+    with suppress(ValueError):
+        age_s = int(time.time() - moment_of(head).timestamp())
+        if age_s >= 0:
+            return f"{format_duration(max(age_s, 1) * 10**9)} old"
+    return f"of {head.time}"  # a clock is wrong
+
+
+def _places_of(wanted: Topology, home: Home) -> str:
+    if not wanted.hosts:
+        return f"{shown(home.state)} on this computer"
+    hosts = ", ".join(f"{name} ({host.ssh or host.address})" for name, host in wanted.hosts.items())
+    return f"the {'hosts' if len(wanted.hosts) > 1 else 'host'} {hosts}"
+
+
+def _say_next_start(wanted: Topology) -> None:
+    file = "" if wanted.file == str(DEFAULT_FILE) else f" {wanted.file}"
+    held_start = f"{command_name()} up -d --hold{file}"
+    if any(node.durable or node.sharding for node in wanted.nodes.values()):
+        say("the next start does the timers, schedules, steps and messages since the save again, at once")
+        say("a run that a schedule starts has its old idempotency keys; other repeated work gets new ones")
+        say(f"to see that work before it happens, start with: {held_start}")
+    else:
+        say(f"to look at the state without your own actors and apps, start with: {held_start}")

@@ -1,0 +1,131 @@
+"""`save`: copies the state of a topology into a folder, a stream or a URL, and says what the save lacks."""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections import deque
+from collections.abc import Collection
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import typer
+
+from zactor.cli.backups.hosts import free_hosts, instances_in
+from zactor.cli.common import FAILED, say
+from zactor.errors import UserError
+from zactor.home.folders import CLUSTER, Home, command_name
+from zactor.launchers.backup import places
+from zactor.launchers.backup.ages import note_save
+from zactor.launchers.backup.archive import STATE, SaveHead, SaveWriter, counted, head_of, new_save
+from zactor.launchers.backup.forms import has_shards, sharded_saves
+from zactor.launchers.backup.minorities import needed
+from zactor.launchers.backup.tarstream import TarSaveWriter
+from zactor.launchers.backup.transfer import sources
+from zactor.launchers.changes import listing
+from zactor.launchers.control import IsThere, with_image
+from zactor.launchers.state.files import states_in
+from zactor.launchers.state.memory import StateMemory, read_memory
+from zactor.storage.statefolder import DURABLE
+from zactor.topology.model import Topology
+from zactor.values.urls import is_url, masked
+
+LOST_S = 1.0
+"""Seconds to wait, after a file of the image is missing, for the launcher to report that the image is lost."""
+
+
+def save_state(target: str, topology: Topology, home: Home, *, is_running: bool) -> None:
+    """Save a topology to a new folder, to `-` or to a URL. Exit with 1 if the save lacks an answered change."""
+    started_s = time.monotonic()
+    moment_s = time.time()
+    target = places.named(target, home.name)
+    is_stream = target == places.STANDARD or is_url(target)
+    head = head_of(topology, home)
+    known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
+    left_out: dict[str, str] = {}
+    with ExitStack() as kept:
+        state = Path(kept.enter_context(tempfile.TemporaryDirectory())) if is_stream else Path(target, STATE)
+        with ExitStack() as opened:
+            writer: SaveWriter | TarSaveWriter
+            if is_stream:
+                writer = TarSaveWriter(opened.enter_context(places.writing(target)), head, outline=state)
+            else:
+                writer = opened.enter_context(new_save(Path(target), head))
+            copy = partial(_copy, topology, home, head, writer, opened, left_out)
+            if is_running:
+                with_image(home, copy, left_out)
+            else:
+                left_out |= free_hosts(topology, home, with_state=known)
+                copy(0, lambda _wait_s: True)
+            end = writer.finish()
+        where = f", to {masked(target)}" if is_url(target) else ""
+        summary = f"{home.name}: saved {counted(end.files, end.bytes)} in {time.monotonic() - started_s:.2f} s{where}"
+        typer.echo(summary, err=target == places.STANDARD)
+        if is_url(target):
+            say("the save is not encrypted, and has all data and secrets of the nodes: let nobody else read it")
+        for process, because in left_out.items():
+            say(f"{process} was left out, since {because}")
+        _check_saved(state, topology, known, has_rows=not is_stream)
+    try:
+        note_save(home, moment_s)
+    except OSError as problem:
+        say(f"the save is whole, but the metric of its age stays as it was: {problem}")
+
+
+def _check_saved(state: Path, topology: Topology, known: list[str], *, has_rows: bool) -> None:
+    """Report which of the `known` states a save lacks. Exit with 1 unless the save has every answered change.
+
+    Without `has_rows`, `state` is only the outline of a stream, so the rows of shards cannot be read.
+    """
+    saved = states_in(state)
+    reads_rows = has_rows and has_shards(saved)
+    damaged = list(sharded_saves().damaged_shards(state, saved)) if reads_rows else []
+    for damage in damaged:
+        say(f"the state was damaged before it was saved, so keep an earlier save: {damage}")
+    absent = [name for name in known if name not in saved.plain and name not in saved.durable]
+    missing = needed(topology, absent)
+    spared = [name for name in absent if name not in missing]
+    lacks = sharded_saves().shards_without_majority(state, saved, spared) if reads_rows else ()
+    for lack in lacks:
+        say(f"the save may lack answered changes, so keep an earlier save: {lack}")
+        missing = absent
+    if spared and not missing:
+        say(f"the save is whole without {listing(spared)}: the other copies are a majority")
+        if has_shards(saved) and not has_rows:
+            say(f"no row of a stream is read; to be sure of each shard: {command_name()} restore --check")
+    if missing:
+        say(f"the save lacks the state of {listing(missing)}: it is missing, or on a host that the file has no more")
+    if missing or damaged:
+        raise typer.Exit(FAILED)
+
+
+def _copy(
+    topology: Topology,
+    home: Home,
+    head: SaveHead,
+    writer: SaveWriter | TarSaveWriter,
+    opened: ExitStack,
+    left_out: Collection[str],
+    image: int,
+    is_there: IsThere,
+) -> None:
+    """Copy the state from all hosts into a save. Stop if the state snapshot `image` is lost: the launcher says why."""
+    owners: dict[str, object] = {}
+    skipped = tuple(f"{name}/" for name in instances_in(topology, left_out))
+    try:
+        for place in [opened.enter_context(each) for each in sources(topology, home, image, left_out)]:
+            for path, pieces in place.files():
+                if not is_there(0.0):
+                    return
+                # After a restore each host has the journals of a process that the topology no longer has.
+                is_second = path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place
+                if is_second or path.startswith(skipped):
+                    deque(pieces, 0)
+                else:
+                    writer.add(path, pieces)
+    except (FileNotFoundError, UserError):
+        if is_there(LOST_S):
+            raise
+    if topology.hosts and head.cluster:
+        writer.add(CLUSTER, [head.cluster.encode()])

@@ -1,0 +1,310 @@
+"""The places of a save that are no folder: standard output and input, a tar file, and any URL of fsspec.
+
+Each holds one tar (`tarstream.py`). The file systems of fsspec raise errors of any class, whose texts may repeat the
+URL. So each call of fsspec stands in `_reaching`, which makes one `Refused` with masked secrets of them.
+
+zactor replaces and deletes no save. It removes only the upload that it has begun itself and could not finish.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import IO, Any, TypeAlias, cast
+
+from zactor.errors import Refused, UserError, ZactorError
+from zactor.home.folders import make_folder
+from zactor.launchers.backup.archive import ABOUT, STATE, read_save, write_all
+from zactor.launchers.backup.tarstream import unpack, write_new
+from zactor.live.cow_snapshot import PIECE_SIZE
+from zactor.plugins.libraries import installer, require_libraries
+from zactor.storage.atomic import make_folders, put_in_place
+from zactor.values.urls import is_url, masked
+
+STANDARD = "-"
+
+PART_SIZE = 16 << 20
+"""Bytes in one request to an object store. s3fs holds about three parts in memory, and its own default is 50 MiB."""
+
+PARTS_OF_A_SIZE = 1000
+"""After so many parts their size doubles, since S3 takes at most 10,000 parts."""
+
+UNPACKED = "unpacked."
+"""The beginning of the name of a temporary folder with a save from a stream."""
+
+NAMED_MAX = 3
+"""The most saves that an error lists."""
+
+_LOCAL = ("file://", "local://")
+
+_PACKAGES = {"s3": "s3fs", "s3a": "s3fs", "gs": "gcsfs", "gcs": "gcsfs", "sftp": "paramiko", "ssh": "paramiko"}
+_PACKAGES |= dict.fromkeys(("az", "abfs", "adl"), "adlfs") | dict.fromkeys(("http", "https"), "aiohttp requests")
+
+Write: TypeAlias = Callable[[bytes], None]
+
+
+def named(target: str, topology: str) -> str:
+    """Return the URL of a new save. A URL that ends with a slash gets the topology's name and the time."""
+    if is_url(target) and target.endswith("/"):
+        return f"{target}{topology}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.tar"
+    return target
+
+
+def local_path(url: str) -> Path | None:
+    """Return the path of a `file://` URL, as fsspec reads it; None for any other URL."""
+    return Path(url.partition("://")[2]).expanduser() if url.startswith(_LOCAL) else None
+
+
+def title_of(place: str) -> str:
+    """Return the name of a place for people."""
+    return "standard input" if place == STANDARD else masked(place)
+
+
+# --- writing
+@contextmanager
+def writing(target: str) -> Iterator[Write]:
+    """Yield a function that writes to `-` or to a URL. The bytes count when the block has ended without an error.
+
+    Raises `UserError` for a target that cannot hold a new save, and `Refused` if the target is full or unreachable.
+    """
+    path = local_path(target)
+    if target == STANDARD:
+        if sys.stdout.isatty():
+            raise UserError("a save is not for a terminal: pipe it into a program, or name a folder or a URL")
+        yield _write_out
+    elif path is not None:
+        yield from _writing_file(path, target)
+    else:
+        yield from _uploading(target)
+
+
+def _write_out(content: bytes) -> None:
+    rest = memoryview(content)
+    with _reaching("the save to standard output failed", ""):
+        while rest:
+            rest = rest[os.write(sys.stdout.fileno(), rest) :]
+
+
+def _writing_file(path: Path, url: str) -> Iterator[Write]:
+    """Write a local file without fsspec, which would neither sync it nor keep it private."""
+    reaching = partial(_reaching, f"the save to {url} failed", url)
+    if path.exists():
+        raise _taken(url)
+    with reaching():
+        make_folders(path.parent)
+        handle, part = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".part", dir=path.parent)
+    try:
+        with open(handle, "wb", buffering=0) as file:
+            yield reaching()(partial(write_all, file))
+        with reaching():
+            put_in_place(Path(part), path)
+    finally:
+        Path(part).unlink(missing_ok=True)
+
+
+def _uploading(url: str) -> Iterator[Write]:
+    reaching = partial(_reaching, f"the save to {masked(url)} failed", url)
+    system, path = _file_system(url, reaching)
+    if "memory" in system.protocol:
+        raise UserError(f"{masked(url)} ends with this command; name a place that stays")
+    with reaching():
+        if _size_of(system, path) is not None:
+            raise _taken(url)
+        file = system.open(path, "wb", block_size=PART_SIZE)
+    size = 0
+    doubles_at = PARTS_OF_A_SIZE * PART_SIZE
+
+    def write(content: bytes) -> None:
+        nonlocal size, doubles_at
+        with reaching():
+            file.write(content)
+        size += len(content)
+        if size >= doubles_at and hasattr(file, "blocksize"):
+            file.blocksize *= 2
+            doubles_at += PARTS_OF_A_SIZE * file.blocksize
+
+    try:
+        yield write
+        with reaching():
+            file.close()
+    except BaseException:
+        _give_up(system, path, file)
+        raise
+    with reaching(), suppress(PermissionError):
+        system.invalidate_cache()
+        if (found := system.size(path)) not in (None, size):
+            raise OSError(f"it has {found:,} of the {size:,} bytes that were sent")
+
+
+def _size_of(system: Any, path: str) -> int | None:
+    """Return the size of a file, or None if there is none. An account for backups may only have the right to write."""
+    try:
+        return int(system.info(path).get("size") or 0)
+    except (FileNotFoundError, PermissionError):
+        return None
+
+
+def _give_up(system: Any, path: str, file: Any) -> None:
+    """End an unfinished upload. The caller reports the first error, and what stays of the upload is no save."""
+    with suppress(Exception):
+        if hasattr(file, "blocksize"):  # a buffered file of fsspec, which `close` would commit
+            file.closed = True
+            file.discard()
+        else:
+            file.close()
+            system.rm_file(path)
+
+
+def _taken(url: str) -> UserError:
+    return UserError(f"{masked(url)} exists; name a new file, or end the URL with / for a name with the time")
+
+
+# --- reading
+@contextmanager
+def as_folder(source: str, scratch: Path | None) -> Iterator[Path]:
+    """Yield the folder of a save, which a stream, a tar file or a URL first gets below `scratch` or in `TMPDIR`.
+
+    Raises `UserError` if the source is no save, `Refused` if it cannot be reached, and OSError.
+    """
+    if scratch is not None:
+        _remove_leftovers(scratch)
+    path = local_path(source) if is_url(source) else Path(source)
+    if source != STANDARD and path is not None and (path.is_dir() or not path.exists()):
+        yield path
+        return
+    with _temporary(scratch) as temporary:
+        if source == STANDARD:
+            if sys.stdin.isatty():
+                raise UserError("a save does not come from a terminal: pipe it in, or name a folder or a URL")
+            folder = unpack(sys.stdin.buffer, title_of(source), temporary)
+        elif path is not None:
+            with path.open("rb") as file:
+                folder = unpack(file, source, temporary)
+        else:
+            folder = _download(source, temporary)
+        try:
+            yield folder
+        except UserError as problem:  # the temporary folder means nothing to the user
+            if str(folder) not in str(problem):
+                raise
+            raise UserError(str(problem).replace(str(folder), title_of(source))) from None
+
+
+@contextmanager
+def _temporary(scratch: Path | None) -> Iterator[Path]:
+    """Yield a new, private folder. A `scratch` that is made for this folder, and gets nothing else, goes with it."""
+    with ExitStack() as opened:
+        if scratch is not None:
+            if not scratch.exists():
+                opened.callback(_remove_if_empty, scratch)
+            make_folder(scratch)
+        folder = Path(opened.enter_context(tempfile.TemporaryDirectory(prefix=UNPACKED, dir=scratch)))
+        opened.enter_context(_locked(folder))
+        yield folder
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()
+
+
+def _remove_leftovers(scratch: Path) -> None:
+    """Remove the temporary folders of commands that were killed. They may have data that is purged by now."""
+    for left in scratch.glob(f"{UNPACKED}*"):
+        with suppress(OSError), _locked(left):
+            shutil.rmtree(left)
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    with ExitStack() as opened:
+        handle = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+        opened.callback(os.close, handle)
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+
+
+class _RemoteFile:
+    """Reads a file of fsspec. Its errors become `Refused`, so that they differ from those of the local disk."""
+
+    def __init__(self, file: IO[bytes], reaching: Callable[[], Any]) -> None:
+        self.read: Callable[[int], bytes] = reaching()(file.read)
+
+
+def _download(url: str, folder: Path) -> Path:
+    """Fetch a tar, or the files of a save's folder that another program has uploaded. Return the save's folder."""
+    reaching = partial(_reaching, f"{masked(url)} cannot be read", url)
+    system, path = _file_system(url, reaching)
+
+    @contextmanager
+    def opened(name: str) -> Iterator[IO[bytes]]:
+        with reaching():
+            file = system.open(name, "rb", block_size=PART_SIZE)
+        with file:
+            yield cast("IO[bytes]", _RemoteFile(file, reaching))
+
+    def fetch(name: str) -> None:
+        with opened(f"{path.rstrip('/')}/{name}") as file:
+            write_new(folder / name, iter(partial(file.read, PIECE_SIZE), b""))
+
+    with reaching():
+        try:
+            is_folder = system.info(path)["type"] == "directory"
+        except FileNotFoundError as problem:
+            if problem.__cause__ is not None and url.startswith("http"):  # any failure of a request looks like this
+                raise OSError(str(problem.__cause__)) from None
+            raise UserError(f"{masked(url)} is no save: there is no such file") from None
+        names = sorted(each.rstrip("/").rpartition("/")[2] for each in system.ls(path, False)) if is_folder else []
+    if not is_folder:
+        with opened(path) as file:
+            return unpack(file, masked(url), folder)
+    if ABOUT not in names:
+        raise UserError(f"{masked(url)} is a folder; name a save in it, such as: {', '.join(names[-NAMED_MAX:])}")
+    fetch(ABOUT)
+    for each in read_save(folder)[1]:
+        fetch(f"{STATE}/{each.path}")
+    return folder
+
+
+# --- fsspec
+def _file_system(url: str, reaching: Callable[[], Any]) -> tuple[Any, str]:
+    """Return the file system of a URL, and the path there. Raises `UserError` for a missing package."""
+    require_libraries(masked(url), "fsspec")
+    import fsspec
+
+    for protocol in (link.partition("://")[0] for link in url.split("::") if link.partition("://")[0].isalnum()):
+        try:
+            fsspec.get_filesystem_class(protocol)
+        except ImportError as problem:
+            if package := _PACKAGES.get(protocol):
+                install = f"{installer(sys.executable)} {package}"
+                raise UserError(f"{masked(url)} needs {package}, which cannot be imported: {install}") from None
+            raise UserError(f"{masked(url)} needs a package that cannot be imported: {problem}") from None
+        except ValueError:
+            if f"{protocol}://" in url:
+                raise UserError(f"fsspec knows no {protocol}://; correct the URL, or install its package") from None
+    with reaching():
+        system, path = fsspec.core.url_to_fs(url)
+    return system, path
+
+
+@contextmanager
+def _reaching(what: str, url: str) -> Iterator[None]:
+    """Turn each error of the block into a `Refused` that begins with `what`, and lacks the secrets of `url`."""
+    try:
+        yield
+    except ZactorError as problem:
+        if isinstance(problem, UserError) and masked(url) in str(problem):  # of this module
+            raise
+        raise Refused(f"{what}: {masked(str(problem), url)}") from None
+    except Exception as problem:
+        reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"
+        raise Refused(f"{what}: {masked(str(reason), url)}") from None

@@ -1,0 +1,153 @@
+"""A save as one tar stream: the files of the save's folder (`archive.py`), with `save.jsonl` as the last member.
+
+So `tar x` makes an ordinary save of the stream. The list of checksums comes last, so a stream that was cut lacks that
+list. A reader also needs both blocks of the tar's end, and nothing follows them: a save loses no byte unnoticed.
+
+Memory is bounded by one piece of a file, and one line for each file.
+"""
+
+from __future__ import annotations
+
+import tarfile
+import tempfile
+import time
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from crc32c import crc32c
+
+from zactor.errors import UserError
+from zactor.launchers.backup.archive import (
+    ABOUT,
+    STATE,
+    SavedFile,
+    SaveHead,
+    SaveTrailer,
+    head_for,
+    leads_outside,
+    line_of,
+    write_all,
+)
+from zactor.live.cow_snapshot import PIECE_SIZE, SizedPieces
+from zactor.storage.statefolder import DURABLE, STATE_NOTE
+
+END = bytes(2 * tarfile.BLOCKSIZE)
+
+BUFFER_SIZE = 64 << 10
+"""Bytes that `tarfile` reads at a time. It copies the rest of its buffer for each header."""
+
+_LIST_OF_A_HOME = "nodes"
+
+
+class TarSaveWriter:
+    """Writes a save by `write`, as `SaveWriter` does into a folder. The save is complete when `finish` has returned.
+
+    A stream cannot be read again. So the empty folder `outline` gets the names of the saved files, and the content of
+    those few that say which states the save has.
+    """
+
+    def __init__(self, write: Callable[[bytes], None], head: SaveHead, outline: Path) -> None:
+        self._write = write
+        self._head = head
+        self._outline = outline
+        self._files: list[SavedFile] = []
+        self._began_s = int(time.time())
+
+    def add(self, path: str, pieces: Iterable[bytes]) -> None:
+        """Write a file of the state. Raises OSError, and the errors of `write`."""
+        if not isinstance(pieces, SizedPieces):
+            self._add_unsized(path, pieces)
+            return
+        outlined = self._outline / path
+        outlined.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if outlined.name == STATE_NOTE or (path.startswith(DURABLE) and outlined.name == _LIST_OF_A_HOME):
+            content = b"".join(pieces)
+            outlined.write_bytes(content)
+            pieces = SizedPieces(len(content), [content])
+            self._head = head_for(self._head, outlined)
+        else:
+            outlined.touch()
+        self._files.append(SavedFile(path, pieces.size, self._add_member(f"{STATE}/{path}", pieces)))
+
+    def _add_unsized(self, path: str, pieces: Iterable[bytes]) -> None:
+        """Add a file whose size is not known yet, as from a host with an older zactor. A tar needs the size first."""
+        with tempfile.SpooledTemporaryFile(PIECE_SIZE) as spool:
+            size = sum(map(spool.write, pieces))
+            spool.seek(0)
+            self.add(path, SizedPieces(size, iter(partial(spool.read, PIECE_SIZE), b"")))
+
+    def _add_member(self, name: str, pieces: SizedPieces) -> int:
+        """Write a member of the tar, and return the checksum of its content."""
+        member = tarfile.TarInfo(name)
+        member.size = pieces.size
+        member.mode = 0o600
+        member.mtime = self._began_s
+        self._write(member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape"))
+        size = checksum = 0
+        for piece in pieces:
+            self._write(piece)
+            size += len(piece)
+            checksum = crc32c(piece, checksum)
+        assert size == pieces.size, "the file of a snapshot keeps its size"
+        self._write(bytes(-size % tarfile.BLOCKSIZE))
+        return checksum
+
+    def finish(self) -> SaveTrailer:
+        """Write the list of files and the end of the tar, and return the list's last line."""
+        lines = b"".join(map(line_of, (self._head, *self._files)))
+        end = SaveTrailer(len(self._files), sum(each.size for each in self._files), crc32c(lines))
+        lines += line_of(end)
+        self._add_member(ABOUT, SizedPieces(len(lines), [lines]))
+        self._write(END)
+        return end
+
+
+def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
+    """Unpack a tar into an empty folder, and return the folder of the save there. `name` is for errors.
+
+    The tar may be compressed, and may have the save in one folder. Raises `UserError` and OSError.
+    """
+    has_begun = False
+    try:
+        with tarfile.open(fileobj=source, mode="r|*", bufsize=BUFFER_SIZE, encoding="utf-8") as archive:
+            for member in archive:
+                has_begun = True
+                _unpack_member(archive, member, name, folder)
+            # `tarfile` stops without an error at the first block of the end, and also at a header that is cut.
+            is_whole = archive.fileobj.read(tarfile.BLOCKSIZE) == END[: tarfile.BLOCKSIZE]
+    except (tarfile.TarError, EOFError, zlib.error):
+        if not has_begun:
+            raise UserError(f"{name} is no save: it is empty, or no tar") from None
+        is_whole = False
+    if not is_whole:
+        raise UserError(f"{name} is no save: its tar is cut off or damaged")
+    while source.read(PIECE_SIZE):  # a program that pads its tar must not find the pipe closed
+        pass
+    tops = list(folder.iterdir())
+    return tops[0] if len(tops) == 1 and (tops[0] / ABOUT).exists() else folder
+
+
+def _unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, name: str, folder: Path) -> None:
+    if leads_outside(member.name):
+        raise UserError(f"{name} is refused: its path {member.name!r} leads out of the save")
+    if member.isdir():
+        return
+    if not member.isfile() or member.issparse():
+        raise UserError(f"{name} is refused: {member.name!r} is no plain file, and a link may lead out of the save")
+    content = archive.extractfile(member)
+    assert content is not None, "it is a file"
+    try:
+        write_new(folder / member.name, iter(partial(content.read, PIECE_SIZE), b""))
+    except (FileExistsError, NotADirectoryError, IsADirectoryError):
+        raise UserError(f"{name} is no save: it has {member.name!r} twice") from None
+
+
+def write_new(path: Path, pieces: Iterator[bytes]) -> None:
+    """Write a new file with its folders, without a sync. Raises OSError, which names the file."""
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with path.open("xb", buffering=0) as file:
+        for piece in pieces:
+            write_all(file, piece)
