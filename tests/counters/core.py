@@ -10,7 +10,7 @@ from typing import Any
 from nodes.files import FilesClient
 from nodes.kv import KvClient
 from tests.counters.stage import TEN_TIMES, USUAL, CountingStage, Subject
-from zactor import Actor, AsyncClient, Message, Ref, Replicated, on
+from zactor import Actor, AsyncClient, Message, Ref, Replicated, method, on
 
 PATIENCE_S = 120.0
 
@@ -141,6 +141,48 @@ def actors(stage: CountingStage) -> None:
     stage.count_idle(10)
 
 
+class MethodTally(Actor):
+    """`Tally` with `@method`. A message costs one call more, since `MethodTally.add` is found by a descriptor."""
+
+    total: int = 0
+
+    @method
+    def add(self, amount: int) -> int:
+        self.total += amount
+        return self.total
+
+    @method
+    def note(self, amount: int) -> None:
+        self.total += amount
+
+    @method
+    def tell_many(self, to: Ref[Any], count: int) -> None:
+        for _ in range(count):
+            self.tell(to, MethodTally.note(amount=1))
+
+    @method
+    async def ask_many(self, to: Ref[Any], count: int) -> None:
+        for _ in range(count):
+            await self.ask(to, MethodTally.add(amount=1))
+
+
+def methods(stage: CountingStage) -> None:
+    with stage.counting("start"):
+        first, near, far = (stage.add(f"tally-{index}", MethodTally, process=f"p{index // 2}") for index in range(3))
+        stage.ask(first, MethodTally.ask_many(far, 1))
+    rows = {
+        "tell in a process": MethodTally.tell_many(near, 1_000),
+        "ask in a process": MethodTally.ask_many(near, 200),
+        "tell, 1,000 at a time": MethodTally.tell_many(far, 1_000),
+        "ask": MethodTally.ask_many(far, 100),
+    }
+    for row, message in rows.items():
+        with stage.counting(row, message.count):
+            stage.ask(first, message)
+            stage.settle()
+    assert (stage.actor(near).total, stage.actor(far).total) == (1_200, 1_101)
+
+
 # --- the key-value store
 class Put(Message[None]):
     keys: int
@@ -246,6 +288,7 @@ STORE_SIZE = "3 peers with 100 keys of 100 bytes. Ten times: 1,000 keys."
 
 SUBJECTS = (
     Subject("actors", "2 processes with 5 actors each. Ten times: 20 processes. No disk.", actors, (USUAL, TEN_TIMES)),
+    Subject("methods", "The work of `actors`, by `@method`, in 2 processes.", methods, (USUAL,)),
     Subject("raft", STORE_SIZE, partial(store, "raft.peer")),
     Subject("paxos", STORE_SIZE, partial(store, "paxos.peer")),
     Subject("files", "3 file servers with 3 copies of 10 files of 4 KiB. Ten times: 30 servers, 100 files.", files),
