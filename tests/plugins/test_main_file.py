@@ -1,0 +1,181 @@
+"""The classes of a script are the classes that a topology gets from the script's file."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.scripts import own_modules, run_script
+from zactor import Failure, Node, Refused, Topology, UserError
+from zactor.kernel.formats.layouts import signed
+from zactor.plugins import registry
+from zactor.storage.statefolder import is_same_kind
+from zactor.topology import build
+from zactor.values.classes import class_named
+
+KIOSK = """\
+import dataclasses, functools
+from zactor import *
+
+@dataclasses.dataclass
+class Item:
+    name: str
+
+class Buy(Message[Item]):
+    pass
+
+class Pinned(Message[None], wire="elsewhere.Pinned"):
+    pass
+
+class Closed(Refused):
+    pass
+
+@functools.wraps(len)
+def borrowed(): ...
+
+def pay(): ...
+
+class Seller(Actor):
+    @on
+    def buy(self, message: Buy) -> Item: ...
+"""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.chdir(tmp_path)
+    with own_modules(tmp_path):
+        yield tmp_path
+
+
+def topology_of(kind: object, *, inline: bool = False) -> str:
+    return build.load(Topology(name="t", nodes={"a": Node(kind)}), inline=inline).nodes["a"].kind
+
+
+@pytest.mark.parametrize("named", ["./kiosk.py:Seller", "kiosk:Seller", "class"])
+def test_a_script_that_a_topology_names_gets_the_names_of_its_file(folder: Path, named: str) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+    assert signed(script.Buy).startswith("__main__.Buy")
+
+    kind = topology_of(script.Seller if named == "class" else named)
+
+    assert registry.find(kind, folder) is script.Seller
+    assert sys.modules["kiosk"] is script
+    assert (script.Buy.wire, script.Closed.wire, script.Pinned.wire) == (
+        "kiosk.Buy",
+        "kiosk.Closed",
+        "elsewhere.Pinned",
+    )
+    assert not script.Buy.signed.startswith("__main__")
+    assert Failure.by_wire["kiosk.Closed"] is script.Closed
+    assert {"kiosk.Buy", "__main__.Buy"} <= script.Seller._wires.keys()
+    assert [each.__module__ for each in (script.Item, script.pay, script.borrowed)] == ["kiosk", "kiosk", "builtins"]
+    assert inspect.getsource(script.Seller).startswith("class Seller")
+    assert script.__name__ == "__main__"
+
+
+def test_a_class_is_launched_as_by_its_file(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+
+    found = build.load_class(script.Seller)
+
+    assert (found.name, found.nodes["seller"].kind, found.folder) == ("kiosk", "./kiosk.py:Seller", str(folder))
+    with pytest.raises(UserError, match="Item is no subclass of Actor"):
+        build.load_class(script.Item)
+
+
+def test_a_script_whose_name_no_module_can_have_runs_only_inline(folder: Path) -> None:
+    script = run_script(folder / "my-kiosk.py", KIOSK)
+
+    assert topology_of(script.Seller, inline=True) == "__main__:Seller"
+    with pytest.raises(UserError, match="rename the file"):
+        topology_of(script.Seller)
+
+
+def test_a_script_that_is_also_imported_runs_its_own_classes_inline(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK + "import kiosk\n")
+
+    assert registry.find(topology_of(script.Seller, inline=True), folder) is script.Seller
+    assert topology_of(script.Seller) == "./kiosk.py:Seller"
+
+
+def test_a_notebook_needs_inline(folder: Path) -> None:
+    notebook = run_script(folder / "kiosk.py", KIOSK + "del __file__\n")
+
+    assert build.load_class(notebook.Seller, inline=True).nodes["seller"].kind == "__main__:Seller"
+    with pytest.raises(UserError, match="launch it with inline=True"):
+        topology_of(notebook.Seller)
+
+
+def test_a_class_under_the_guard_is_refused_with_the_fix(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK + "if __name__ == '__main__':\n    class Hidden(Seller): pass\n")
+
+    with pytest.raises(UserError, match="Define Hidden at the top level"):
+        registry.find("./kiosk.py:Hidden", folder)
+
+
+@pytest.mark.parametrize(
+    "ending", ["launch(__file__)", "def main():\n    launch(Seller)\nmain()", "if False: pass\nlaunch(Seller)"]
+)
+def test_a_script_without_the_guard_gets_one_error_before_any_process_starts(folder: Path, ending: str) -> None:
+    line = len((KIOSK + ending).splitlines())
+
+    with pytest.raises(UserError, match=rf"^\S+kiosk.py:{line}: .* put the call under `if __name__ == \"__main__\":`$"):
+        run_script(folder / "kiosk.py", KIOSK + ending)
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        "if __name__ == '__main__':\n    launched = launch(__file__)",
+        "def main():\n    if __name__ != '__main__':\n        return\n    return launch(Seller)\nlaunched = main()",
+        "launched = launch(Seller, inline=True)",
+        "launch(Seller, inline=True)\nlaunched = launch(Topology(name='t', nodes={'a': Node('hello.greeter')}))",
+    ],
+)
+def test_a_script_that_no_process_would_launch_again_needs_no_more(folder: Path, ending: str) -> None:
+    assert run_script(folder / "kiosk.py", KIOSK + ending).launched is not None
+
+
+def test_a_script_that_is_only_a_client_gets_its_own_classes_and_errors(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+
+    assert class_named("kiosk", "Item") is script.Item
+    assert class_named("__main__", "Item") is script.Item
+    assert type(Failure.from_wire("kiosk.Closed", "", "")) is script.Closed
+    assert "kiosk" not in sys.modules
+
+
+def test_what_a_script_has_stored_is_found_in_the_one_file_of_kinds_that_has_it(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK.replace("Closed", "KioskClosed"))
+    (folder / "stall.py").write_text(KIOSK.replace("Buy", "Haggle"))
+    seller = registry.find("./kiosk.py:Seller", folder)
+    kiosk = sys.modules["kiosk"]
+
+    assert seller._wires["__main__.Buy"].message is kiosk.Buy
+    assert class_named("__main__", "Item") is kiosk.Item
+    assert type(Failure.from_wire("__main__.KioskClosed", "", "")) is kiosk.KioskClosed
+    assert type(Failure.from_wire("__main__.Overloaded", "", "")) is Refused  # not the namesake of zactor
+
+    registry.find("./stall.py:Seller", folder)
+
+    assert class_named("__main__", "Buy") is kiosk.Buy
+    assert class_named("__main__", "Item") is None
+
+
+def test_the_program_of_a_process_hides_no_class_of_a_script(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK.replace("Item", "Assignment"))
+    registry.find("./kiosk.py:Seller", folder)
+    program = run_script(folder / "main.py", "__package__ = 'zactor.live'\nclass Assignment: pass")
+
+    assert class_named("__main__", "Assignment") is sys.modules["kiosk"].Assignment is not program.Assignment
+
+
+def test_the_folder_of_a_script_belongs_to_the_class_of_that_name() -> None:
+    assert is_same_kind("__main__:Seller", "./kiosk.py:Seller")
+    assert not is_same_kind("__main__:Seller", "./kiosk.py:BestSeller")
+    assert not is_same_kind("./stall.py:Seller", "./kiosk.py:Seller")
