@@ -14,37 +14,21 @@ import tempfile
 import threading
 import warnings
 from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, Self
 
 from fsspec.spec import AbstractBufferedFile
 
-from zactor.errors import AskTimeout, ConnectionLost, Corrupt, DiskFull, Failure
+from zactor.errors import Failure
 
-from ..messages import AlreadyExists, BadPath, FileTooLarge, IsAFolder, Loop, NoRoom, NotAFolder, NotEmpty, NotFound
+from ..messages import AlreadyExists, IsAFolder, NotFound
 from .connect import Files
 from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue, read_pieces
+from .os_errors import as_os_error
 
 if TYPE_CHECKING:
     from .fsspec_fs import ZactorFileSystem
-
-_ERRNO: dict[type[Failure], int] = {
-    NotFound: errno.ENOENT,
-    AlreadyExists: errno.EEXIST,
-    NotAFolder: errno.ENOTDIR,
-    IsAFolder: errno.EISDIR,
-    NotEmpty: errno.ENOTEMPTY,
-    BadPath: errno.EINVAL,
-    Loop: errno.ELOOP,
-    NoRoom: errno.ENOSPC,
-    DiskFull: errno.ENOSPC,
-    FileTooLarge: errno.EFBIG,
-    AskTimeout: errno.ETIMEDOUT,
-    ConnectionLost: errno.ECONNRESET,
-}
-"""The errno for each failure. From the errno, `OSError` picks its subclass, such as `FileNotFoundError`."""
 
 
 class ZactorFile(AbstractBufferedFile):
@@ -331,14 +315,3 @@ class CompressedFile:
         """Write the end of the compressed data, and close the file below."""
         self._outer.close()
         self._inner.close()
-
-
-@contextmanager
-def as_os_error(path: str) -> Iterator[None]:
-    """Turn zactor's failures in the block into OSErrors, with the errno of a local file system, or else EIO."""
-    try:
-        yield
-    except Failure as failure:
-        number = next((number for kind, number in _ERRNO.items() if isinstance(failure, kind)), errno.EIO)
-        prefix = f"{type(failure).__name__}: " if isinstance(failure, Corrupt) or number == errno.EIO else ""
-        raise OSError(number, f"{prefix}{failure}", path) from failure

@@ -41,9 +41,10 @@ from ..operations import Stat
 from . import fsspec_transfers as transfers
 from .connect import Files
 from .fsspec_deferred import DeferredCalls, ZactorTransaction
-from .fsspec_file import CompressedFile, TextFile, ZactorFile, as_os_error, unclosed_readers
+from .fsspec_file import CompressedFile, TextFile, ZactorFile, unclosed_readers
 from .fsspec_pairs import MAGIC, MISSING, TransferCall, check_depth, is_pattern, missing, paths_of, removed_paths_of
 from .localfiles import PIECE_SIZE, read_pieces, whole_file
+from .os_errors import as_os_error
 from .trees import check_unmixed, join, was_written
 
 PROTOCOL = "zactor"

@@ -21,10 +21,10 @@ from ..operations import Compose, Part, Remove, Stat
 from ..paths import join
 from . import trees
 from .connect import Files
-from .fsspec_file import as_os_error
 from .fsspec_pairs import PairFinder, Paths, StrictLocalFileSystem, TransferCall, is_pattern, missing
 from .localfiles import PIECE_SIZE, LocalSide, link_locally
 from .metadata import raise_if_denied
+from .os_errors import as_os_error
 from .plans import StoredSide, TransferPair, TransferPlanner, TransferSide, TransferStep
 
 if TYPE_CHECKING:
