@@ -126,6 +126,13 @@ class SetTime(Change, frozen=True, tag="utime"):
     mtime_ns: Time
 
 
+class SetLinkTime(Change, frozen=True, tag="lutime"):
+    """Set the modification time of a symbolic link itself. Outcome: `Done`, or `NotFound` if the path is no link."""
+
+    path: Path
+    mtime_ns: Time
+
+
 # --- changes of content: a put writes a new inode, which nobody sees before the commit
 class Begin(Change, frozen=True, tag="begin"):
     """Open a put for each of `sizes`, where None is an unknown size. Outcome: `Begun`.
@@ -305,6 +312,7 @@ class Relocate(Change, frozen=True, tag="relocate"):
 Operation: TypeAlias = (
     Create | MakeFolder | MakeLink | Remove | Rename | SetMode | SetTime | Begin | Allocate | Rechain | Commit
     | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
+    | SetLinkTime
 )  # fmt: skip
 
 

@@ -85,6 +85,7 @@ class Namespace:
             op.Rename: names.rename,
             op.SetMode: lambda change, _: self.tree.set(change.path, mode=change.mode),
             op.SetTime: lambda change, _: self.tree.set(change.path, mtime_ns=change.mtime_ns),
+            op.SetLinkTime: lambda change, _: self.tree.set_link_time(change.path, change.mtime_ns),
             # A put, in the order of its steps.
             op.Begin: contents.begin,
             op.Allocate: lambda change, entry: self.writes.allocate(entry.session, change),

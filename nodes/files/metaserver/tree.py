@@ -364,6 +364,14 @@ class NameTree:
         assert isinstance(record, FileInode), "a link at the end was followed"
         self.tables.set_leaf(inode, msgspec.structs.replace(record, **fields))
 
+    def set_link_time(self, path: str, mtime_ns: int) -> None:
+        """Set the time of a symbolic link, and not of its target. Raises `NotFound` if the path is no link."""
+        _, inode = self.inode(path, follow=False)
+        record = None if inode in self.tables.folders else self.tables.leaf(inode)
+        if not isinstance(record, SymlinkInode):
+            raise NotFound(f"{path} is no symbolic link")
+        self.tables.set_leaf(inode, msgspec.structs.replace(record, mtime_ns=mtime_ns))
+
 
 def last_name(path: str) -> bytes:
     """Return the last name in a path."""

@@ -575,3 +575,10 @@ def test_a_time_can_be_set_at_the_commit_and_later(machine: Machine) -> None:
     assert stat(machine, "/d").mtime_ns == 7
     with pytest.raises(NotFound):
         machine.do(op.SetTime("/none", 1))
+
+    machine.do(op.SetLinkTime("/l", 9))
+
+    assert [stat(machine, "/l", follow=follow).mtime_ns for follow in (False, True)] == [9, 1 << 60]
+    for path in ("/d", "/d/a"):
+        with pytest.raises(NotFound):
+            machine.do(op.SetLinkTime(path, 1))
