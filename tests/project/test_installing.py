@@ -172,6 +172,30 @@ def test_an_installed_zactor_runs_the_tour_the_recipes_and_the_tutorial(source, 
 
 @pytest.mark.extra
 @pytest.mark.live
+def test_with_a_wheel_the_first_program_runs_alone_and_by_up_and_is_made_durable_and_keyed(tmp_path):
+    pip = pip_in(sys.executable, tmp_path)
+    run(*pip, "install", wheel_by(pip, tmp_path))
+    program, durable, keyed = (each for each in examples(ROOT / "README.md") if "# counter.py\n" in each.text)
+    assert len([line for line in program.text.splitlines()[1:] if line]) <= 15
+
+    with empty_place(tmp_path) as place:
+        edit(program, place.folder)
+        assert said(place, "python counter.py") == "Hello, Ada! 2\n"
+        assert len(set(re.findall(r"pid \d+", said(place, "zactor up -d counter.py")))) == 2
+        for change, flags, actor in ((durable, "", "counter"), (keyed, "--discard-state counter", "counter:ada")):
+            edit(change, place.folder)
+            said(place, f"zactor up -d counter.py {flags}")
+            assert said(place, f"zactor ask {actor} add amount=2") == "2\n"
+            said(place, "zactor kill counter")
+            assert said(place, f"zactor ask {actor} add amount=3") == "5\n"
+            assert "add(amount=3)" in said(place, "zactor trace add")
+            assert "as recorded" in said(place, f"zactor replay {actor}")
+        said(place, "zactor down -t counter.py && zactor new --from counter.py && zactor up -d")
+        assert said(place, "zactor ask counter:ada add amount=1") == "6\n"
+
+
+@pytest.mark.extra
+@pytest.mark.live
 def test_with_a_wheel_of_zactor_the_page_on_plugins_leads_to_an_installed_kind(tmp_path):
     pip = pip_in(sys.executable, tmp_path)
     run(*pip, "install", wheel_by(pip, tmp_path), "pytest")
