@@ -37,6 +37,10 @@ class Store:
 
     takes_early_entries = True  # see `Timed`
 
+    command_type = op.Operation
+    query_type = op.Question | op.WatchFrom
+    answer_type = op.Outcome | op.Answer | op.Changes
+
     def __init__(self) -> None:
         self.revision: int = 0
         self.time_ns = 0  # the log's time at the last batch of entries

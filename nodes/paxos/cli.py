@@ -12,7 +12,16 @@ import typer
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
 from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recover_peer, repair_peer, report_troubles, status_rows
+from zactor.replication.commands import (
+    ENTRIES_SHOWN,
+    FromOption,
+    LimitOption,
+    PeersArgument,
+    recover_peer,
+    repair_peer,
+    report_troubles,
+    status_rows,
+)
 
 from .admin import PaxosAdmin, why_nobody_leads
 from .core import shown
@@ -27,6 +36,9 @@ ACCEPTOR_KINDS = ("paxos.peer", "paxos.acceptor")
 
 _DOING = {"leader": " (leader)", "scout": " (candidate)"}
 """The suffix that the table adds to the roles of a proposer that leads, or runs for leader."""
+
+_WORDS = {"index": "slot", "term": "ballot", "committed": "chosen", "stored": "accepted"}
+"""The words of Paxos in `log`, by those of Raft."""
 
 app = Commands(
     no_args_is_help=True,
@@ -68,6 +80,31 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
     from zactor.cli.client import run  # not needed for help
 
     run(work, flags.topology, flags.folder)
+
+
+@app.command()
+def log(
+    peers: PeersArgument = None,
+    first: FromOption = None,
+    limit: LimitOption = ENTRIES_SHOWN,
+    flags: PaxosFlags = ONLY,
+    json: JsonOption = False,
+) -> None:
+    """List the last slots of the log, for all peers side by side. Logs that differ are shown from there on.
+
+    At each peer a value is `chosen`, only `accepted` as far as the logs prove, replaced by a `snapshot`, or missing. A
+    peer that does not answer is read from its folder, also after `down`. For the promises and their reasons, see
+    `zactor logs --event 'promise_*'`.
+    """
+    from zactor.cli.log_listing import LogAlgorithm, LogQuery, list_log  # not needed for help
+    from zactor.debug.commands import paxos_commands
+
+    from .listing import stored_reader
+
+    paxos = LogAlgorithm(
+        "Paxos", KINDS, (), _WORDS, stored_reader, lambda each, machine: paxos_commands(each.body, machine)
+    )
+    raise typer.Exit(list_log(paxos, LogQuery(peers or (), first, limit, json, *flags)))
 
 
 @app.command()

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from zactor.message import Message
+from zactor.replication.election_log import VoterReason
 from zactor.replication.identity import node_of
 
 from .ballots import ZERO, Ballot
@@ -50,6 +51,9 @@ if TYPE_CHECKING:
 
 Sent: TypeAlias = tuple[str, Message[None]]
 """The node of a peer, and a message for that peer."""
+
+
+_PHASE_1B = "Made Simple 2.2, phase 1 (b)"
 
 
 def shown(ballot: Ballot) -> str:
@@ -462,17 +466,23 @@ class MultiPaxos:
         self._highest = max(self._highest, message.ballot)
         # A promise without the collected slots would say that they are free, and the scout would fill them anew.
         if not self.is_acceptor or self._has_lease(source) or message.first_slot <= slots.collected:
+            self._note_silence(source, message)
             return
         accepted = slots.range(message.first_slot, slots.last)
         if sum([len(each.value) for each in accepted]) > self.settings.promise_size_max:
+            because = f"the proposer is too far behind: it asks from slot {message.first_slot} on"
+            self.note_promise(source, message, VoterReason(False, because, "a promise has a bounded size"))
             return  # the scout is far behind, and a better informed proposer will run, too
         highest = slots.promised if self.scout is None else max(slots.promised, self.scout.ballot)
         if message.ballot < highest:
+            because = f"it {'has promised' if highest == slots.promised else 'runs with'} ballot {shown(highest)}"
+            self.note_promise(source, message, VoterReason(False, because, _PHASE_1B))
             self.send_now(source, BallotPreempted(promised=highest))
             return
         if message.ballot == slots.promised and source == self.leader:
             return  # a late message: its sender leads already
         slots.promise(message.ballot)
+        self.note_promise(source, message, VoterReason(True, "it has promised no higher ballot", _PHASE_1B))
         self.follow("", because=f"it promised ballot {shown(message.ballot)}", rule="Made Simple 2.2, phase 1 (b)")
         parts = self._parts(accepted)
         for number, part in enumerate(parts):
@@ -487,6 +497,22 @@ class MultiPaxos:
             # The promise leaves only after the sync (`Saving.send_after`). An acceptor that forgot its promise in a
             # crash could accept a lower ballot, and two values could be chosen.
             self._send_after.append((source, promise))
+
+    def _note_silence(self, source: str, message: PrepareSlots) -> None:
+        """Record why an acceptor does not answer a scout."""
+        if not self.is_acceptor:
+            return
+        if self._has_lease(source):
+            reason = VoterReason(False, f"its leader {self.leader} is alive", "Paxos Made Live 5.2")
+        else:
+            because = f"the proposer asks from slot {message.first_slot} on, and a snapshot has replaced that slot"
+            reason = VoterReason(False, because, "Made Complex, garbage collection")
+        self.note_promise(source, message, reason)
+
+    def note_promise(self, proposer: str, request: PrepareSlots, reason: VoterReason) -> None:
+        """Record the answer to a scout for the actor's log, also if that answer is silence."""
+        event = "promise_given" if reason.is_granted else "promise_refused"
+        self.note(event, to=proposer, ballot=shown(request.ballot), because=reason.because, rule=reason.rule)
 
     def _parts(self, accepted: tuple[PValue, ...]) -> list[tuple[PValue, ...]]:
         """Split the values of a promise into messages. Even a promise without values has one part."""

@@ -6,19 +6,21 @@ actions, and `actions.py` carries them out. `actor.py` has the kinds that a topo
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import ClassVar, TypeAlias
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
-from zactor.plugins.machines import code_of, wrong_machine
+from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.replication import member
 from zactor.replication.batches import BULK_SIZE
+from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
 from zactor.replication.former_rules import replays_former_rules
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
+from zactor.replication.log_pages import LogPage, ReadLog, with_machine
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
 
@@ -28,6 +30,7 @@ from .core import MultiPaxos, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
 from .idle_settings import disjoint_quorums, idle_settings_of_role
+from .listing import paxos_page
 from .messages import (
     AcceptSlots,
     BallotPreempted,
@@ -123,6 +126,11 @@ class PaxosMember(member.Member[MultiPaxos]):
     def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
         """Find settings and links that are senseless or have no effect."""
         return idle_settings_of_role(placed, is_proposer=cls.is_proposer)
+
+    @classmethod
+    def _machine_for_tools(cls, settings: Mapping[str, object]) -> object | None:
+        """Return the class of the state machine, whose types the head of a recording describes."""
+        return machine_in(cls, settings)
 
     async def on_start(self) -> None:
         """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""
@@ -244,12 +252,14 @@ class PaxosMember(member.Member[MultiPaxos]):
         if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, PrepareSlots):
+            self._core.note_promise(envelope.sender.name, message, DISK_IS_FULL)
             return  # the promise could not be saved, and the acceptor would refuse the present leader meanwhile
         if (
             self._member_parts.founding.doubt
             and isinstance(message, PrepareSlots)
             and not self._member_parts.founding.may_help(envelope.sender.name)
         ):
+            self._core.note_promise(envelope.sender.name, message, IS_IN_DOUBT)
             return
         if message.__class__ in _HEARTBEATS and (reports := message.digests):
             self._member_parts.digests.comparison.hear(reports)
@@ -343,6 +353,14 @@ class PaxosMember(member.Member[MultiPaxos]):
             trouble=self._member_parts.group_health.trouble,
             machine_state=self._member_parts.machine_health.state,
         )
+
+    @on
+    def _read_log_for_operator(self, message: ReadLog) -> LogPage:
+        """Return a page of the accepted values. Raises `Refused` while this peer has no group."""
+        if self._core is None:
+            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
+        paxos = self._core
+        return with_machine(paxos_page(paxos.slots, paxos.configs, paxos.identity, message), message, self.hosted)
 
     @on
     def resign(self, message: Resign) -> None:  # noqa: ARG002

@@ -69,16 +69,22 @@ class RaftActions:
         return None if index is None else (index, self._raft.term)
 
     def note(self) -> None:
-        """Log each change of role. If this peer no longer leads, fail the requests that wait."""
+        """Log each change of role, and each vote. If this peer no longer leads, fail the requests that wait."""
         raft = self._raft
-        if not raft.roles:
+        if not (raft.roles or raft.votes):
             return
         roles = raft.roles
+        votes = raft.votes
         raft.roles = []
+        raft.votes = []
         for role in roles:
             fields = {"term": role.term, "leader": role.leader, "because": role.because, "rule": role.rule}
             self._election_log.note(f"became_{role.name}", fields)
-        if self._member.has_stopped_serving():
+        for candidate, request, reason in votes:
+            asked = {"to": self._parts.roster.node_of(candidate), "term": request.term, "pre_vote": request.is_pre}
+            event = "vote_granted" if reason.is_granted else "vote_refused"
+            self._election_log.note(event, {**asked, "because": reason.because, "rule": reason.rule})
+        if roles and self._member.has_stopped_serving():
             self._parts.founding.give_up(self._member.not_leader())
 
     def save(self, ready: RaftReady) -> None:

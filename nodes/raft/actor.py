@@ -6,19 +6,23 @@ actions, and `actions.py` carries them out. This file has the handlers, for peer
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import ClassVar
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
+from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs
-from zactor.plugins.machines import code_of, wrong_machine
+from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
+from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.idle_settings import idle_settings_of_member
 from zactor.replication.lineage import Superseded
+from zactor.replication.log_pages import LogPage, ReadLog, with_machine
 from zactor.replication.member import ServingMember
 from zactor.replication.messages import Recover
 from zactor.replication.saving import Full
@@ -28,6 +32,7 @@ from .actions import RaftActions, become_only_voter, best_voter
 from .bulk import from_bulk, to_bulk_if_large
 from .core import Raft
 from .explain import explain
+from .listing import raft_page
 from .members import Members
 from .membership import ClaimName, Joining
 from .messages import (
@@ -121,6 +126,11 @@ class RaftPeer(ServingMember[Raft]):
         """Find settings and links that are senseless or have no effect."""
         return idle_settings_of_member(placed)
 
+    @classmethod
+    def _machine_for_tools(cls, settings: Mapping[str, object]) -> object | None:
+        """Return the class of the state machine, whose types the head of a recording describes."""
+        return machine_in(cls, settings)
+
     async def on_start(self) -> None:
         """Recover the state from the disk, or begin to look for the group. Raises `Corrupt`, `UserError`."""
         self._storage = RaftStorage(self.disk, self.machine)
@@ -174,12 +184,15 @@ class RaftPeer(ServingMember[Raft]):
         if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
             return
         if self.saving.is_full and isinstance(message, TimeoutNow | RequestVote):
+            if isinstance(message, RequestVote):
+                self._core.note_vote(envelope.sender.name, message, DISK_IS_FULL)
             return  # the new term could not be saved, and the peer would refuse the present leader meanwhile
         if (
             self._joining.doubt
             and isinstance(message, RequestVote)
             and not self._joining.may_help(envelope.sender.name)
         ):
+            self._core.note_vote(envelope.sender.name, message, IS_IN_DOUBT)
             return
         if message.__class__ is TimeoutNow and self.sessions.guard.halt is not None:
             return
@@ -213,6 +226,8 @@ class RaftPeer(ServingMember[Raft]):
         self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:
+        if isinstance(message, Vote) and not replays_rules_of_0_3(self.disk):
+            return  # each vote is logged anyway, with its reason
         if (explanation := explain(message)) is not None:
             event, fields = explanation
             self.log.info(event, to=target, **fields)
@@ -277,6 +292,14 @@ class RaftPeer(ServingMember[Raft]):
     def report(self, message: Status) -> RaftStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
         return status_of(self)
+
+    @on
+    def _read_log_for_operator(self, message: ReadLog) -> LogPage:
+        """Return a page of the log. Raises `Refused` while this peer has no group."""
+        if self._core is None:
+            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
+        raft = self._core
+        return with_machine(raft_page(raft.log, raft.me, raft.term, raft.commit_index, message), message, self.hosted)
 
     @on
     def transfer(self, message: Transfer) -> str:

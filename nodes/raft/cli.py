@@ -11,7 +11,16 @@ import typer
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
 from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recover_peer, repair_peer, report_troubles, status_rows
+from zactor.replication.commands import (
+    ENTRIES_SHOWN,
+    FromOption,
+    LimitOption,
+    PeersArgument,
+    recover_peer,
+    repair_peer,
+    report_troubles,
+    status_rows,
+)
 from zactor.replication.identity import node_of
 
 from .admin import RaftAdmin, why_nobody_leads
@@ -82,6 +91,31 @@ def _row(peer: RaftStatus, leader: RaftStatus | None) -> tuple[object, ...]:
     log = f"{peer.first_index}..{peer.last_index}"
     follows = peer.nodes.get(peer.leader) or node_of(peer.leader) or "-"
     return (peer.role, peer.term, follows, peer.commit_index, log, peer.applied, member)
+
+
+@app.command()
+def log(
+    peers: PeersArgument = None,
+    first: FromOption = None,
+    limit: LimitOption = ENTRIES_SHOWN,
+    flags: RaftFlags = ONLY,
+    json: JsonOption = False,
+) -> None:
+    """List the last entries of the log, for all peers side by side. Logs that differ are shown from there on.
+
+    At each peer an entry is `committed`, only `stored` as far as the logs prove, replaced by a `snapshot`, or missing.
+    A peer that does not answer is read from its folder, also after `down`. For the votes and their reasons, see
+    `zactor logs --event 'vote_*'`.
+    """
+    from zactor.cli.log_listing import LogAlgorithm, LogQuery, list_log  # not needed for help
+    from zactor.debug.commands import raft_commands
+
+    from .listing import stored_reader
+
+    raft = LogAlgorithm(
+        "Raft", (KIND,), (FILES,), {}, stored_reader, lambda each, machine: raft_commands(each.kind, each.body, machine)
+    )
+    raise typer.Exit(list_log(raft, LogQuery(peers or (), first, limit, json, *flags)))
 
 
 @app.command()

@@ -30,8 +30,10 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from zactor.message import Message
+from zactor.replication.election_log import VoterReason
+from zactor.replication.identity import node_of
 
-from .election import VoteTally
+from .election import VoteTally, reason_for_vote
 from .leader import RaftLeadership
 from .log import RaftLog, members_entry
 from .members import Members
@@ -175,6 +177,7 @@ class Raft:
 
         # Output, which the actor takes at the end of its turn.
         self.roles: list[Role] = []
+        self.votes: list[tuple[str, RequestVote, VoterReason]] = []  # the answers to candidates, for the actor's log
         self._send_now: list[Sent] = []
         self._send_after: list[Sent] = []
         self._reads: list[tuple[int, int]] = []
@@ -310,6 +313,8 @@ class Raft:
         self.now_ns = now_ns
         term: int = message.term  # type: ignore[attr-defined]
         if isinstance(message, RequestVote) and self._is_disruptive(message):
+            leader = node_of(self.leader)
+            self.note_vote(source, message, VoterReason(False, f"its leader {leader} is alive", "Raft thesis 4.2.3"))
             return  # before the terms are compared: the candidate's term would depose the leader
         if term > self.term and not _has_future_term(message):
             is_leader = isinstance(message, AppendEntries | Heartbeat)
@@ -500,6 +505,7 @@ class Raft:
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and (message.last_term, message.last_index) >= self._owed
         )
+        self.note_vote(source, message, reason_for_vote(self, message, is_free=is_free, is_granted=is_granted))
         if message.is_pre:  # a pre-vote binds nobody, so nothing is saved
             term = message.term if is_granted else self.term
             self.send_now(source, Vote(term=term, is_granted=is_granted, is_pre=True))
@@ -508,6 +514,10 @@ class Raft:
             self.vote_for(source)
             self.wait_for_leader()
         self.send_after(source, Vote(term=self.term, is_granted=is_granted))
+
+    def note_vote(self, candidate: str, request: RequestVote, reason: VoterReason) -> None:
+        """Record the answer to a candidate for the actor's log, also if that answer is silence."""
+        self.votes.append((candidate, request, reason))
 
     def _on_heartbeat(self, source: str, message: Heartbeat) -> None:
         """Answer a heartbeat, and take its commit index.
@@ -575,6 +585,7 @@ class Raft:
         Silence would not do: with pre-votes, the sender may never learn the term in another way (canonical/raft 279).
         """
         if isinstance(message, RequestVote):
+            self.note_vote(source, message, VoterReason(False, f"it is in term {self.term} already", "Raft 5.1"))
             self.send_now(source, Vote(term=self.term, is_granted=False, is_pre=message.is_pre))
         elif isinstance(message, AppendEntries | Heartbeat):
             self.send_now(source, HeartbeatReply(term=self.term, round=0))

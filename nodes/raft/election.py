@@ -12,6 +12,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from zactor.replication.election_log import VoterReason
+from zactor.replication.identity import node_of
+
 from .messages import RequestVote, Vote
 
 if TYPE_CHECKING:
@@ -83,3 +86,17 @@ class VoteTally:
                 raft.lead()
         elif raft.members.refuse(lambda name: not votes.get(name, True)):
             raft.follow("", because="a majority refused its vote", rule="Raft 5.2")
+
+
+def reason_for_vote(raft: Raft, request: RequestVote, *, is_free: bool, is_granted: bool) -> VoterReason:
+    """Put the decision of `Raft._on_request_vote` into words."""
+    if is_granted:
+        return VoterReason(True, "its vote is free, and the candidate's log is up to date", "Raft 5.2, 5.4.1")
+    if not is_free:
+        return VoterReason(False, f"it has voted for {node_of(raft.voted_for)} in this term", "Raft 5.2")
+    if raft.leadership is not None:
+        return VoterReason(False, "it leads this term", "Raft 5.2")
+    ends = f"the candidate's log ends at index {request.last_index} of term {request.last_term}"
+    if raft.log.is_up_to_date(request.last_index, request.last_term):
+        return VoterReason(False, f"{ends}, before entries that it has acknowledged and lost", "Raft 5.4.1")
+    return VoterReason(False, f"{ends}, its own at {raft.log.last_index} of term {raft.log.last_term}", "Raft 5.4.1")

@@ -10,6 +10,7 @@ from collections.abc import Container
 
 import msgspec
 
+from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import unwrap
 from zactor.debug.hops import Hop, with_copies
@@ -56,7 +57,9 @@ def _merge(hop: Hop, attempts: list[Hop], causes: Container[int]) -> None:
     hop.handled_ns = handled.handled_ns
     hop.answered_ns = hop.answered_ns or last.answered_ns
     if not hop.is_kept or handled.came:
-        hop.failure = last.failure or hop.failure
+        if last.failure and not (hop.failure and last.error in ROUTINE_ERRORS):  # else the sender has given up
+            hop.failure = last.failure
+            hop.error = last.error
         if not handled.came:
             hop.lost = hop.lost or last.lost
 

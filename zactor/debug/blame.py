@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from zactor.errors import Failure, Refused
+from zactor.kernel.addresses import NotServed, NotYet
+
 _AFTER_MESSAGES = ("on_turn_end", "on_synced", "on_disk_failed", "on_given_up", "on_start", "child")
 
 
@@ -21,3 +24,20 @@ def batch_size(failure: Mapping[str, Any]) -> int:
     """Return the number of messages in the failed handler's batch, or 1 for an ordinary handler."""
     size = failure.get("batch_size")
     return size if isinstance(size, int) else 1
+
+
+ROUTINE_ERRORS = {
+    "replication.NotLeader": "redirected",
+    "replication.SessionExpired": "needs a new session",
+    NotServed.wire: "redirected",
+    NotYet.wire: "no result yet",
+}
+"""The errors by which a protocol tells a client to ask elsewhere or again, with the words that a trace has for them.
+
+Nothing has gone wrong then. If the client gives up, its own request fails, and has the mark.
+"""
+
+
+def is_refusal(error: str) -> bool:
+    """Return whether the error with this wire name is a `Refused`: an answer that a handler has chosen to give."""
+    return bool(error) and isinstance(Failure.from_wire(error, "", ""), Refused)

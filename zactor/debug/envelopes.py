@@ -41,6 +41,13 @@ class ShownField(NamedTuple):
     layout: Any = None
 
 
+class NamedValue(msgspec.Struct, frozen=True):
+    """A decoded struct with the names of its class and fields, which tools show as `Put(key=b'shelf')`."""
+
+    name: str
+    fields: dict[str, Any]
+
+
 class EnvelopeForm(msgspec.Struct, frozen=True):
     """Says how debugging tools show one class of envelope: an internal message that wraps a user's message.
 

@@ -1,28 +1,33 @@
 """Formats recorded messages for people, with field names from the recordings' heads. No user's class is imported.
 
 An envelope carries an encoded value of the user: a message, an answer, or the result of a step. Every tool shows
-that value, and never its bytes: see `envelopes.py`, `unwrap` and `Contents.fields`.
+that value, and never its bytes: see `envelopes.py`, `unwrap` and `Contents.fields`. So does a message of
+Raft or Paxos with the commands of its state machine: see `commands.py`.
 """
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 
-from zactor.debug.envelopes import EnclosedMessage, ShownField, form_of
+from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE, opened_answer
+from zactor.debug.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
+from zactor.debug.plain import arms_of
+from zactor.debug.plain import decoded as decoded
+from zactor.debug.plain import decoded_layout as decoded_layout
+from zactor.debug.plain import stored_for_people as stored_for_people
 from zactor.kernel.formats.layouts import MARK
-from zactor.message import BUILT_IN, UNDECODABLE, Opaque
+from zactor.message import BUILT_IN, Opaque
 from zactor.recording.handlers import Handling
+from zactor.recording.machines import MachineShapes
 from zactor.recording.scan import RecordingFacts
-from zactor.recording.values import UNKEPT, VALUE, LostValue
-from zactor.values import codec, stored
-from zactor.values.secret import BLANK, hidden
+from zactor.recording.values import LostValue
+from zactor.values.secret import BLANK, hidden, hidden_in_bytes
 
 LENGTH_MAX = 2_000
 """The most characters of a field that are shown and searched."""
@@ -39,11 +44,14 @@ class Contents:
         """The handlers by node and wire name. Children's handlers are under "", since heads do not name children."""
         self._layouts: dict[str, bytes] = {}
         self._answers: dict[str, bytes] = {}
+        self._machines: dict[str, MachineShapes] = {}  # by node
 
     def add(self, about: RecordingFacts) -> None:
         """Add the layouts and handlers from the head of a recording."""
         for wire, (mark, text) in about.layouts.items():
             self._layouts[wire] = self._layouts[wire + mark] = text
+        for nodes, shapes in about.machines:
+            self._machines |= dict.fromkeys(nodes, shapes)
         for code in about.code:
             for node in code.nodes or [""]:
                 self.handlers.setdefault(node, {}).update(code.handlers)
@@ -56,30 +64,49 @@ class Contents:
         known = self.handlers.get(actor) or self.handlers.get("", {})
         return known.get(wire_of(kind)) or known.get(Opaque.wire)
 
-    def fields(self, kind: str, body: bytes) -> Fields:
-        """Return the fields of a message. `kind` is its wire name, with or without the mark of its layout."""
+    def machine_of(self, ends: Sequence[str]) -> MachineShapes:
+        """Return the types of the state machine of the first of these nodes that has one."""
+        return next((self._machines[each] for each in ends if each in self._machines), NO_MACHINE)
+
+    def fields(self, kind: str, body: bytes, ends: Sequence[str] = ()) -> Fields:
+        """Return the fields of a message. `kind` is its wire name, with or without the mark of its layout.
+
+        `ends` are the message's target and sender, whose state machine says what the commands in the message mean.
+        """
         if (inner := unwrap(kind, body)) is not None:
             self._learn(inner)
             return self.fields(inner.wire + inner.mark, inner.body)
         value = decoded(body)
         layout = self._layout_of(kind)
         with contextlib.suppress(*_MISFITS):
-            if (shown := _envelope_fields(kind, value)) is not None:
+            if (shown := self._shown_fields(kind, value, ends)) is not None:
                 return {name: _text(each, inner) for name, each, inner in shown}
             if (named := _named(value, layout)) is not None:
                 return named
         parts = value if isinstance(value, list) else [value]
         return {str(index): _safe_text(each, None) for index, each in enumerate(parts)}
 
-    def values(self, kind: str, body: bytes) -> dict[str, Any]:
+    def values(self, kind: str, body: bytes, ends: Sequence[str] = ()) -> dict[str, Any]:
         """Return a message's fields as plain values, with structs as dicts. Empty if the layout is unknown."""
         with contextlib.suppress(*_MISFITS):
             value = decoded(body)
             found = _value(value, self._layout_of(kind))
             if isinstance(found, dict):
-                shown = _envelope_fields(kind, value) or ()
+                shown = self._shown_fields(kind, value, ends) or ()
                 return {name: _value(each, inner) for name, each, inner in shown} | found
         return {}
+
+    def _shown_fields(self, kind: str, value: Any, ends: Sequence[str]) -> list[ShownField] | None:
+        """Return the fields to show for a message that carries encoded values, or None to show its own fields."""
+        form = COMMAND_FORMS.get(wire_of(kind))
+        if form is None:
+            return _envelope_fields(kind, value)
+        own = {field[0]: ShownField(*field) for field in _by_name(value, self._layout_of(kind)) or ()}
+        try:
+            opened = form.read(own.pop(form.field).value, self.machine_of(ends))
+        except _MISFITS:  # the field is in no recording, or the log has no commands, as that of a shard
+            return None
+        return [*(ShownField(name, each) for name, each in opened.items()), *own.values()]
 
     def paths(self, name: str) -> set[str]:
         """Return the field names of all versions of a message type, nested fields included: `order`, `item.price`."""
@@ -100,18 +127,41 @@ class Contents:
         if inner.layout:
             self._layouts.setdefault(inner.wire + inner.mark, inner.layout)
 
-    def text(self, kind: str, body: bytes) -> str:
+    def text(self, kind: str, body: bytes, ends: Sequence[str] = ()) -> str:
         """Return a message in one line: `Deposit(cents=2500, note="")`."""
         inner = unwrap(kind, body)
-        return call_of(short_name(kind if inner is None else inner.wire), self.fields(kind, body))
+        return call_of(short_name(kind if inner is None else inner.wire), self.fields(kind, body, ends))
 
-    def answer(self, kind: str, body: bytes, *, is_error: bool) -> str:
+    def answer(self, kind: str, body: bytes, ends: Sequence[str] = (), *, is_error: bool) -> str:
         """Format the encoded answer to a message with the wire name `kind`, or the error in the answer's place."""
         value = decoded(body)
-        if is_error and isinstance(value, list) and value[2:]:  # as a frame has it, or as `freeze` does
-            name, text = (value[0], value[1]) if len(value) == 3 else (value[2], value[-1])
-            return f"{short_name(str(name))}: {text}"[:LENGTH_MAX]
+        if is_error and (error := error_in(value)) is not None:
+            name, text = error
+            return f"{short_name(name)}: {text}"[:LENGTH_MAX]
+        if (form := COMMAND_FORMS.get(wire_of(kind))) is not None and form.has_answers:
+            with contextlib.suppress(*_MISFITS):
+                return _text(opened_answer(value, self.machine_of(ends)), None)
         return _safe_text(value, decoded_layout(self._answers.get(wire_of(kind), b"")))
+
+
+def error_in(value: Any) -> tuple[str, str] | None:
+    """Return the wire name and the text of a decoded error, as a frame or as `freeze` has it. None if it is damaged."""
+    if not isinstance(value, list) or not value[2:]:
+        return None
+    if len(value) == 3:
+        return str(value[0]), str(value[1])
+    sort, _module, name, *_ = value
+    return str(value[-2] if sort == "error" else name), str(value[-1])
+
+
+def text_of_value(value: Any) -> str:
+    """Return a decoded value for people, with its secrets hidden."""
+    return _safe_text(value, None)
+
+
+def plain_value(value: Any) -> Any:
+    """Return a decoded value for JSON, with its secrets hidden. A struct is a dict with its class as `type`."""
+    return _value(value, None)
 
 
 def unwrap(kind: str, body: bytes) -> EnclosedMessage | None:
@@ -147,27 +197,6 @@ _MISFITS = (msgspec.ValidationError, LookupError, TypeError, ValueError, Recursi
 """Errors of a layout that is damaged, or of a value that is too deep or too long for Python to write."""
 
 
-def _extension(code: int, content: memoryview) -> Any:
-    if code == UNKEPT:
-        return LostValue(bytes(content).decode(errors="replace"))
-    if code in codec.OBJECTS:
-        return stored_for_people(bytes(content))
-    return _decode(content) if code == VALUE else codec.extension(code, content)
-
-
-_decode = msgspec.msgpack.Decoder(ext_hook=_extension).decode
-
-
-def decoded(body: bytes) -> Any:
-    """Return a recorded body as lists and plain values, or a `LostValue` if the body is damaged."""
-    try:
-        return _decode(body)
-    except (*UNDECODABLE, TypeError, ValueError):
-        return LostValue("it cannot be read")
-
-
-decoded_layout = functools.lru_cache(4096)(decoded)
-
 _quoted = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -175,11 +204,6 @@ def _envelope_fields(kind: str, value: Any) -> list[ShownField] | None:
     """Return the fields to show for a message that wraps a user's message, or None to show its own fields."""
     read_fields = form_of(wire_of(kind)).fields
     return read_fields(value) if read_fields is not None and isinstance(value, list) else None
-
-
-def stored_for_people(content: bytes) -> Any:
-    """Return a value that `zactor.values.stored` has encoded, as dicts and lists. No class is imported."""
-    return stored.loads(content, lambda plain: plain, for_people=True)
 
 
 def _by_name(value: Any, layout: Any) -> list[tuple[str, Any, Any]] | None:
@@ -208,20 +232,14 @@ _DECIMALS = ("Decimal", ["union", ["Decimal", "NoneType"]])
 """The layouts whose strings are decimal numbers."""
 
 
-def _arms(layout: Any) -> list[Any]:
-    """Return the compound layouts that a value may have: the arms of a union, or the layout itself."""
-    if layout.__class__ is not list:
-        return []
-    arms = layout[1] if layout[0] == "union" else [layout]
-    return [arm for arm in arms if arm.__class__ is list]
-
-
 def _value(value: Any, layout: Any) -> Any:
+    if isinstance(value, NamedValue):
+        return {"type": value.name} | {name: _value(each, None) for name, each in value.fields.items()}
     if not isinstance(value, list | dict | tuple | set | frozenset):
         if value.__class__ is str and layout in _DECIMALS:
             return Decimal(value)
         return hidden(value) if value.__class__ is str else value
-    arms = _arms(layout)
+    arms = arms_of(layout)
     for arm in arms:
         if (fields := _by_name(value, arm)) is not None:
             return {name: _value(each, inner) for name, each, inner in fields}
@@ -234,7 +252,7 @@ def _value(value: Any, layout: Any) -> Any:
 
 
 def _paths(layout: Any, above: str = "") -> Iterator[str]:
-    for arm in _arms(layout):
+    for arm in arms_of(layout):
         if arm[0] == "many":
             yield from _paths(arm[-1], above)
         for name, inner, *_ in arm[2] if arm[0] in ("array", "object") else ():
@@ -257,7 +275,9 @@ def _text(value: Any, layout: Any) -> str:
         text = hidden(value)
         text = BLANK if text == BLANK != value else _quoted(text)
     elif kind is bytes:
-        text = "(bulk)" if layout == "Bulk" else repr(value[:LENGTH_MAX])
+        text = "(bulk)" if layout == "Bulk" else repr(hidden_in_bytes(value[:LENGTH_MAX]))
+    elif kind is NamedValue:
+        text = call_of(value.name, {name: _text(each, None) for name, each in value.fields.items()})
     elif isinstance(value, list | dict | tuple | set | frozenset):
         text = _parts(value, layout)
     elif kind is LostValue:
@@ -268,7 +288,7 @@ def _text(value: Any, layout: Any) -> str:
 
 
 def _parts(value: Any, layout: Any) -> str:
-    arms = _arms(layout)
+    arms = arms_of(layout)
     fitting = [(arm[1], named) for arm in arms if (named := _named(value, arm)) is not None]
     if len(fitting) == 1:
         return call_of(*fitting[0])

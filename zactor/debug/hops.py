@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.blame import ROUTINE_ERRORS, is_refusal
 from zactor.kernel.addresses import place_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
@@ -91,9 +92,19 @@ class Hop(msgspec.Struct):
     attempts: int | None = None
     """For a message to an entity: how many attempts the router made."""
     refusal: str = ""
-    """For a told message: the text of the `Refused` that the handler raised."""
+    """The text of the `Refused` that the handler raised."""
     remark: str = ""
     """Says why the message's fate is unknown, or names a nearby failure that the message may not have caused."""
+    error: str = ""
+    """The wire name of the error that the answer has, if `failure` is the text of that error."""
+
+    def explain_error(self) -> None:
+        """Mark an error that is no failure: a routine one becomes a remark, and a `Refused` is a refusal."""
+        if self.failure and self.error in ROUTINE_ERRORS:
+            self.remark = f"{ROUTINE_ERRORS[self.error]}: {self.failure}"
+            self.failure = ""
+        elif self.failure and is_refusal(self.error):
+            self.refusal = self.failure
 
     def encoded_body(self) -> bytes:
         """Return the body as msgpack bytes, for `Contents` to decode."""
@@ -217,7 +228,9 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: s
             hop = hops[letter.id] = Hop(letter.id, 0, letter.root, "", "", "")
         hop.answered_ns = letter.hlc & WALL_MASK
         if wire == "$error":
-            hop.failure = str(msgspec.msgpack.decode(letter.body)[1])
+            error, text, *_ = msgspec.msgpack.decode(letter.body)
+            hop.error = str(error)
+            hop.failure = str(text)
     elif not wire.startswith("$"):
         for target in targets_of(frame.names[letter.target]):
             hop = hop_of(hops, letter.id, letter.cause, letter.root, wire, frame.names[letter.sender], target)

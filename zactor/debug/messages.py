@@ -14,10 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.clocks import Column, RecordedClock
 from zactor.debug.entity_rows import EntityRows
 from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import Contents, Fields, call_of, short_name, unwrap, wire_of
+from zactor.debug.formatting import Contents, Fields, call_of, decoded, error_in, short_name, unwrap, wire_of
 from zactor.message import SEQUENCE_BITS
 from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, RecordingScan
 
@@ -28,7 +29,7 @@ ROWS = np.dtype(
 ANSWERS = np.dtype([("id", "u8"), ("at", "i8"), ("body", "u8"), ("flags", "u8")])
 
 REFUSED = 64
-"""The flag of an ask that ended with an error. `FAILED` marks a message whose handler raised."""
+"""The flag of an ask that ended with an error that is not routine. `FAILED` marks a message whose handler raised."""
 
 BLOCK = 2048
 
@@ -82,6 +83,8 @@ class Messages:
         self.settled = table["settled"]
         self._sent_as = self.kind
         self._open_envelopes()
+        self._has_error = self.flags & REFUSED != 0
+        self._clear_redirections()
 
     def __len__(self) -> int:
         return len(self.id)
@@ -110,7 +113,7 @@ class Messages:
 
     def fields(self, row: int) -> Fields:
         """Return the fields of the message in a row, as texts."""
-        return self.contents.fields(self.names[self._sent_as.item(row)], self._body(row))
+        return self.contents.fields(self.names[self._sent_as.item(row)], self._body(row), self._ends(row))
 
     def text(self, row: int) -> str:
         """Return the message in a row as one line, such as `Deposit(cents=2500)`."""
@@ -120,8 +123,22 @@ class Messages:
         """Return the answer to the message in a row as text, or None if no answer was recorded."""
         if not self.answered.item(row):
             return None
-        body = self._scans[self._table["answer_file"].item(row)].body(self._table["answer"].item(row))
-        return self.contents.answer(self.names[self._sent_as.item(row)], body, is_error=bool(self.flags[row] & REFUSED))
+        kind = self.names[self._sent_as.item(row)]
+        return self.contents.answer(kind, self._answer_body(row), self._ends(row), is_error=self._has_error.item(row))
+
+    def _ends(self, row: int) -> tuple[str, str]:
+        return self.names[self.target.item(row)], self.names[self.sender.item(row)]
+
+    def _answer_body(self, row: int) -> bytes:
+        scan: RecordingScan = self._scans[self._table["answer_file"].item(row)]
+        return scan.body(self._table["answer"].item(row))
+
+    def _clear_redirections(self) -> None:
+        """Take the flag `REFUSED` from each ask whose error only says to ask elsewhere, or again."""
+        for row in np.flatnonzero(self._has_error).tolist():
+            error = error_in(decoded(self._answer_body(row)))
+            if error is not None and error[0] in ROUTINE_ERRORS:
+                self.flags[row] &= ~np.uint8(REFUSED)
 
     def _body(self, row: int) -> bytes:
         scan: RecordingScan = self._scans[self._table["file"].item(row)]

@@ -29,7 +29,7 @@ import msgspec
 from zactor.debug.attempts import is_of_copies, join_attempts, place_stored, unwrap_hop
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.coverage import HEAD_INCARNATION, RecordedTimes
-from zactor.debug.formatting import Contents, short_name
+from zactor.debug.formatting import Contents, error_in, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import effects_by_cause, gather, hop_of, hops_in, turn_time, with_copies
 from zactor.debug.mailboxes import AHEAD_MAX as AHEAD_MAX
@@ -162,6 +162,15 @@ class Traces:
             check_fields(conditions, paths, f"{name} has no")
         return None if found is None else found.id
 
+    def text_of(self, number: int) -> str | None:
+        """Return the message with the id `number` in one line, or None if no recording has its content."""
+        for file in self._files():
+            for _, entry in file.find(encode(number)):
+                for hop in hops_in([entry], None, file.head[HEAD_PROCESS]):
+                    if hop.id == number and hop.wire and hop.body is not None:
+                        return self.contents.text(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
+        return None
+
     def requests_of(self, address: str) -> list[tuple[int, int]]:
         """Return each request that reached an entity, oldest first, as (root, id of the first message there)."""
         found: list[tuple[int, int, int]] = []
@@ -205,6 +214,8 @@ class Traces:
             if hop.id not in (root, number) and any(is_of_copies(name, sharded) for name in (hop.sender, hop.target)):
                 del hops[hop.id]
         self.known_as = join_attempts(hops)
+        for hop in with_copies(hops):
+            hop.explain_error()
         place_stored(hops, root)
         _attach(hops, root, self.known_as.get(number, number) or root)
         return hops
@@ -317,7 +328,7 @@ class Traces:
         def fits(hop: Hop) -> bool:
             if not conditions:
                 return True
-            values = self.contents.values(hop.wire + hop.mark, hop.encoded_body())
+            values = self.contents.values(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
             if is_deep:
                 paths.update(paths_in(values))
             return all(each.holds(values) for each in conditions)
@@ -341,7 +352,9 @@ class Traces:
                 row = _settled_row(entry, hop.id)
                 if row is not None:
                     hop.answered_ns = turn_time(entry)
-                    hop.failure = _text_of(row) if row[1] == "error" else ""
+                    hop.failure = ""
+                    if row[1] == "error":
+                        hop.error, hop.failure = error_in(row[2]) or ("", "it failed")
                     break
 
 
@@ -371,6 +384,7 @@ def _mark_failure(hops: dict[int, Hop], event: dict[str, Any]) -> None:
             hop.remark = hop.remark or ("" if hop.failure else f"then {event['where']} failed: {error}")
         elif batch_size(event) > 1:
             hop.failure = f"its batch of {batch_size(event)}: {error}"
+            hop.error = ""
         else:
             hop.failure = hop.failure or error
 
@@ -379,10 +393,6 @@ def _settled_row(entry: list[Any], number: int) -> Any:
     if entry[KIND] != SETTLED:
         return None
     return next((row for row in entry[SETTLED_ROWS] if row.__class__ is list and row[0] == number), None)
-
-
-def _text_of(row: list[Any]) -> str:
-    return str(row[2][-1]) if isinstance(row[2], list) and row[2] else "it failed"
 
 
 def _attach(hops: dict[int, Hop], root: int, asked: int) -> None:

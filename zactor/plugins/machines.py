@@ -27,6 +27,14 @@ FILES_MAX = 500
 _OWN_FOLDERS = tuple(f"{Path(__file__).parents[2] / package}{os.sep}" for package in ("zactor", "nodes"))
 
 
+def machine_in(kind: type, settings: Mapping[str, object]) -> object | None:
+    """Return the class of the state machine that a peer with these settings runs, or None if it cannot be loaded."""
+    name = settings.get("machine") or getattr(kind, "machine", None)
+    with suppress(UserError):  # the start of the peer reports it
+        return registry.machine(name) if isinstance(name, str) else None
+    return None
+
+
 def wrong_machine(settings: Mapping[str, object]) -> Iterator[tuple[str, str]]:
     """For `check_config`: yield the refusal of the setting `machine`, if the class has an `async` method."""
     name = settings.get("machine")

@@ -43,6 +43,7 @@ from zactor.recording.file import (
     Sink,
 )
 from zactor.recording.handlers import Code, handlers_of, without_secrets
+from zactor.recording.machines import shapes_of
 from zactor.recording.rows import RUN_MIN as RUN_MIN
 from zactor.recording.rows import bounded_mail_row, bounded_result_row, mail_row, result_row, run_rows, timer_row
 from zactor.recording.rows import rng_state as rng_state
@@ -114,6 +115,7 @@ class Recorder:
         self._payload_max = sink.payload_max
         self._about = about
         self._kinds: dict[Any, set[str]] = {}  # the classes that the head describes, with the names of their nodes
+        self._machines: dict[Any, set[str]] = {}  # the classes of state machines, with the nodes that run them
 
         self._pending: list[Entry] = []  # the entries that wait for the next record
         self._pending_bytes = 0  # the size of the pending frames and states
@@ -543,10 +545,12 @@ class Recorder:
 
         A restarted actor inherits the rng and the mailbox. A replay that begins with the restart needs both.
         """
+        is_head_outdated = self._note_machine(cell)
         if cell.kind not in self._kinds and (cell.parent is None or len(self._kinds) < KINDS_MAX):
             self._kinds[cell.kind] = set()
-            if self._begun and self._about() is not None:
-                self._append(self._head())
+            is_head_outdated = True
+        if is_head_outdated and self._begun and self._about() is not None:
+            self._append(self._head())
         try:
             given: Any = freeze(cell.given)
         except NotRecordable as problem:
@@ -570,6 +574,15 @@ class Recorder:
         (cell.track or self._track(cell)).seen = len(rows)
         return rows
 
+    def _note_machine(self, cell: Cell) -> bool:
+        """Note the state machine of a peer of Raft or Paxos, for the head. Return whether the head lacks it."""
+        find = getattr(cell.kind, "_machine_for_tools", None)  # of `RaftPeer` and `PaxosMember`
+        machine = None if find is None else find(cell.given)
+        if machine is None or cell.name in self._machines.get(machine, ()):
+            return False
+        self._machines.setdefault(machine, set()).add(cell.name)
+        return True
+
     def _head(self) -> bytes:
         """Return the encoded `HEAD` record. A later head in a file may describe more classes."""
         kernel = self._kernel
@@ -580,6 +593,8 @@ class Recorder:
                     self._kinds.setdefault(kernel.cells[each.name].kind, set()).add(each.name)
             code = [Code(sorted(nodes), handlers_of(kind)) for kind, nodes in self._kinds.items()]
             about = without_secrets(about, self._kinds) | {"code": code, "python": sys.version.split()[0]}
+            if self._machines:
+                about["machines"] = [(sorted(nodes), shapes_of(each)) for each, nodes in self._machines.items()]
         return encoded(((HEAD, FORMAT, kernel.process, kernel.incarnation, about, VERSION),))
 
     def _begin_segment(self) -> None:

@@ -28,6 +28,7 @@ from zactor.recording.compile import compiled_path
 from zactor.recording.extract import each_row
 from zactor.recording.file import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIVED, SENT, SETTLED, TAKEN, segments_of
 from zactor.recording.handlers import Code
+from zactor.recording.machines import MachineShapes
 from zactor.recording.tape import HEADER, load
 
 # The flags of a row, as `_scan.c` has them.
@@ -98,6 +99,8 @@ class RecordingFacts(msgspec.Struct):
     layouts: dict[str, tuple[str, bytes]] = {}
     code: list[Code] = []
     python: str = ""
+    machines: list[tuple[list[str], MachineShapes]] = []
+    """The types of each state machine, with the nodes that run it."""
 
 
 class SegmentHead(msgspec.Struct, array_like=True):

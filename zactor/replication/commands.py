@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Annotated, Any, Protocol, TypeAlias, TypeVar
 
 import typer
 
@@ -32,6 +32,15 @@ class GroupStatus(Protocol):
     def machine_state(self) -> str:
         """One of "halted", "differs" and ""."""
 
+
+PeersArgument = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="[PEER]...", help="Peers such as kv/0, or folders of stopped peers; default: all peers."),
+]
+FromOption = Annotated[int | None, typer.Option("--from", metavar="INDEX", min=1, help="Begin with this entry.")]
+LimitOption = Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Show at most N entries.")]
+
+ENTRIES_SHOWN = 20
 
 S = TypeVar("S")
 

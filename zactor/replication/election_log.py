@@ -3,13 +3,17 @@
 A member without a majority runs for leader several times a second, for as long as the others are away. Each attempt
 logs the same events, which would push the cause out of the log. So only the first attempts since the last leader are
 logged as usual, and then each doubling of their number. The events of the other attempts have the level debug.
+
+A voter likewise logs each vote or promise that it gives or refuses, unless the event only repeats the last one for that
+candidate. After `LOUD_ANSWERS` under one leader or without any, most of these events have the level debug, too.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from .former_rules import replays_rules_of_0_3
+from .identity import node_of
 
 if TYPE_CHECKING:
     from zactor.actor import Actor
@@ -17,6 +21,22 @@ if TYPE_CHECKING:
 LOUD_ATTEMPTS = 8
 """This many attempts in a row are logged. An election among members that all run needs two or three."""
 
+LOUD_ANSWERS = 64
+"""This many votes or promises in a row are logged: those for `LOUD_ATTEMPTS` of eight candidates."""
+
+
+class VoterReason(NamedTuple):
+    """Why a voter gives or refuses its vote or promise, and the rule that says so."""
+
+    is_granted: bool
+    because: str
+    rule: str
+
+
+DISK_IS_FULL = VoterReason(False, "its disk is full, so it could not store the answer", "durable before sent")
+IS_IN_DOUBT = VoterReason(False, "its log may be out of date, so it helps only the most advanced peer", "older folders")
+
+_ANSWERS = ("vote_granted", "vote_refused", "promise_given", "promise_refused")
 _ATTEMPT_BEGINS = ("became_pre_candidate", "became_scout")
 _DURING_ATTEMPT = (*_ATTEMPT_BEGINS, "became_candidate", "became_follower", "preempted")
 
@@ -27,10 +47,16 @@ class ElectionLog:
     def __init__(self, member: Actor) -> None:
         self._member = member
         self._attempts = 0
+        self._answers = 0
+        self._last_answers: dict[str, dict[str, object]] = {}  # by the candidate's node
 
     def note(self, event: str, fields: dict[str, object]) -> None:
         """Log an event of the core. After `LOUD_ATTEMPTS`, an event of an attempt has the field `attempts`."""
+        if event in _ANSWERS:
+            self._note_answer(event, fields)
+            return
         if event == "became_leader" or (event == "became_follower" and fields["leader"]):
+            self._answers = 0
             self._attempts = 0
         elif event in _ATTEMPT_BEGINS:
             self._attempts += 1
@@ -41,3 +67,17 @@ class ElectionLog:
             log.info(event, **fields, attempts=self._attempts)
         else:
             log.debug(event, **fields, attempts=self._attempts)
+
+    def _note_answer(self, event: str, fields: dict[str, object]) -> None:
+        candidate = node_of(str(fields["to"]))
+        fields = fields | {"to": candidate}
+        if self._last_answers.get(candidate) == fields or replays_rules_of_0_3(self._member.disk):
+            return
+        self._last_answers[candidate] = fields
+        self._answers += 1
+        if self._answers <= LOUD_ANSWERS:
+            self._member.log.info(event, **fields)
+        elif self._answers.bit_count() == 1:
+            self._member.log.info(event, **fields, answers=self._answers)
+        else:
+            self._member.log.debug(event, **fields, answers=self._answers)

@@ -114,6 +114,14 @@ async def read_snapshot(disk: Disk, file: str) -> Snapshot:
     return Snapshot(head, payloads, size)
 
 
+def head_in(beginning: bytes, file: str) -> bytes:
+    """Return the encoded head in the first bytes of a snapshot. Raises `Corrupt`."""
+    records = scan(beginning).records
+    if not records or not records[0].startswith(_HEAD):
+        raise Corrupt(f"the beginning of {file} is damaged")
+    return records[0].removeprefix(_HEAD)
+
+
 async def write_snapshot(disk: Disk, number: int, head: bytes, parts: Iterable[bytes]) -> int:
     """Write a snapshot part by part, durably. Returns its bytes. Raises `DiskFull`."""
     await disk.remove(UNFINISHED)

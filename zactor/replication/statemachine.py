@@ -36,7 +36,11 @@ class WatchAnswer(msgspec.Struct, frozen=True):
 
 
 class StateMachine(Protocol):
-    """A deterministic state machine, which applies the entries of a log."""
+    """A deterministic state machine, which applies the entries of a log.
+
+    If its bodies are msgpack or JSON, the class may name their types: `command_type = Add | Reset`, `query_type` and
+    `answer_type`. Traces and `zactor raft log` then show the names of classes and fields. Nothing else uses the types.
+    """
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
         """Apply the entries in order, and return an answer for each. Report a refusal as an answer, and do not raise.

@@ -171,6 +171,11 @@ def hidden(plain: Any) -> Any:
     return _MARKED.sub(BLANK, plain) if isinstance(plain, str) else plain
 
 
+def hidden_in_bytes(content: bytes) -> bytes:
+    """Return bytes for people, with `***` in place of each marked secret, also of one that is cut off."""
+    return re.sub(_MARK + rb"[0-9a-f*]*\.?", BLANK.encode(), content) if _MARK in content else content
+
+
 def is_secret(thing: Any) -> bool:
     """Return whether a type or a value is a `Secret`, or a secret of pydantic such as `SecretStr`."""
     own = typing.get_origin(thing) or thing

@@ -48,6 +48,7 @@ from zactor.errors import Failure
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.kernel.addresses import Sharding, slots_of
 from zactor.kernel.delivery.peers import PROGRAM
+from zactor.message import parse_id
 from zactor.units import format_duration
 from zactor.values.event_names import own_name
 from zactor.values.text import one_line
@@ -61,6 +62,12 @@ SINGLE_MAX = 10
 
 NODES_MAX = 5
 """The most nodes that a line about failed or cut-off handlers names."""
+
+COMMANDS_MAX = 20
+"""The most messages whose commands are looked up, since each one is a search in the recordings."""
+
+LENGTH_MAX = 70
+"""The most characters of such a message."""
 
 SET_ASIDE = "set aside"
 
@@ -130,7 +137,7 @@ def lost(
                 one_line(each.target),
                 each.id,
             )
-            for each in _summed(found)
+            for each in _with_commands(_summed(found), where)
         ]
         print_table(("TIME", "AGE", "REASON", "MESSAGE", "FROM", "TO", "ID"), rows)
     counts = ", ".join(f"{count} {reason}" for reason, count in sorted(losses.reasons.items()))
@@ -271,6 +278,22 @@ def _summed(losses: list[DeadLetter]) -> list[DeadLetter]:
         ends = {"sender": _common({each.sender for each in group}), "target": _common({each.target for each in group})}
         rows += group if count <= SINGLE_MAX else [msgspec.structs.replace(group[-1], count=count, **ends)]
     return sorted(rows, key=lambda each: each.at_ns)
+
+
+def _with_commands(losses: list[DeadLetter], where: Path) -> list[DeadLetter]:
+    """Name the commands of the last single messages for a state machine. The log has only their types."""
+    from zactor.debug.commands import COMMAND_FORMS
+    from zactor.debug.trace import Traces
+
+    carriers = {wire.rpartition(".")[2] for wire in COMMAND_FORMS}
+    ids = [each.id for each in losses if each.count == 1 and each.message in carriers][-COMMANDS_MAX:]
+    recordings = list(where.glob("*.rec"))
+    if not ids or not recordings:
+        return losses
+    traces = Traces(recordings)
+    texts = {each: text for each in ids if (text := traces.text_of(parse_id(each))) is not None}
+    shown = {each: text if len(text) <= LENGTH_MAX else f"{text[:LENGTH_MAX]}..." for each, text in texts.items()}
+    return [msgspec.structs.replace(each, message=shown.get(each.id, each.message)) for each in losses]
 
 
 def _common(names: set[str]) -> str:

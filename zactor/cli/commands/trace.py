@@ -23,6 +23,7 @@ from zactor.cli.common import (
     table,
 )
 from zactor.cli.gaps import RAW_OUTPUT, moment, say_starts
+from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.coverage import log_starts
 from zactor.debug.envelopes import form_of
 from zactor.debug.folding import rows_of
@@ -177,6 +178,7 @@ def _walk(top: Hop) -> Iterator[tuple[int, Hop]]:
 
 def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
     """Return a message as an object for `--json`."""
+    ends = (hop.target, hop.sender)
     return {
         "id": format_id(hop.id),
         "cause": format_id(hop.cause) if hop.cause else None,
@@ -192,7 +194,7 @@ def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
         "lost": hop.lost,
         "refusal": hop.refusal,
         "remark": hop.remark,
-        "fields": {} if hop.body is None else contents.values(hop.wire + hop.mark, hop.encoded_body()),
+        "fields": {} if hop.body is None else contents.values(hop.wire + hop.mark, hop.encoded_body(), ends),
     }
 
 
@@ -239,7 +241,8 @@ def _stacked(row: tuple[str, ...], columns: int) -> Iterator[str]:
     times = [f"{name} {span}" for name, span in (("at", at), ("waited", waited), ("answered", answered)) if span != "-"]
     for line in terminal.wrapped(f"{indent}{head.lstrip()}  {number}", columns, below):
         yield terminal.painted(line, terminal.BOLD)
-    for text, colour in ((ending, terminal.RED), (", ".join(filter(None, (way, *times))), None)):
+    tone = None if ending.startswith(tuple(ROUTINE_ERRORS.values())) else terminal.RED
+    for text, colour in ((ending, tone), (", ".join(filter(None, (way, *times))), None)):
         if text:
             yield from (terminal.painted(line, colour) for line in terminal.wrapped(below + text, columns, below))
 
@@ -247,10 +250,10 @@ def _stacked(row: tuple[str, ...], columns: int) -> Iterator[str]:
 def _ending(hop: Hop) -> str:
     if hop.lost:
         return f"LOST: {hop.lost}"
+    if hop.refusal and hop.failure in ("", hop.refusal):
+        return f"REFUSED: {hop.refusal}".partition("\n")[0]
     if hop.failure:
         return f"FAILED: {hop.failure}".partition("\n")[0]
-    if hop.refusal:
-        return f"REFUSED: {hop.refusal}".partition("\n")[0]
     if hop.is_kept and not hop.came and not hop.remark.startswith("not known"):
         return "not delivered yet: its sender keeps it"
     return "not delivered: its shard had no leader" if hop.attempts == 0 else hop.remark.partition("\n")[0]
@@ -267,6 +270,6 @@ def _text(hop: Hop, contents: Contents) -> str:
     name = short_name(hop.wire)
     if hop.body is None or isinstance(hop.body, LostValue):
         return name
-    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body())
+    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
     text = ", ".join(f"{field}={value}" for field, value in fields.items())
     return f"{name}({text if len(text) <= BODY_LENGTH_MAX else f'{text[:BODY_LENGTH_MAX]}...'})"

@@ -1,0 +1,211 @@
+"""`zactor raft log` and `zactor paxos log`: lists the entries of one peer, or of all peers side by side."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.cli.client import TopologyClient
+from zactor.cli.commands.runs import home_of_run
+from zactor.cli.common import FAILED, OK, print_json, print_table, say
+from zactor.cli.log_sources import PeerLog, StoredReader, group_of, has_log, log_in_folder, log_of_peer
+from zactor.debug.commands import NO_MACHINE, EntryCommands
+from zactor.debug.formatting import plain_value, text_of_value
+from zactor.errors import Failure, UserError
+from zactor.home.folders import Home
+from zactor.recording.machines import MachineShapes
+from zactor.replication.identity import node_of
+from zactor.replication.log_comparison import (
+    COMMITTED,
+    IN_SNAPSHOT,
+    MISSING,
+    STORED,
+    ComparedEntry,
+    LogWindow,
+    compared,
+    first_difference,
+)
+from zactor.replication.log_pages import PAGE_ENTRIES_MAX, ListedEntry
+
+BEFORE = 2
+"""The number of equal entries that are shown before the first difference."""
+
+COMMAND_LENGTH_MAX = 160
+"""The most characters of a command in the table. `--json` has the whole command."""
+
+
+class LogAlgorithm(NamedTuple):
+    """What the listing must know of Raft or Paxos. Groups of `other_kinds` count if they are named, or the only ones.
+
+    `words` has the algorithm's words for "index", "term", `COMMITTED` and `STORED`.
+    """
+
+    name: str
+    kinds: tuple[str, ...]
+    other_kinds: tuple[str, ...]
+    words: Mapping[str, str]
+    stored_reader: StoredReader
+    commands: Callable[[ListedEntry, MachineShapes], EntryCommands]
+
+    def word(self, word: str) -> str:
+        """Return the algorithm's own word for one of Raft."""
+        return self.words.get(word, word)
+
+
+class LogQuery(NamedTuple):
+    """The arguments of the command."""
+
+    peers: Sequence[str]
+    first: int | None
+    limit: int
+    as_json: bool
+    node: str | None
+    topology: str | None
+    folder: Path | None
+
+
+def list_log(algorithm: LogAlgorithm, query: LogQuery) -> int:
+    """Print the entries, and return the exit code. Raises `UserError`."""
+    folders = [each for each in query.peers if has_log(Path(each))]
+    if not folders:
+        return asyncio.run(_list_of_topology(algorithm, query))
+    for other in (each for each in query.peers if each not in folders):
+        raise UserError(f"{other} is no folder with a log; name either peers or folders")
+    logs = {each: log_in_folder(Path(each), algorithm.stored_reader, algorithm.name) for each in folders}
+    asyncio.run(show_logs(algorithm, logs, query))
+    return OK
+
+
+async def _list_of_topology(algorithm: LogAlgorithm, query: LogQuery) -> int:
+    home = home_of_run(query.topology, query.folder)
+    lock = home.running()
+    runs = home.runs() if lock is None else [lock.run]
+    if not runs:
+        raise UserError(f"{home.name} has no run yet; you can also name the folder of a peer")
+    instances = [each for process in home.read_run(runs[-1]).processes for each in process.instances]
+    node = query.node or next(iter(query.peers), None)
+    has_own = any(each.kind in algorithm.kinds for each in instances)
+    kinds = algorithm.kinds if node is None and has_own else algorithm.kinds + algorithm.other_kinds
+    group = group_of(instances, kinds, node)
+    named = []
+    for peer in query.peers:
+        own = [name for name in group if peer in (name, name.rpartition("/")[0])]
+        if not own:
+            raise UserError(f"{peer} is no peer of this group; there are {', '.join(group)}")
+        named += own
+    query = query._replace(peers=named)
+    if lock is None:
+        return await _list_of_group(algorithm, query, home, group, None)
+    async with TopologyClient(home) as client:
+        return await _list_of_group(algorithm, query, home, group, client)
+
+
+async def _list_of_group(
+    algorithm: LogAlgorithm, query: LogQuery, home: Home, group: list[str], client: TopologyClient | None
+) -> int:
+    """Read the logs of all peers, also if only one is shown: the others prove what is committed."""
+
+    async def log_of(name: str) -> PeerLog | None:
+        is_shown = name in (query.peers or group)
+        because = "it does not run"
+        if client is not None:
+            try:
+                return await log_of_peer(client, name)
+            except Failure as problem:
+                because = str(problem)
+        try:
+            if not has_log(home.state / name):
+                raise UserError("this computer has no folder with its log")
+            log = log_in_folder(home.state / name, algorithm.stored_reader, algorithm.name)
+        except UserError as problem:
+            say(f"{name} is left out: {because}, and {problem}")
+            return None
+        if client is not None and is_shown:
+            say(f"{name} is read from its folder: {because}")
+        return log
+
+    found = zip(group, await asyncio.gather(*map(log_of, group)), strict=True)
+    logs = {name: log for name, log in found if log is not None}
+    shown = [name for name in query.peers or group if name in logs]
+    if shown:
+        await show_logs(algorithm, logs, query._replace(peers=shown))
+    return OK if set(query.peers or group) <= set(shown) else FAILED
+
+
+async def show_logs(algorithm: LogAlgorithm, logs: Mapping[str, PeerLog], query: LogQuery) -> None:
+    """Print the entries of the peers in `query`: those that it asks for, or the last ones, or the first that differ."""
+    shown = {name: logs[name] for name in query.peers}
+    oldest = min(log.outline.first_index for log in shown.values())
+    last = max(log.outline.last_index for log in shown.values())
+    first = query.first
+    if first is None:
+        first = last - query.limit + 1
+        if (differs := await _first_difference(shown, last)) is not None:
+            say(f"the logs differ from {algorithm.word('index')} {differs} on")
+            first = min(first, differs - BEFORE)
+    if first < oldest and oldest > 1:
+        say(f"a snapshot has replaced all up to {algorithm.word('index')} {oldest - 1}")
+    first = max(first, oldest)
+    windows = await _windows(logs, range(first, first + query.limit))
+    machine = next((log.machine for log in logs.values() if log.machine != NO_MACHINE), NO_MACHINE)
+    entries = [ComparedEntry(each.entry, {name: each.states[name] for name in shown}) for each in compared(windows)]
+    entries = [each for each in entries if set(each.states.values()) - {MISSING, IN_SNAPSHOT}]
+    if query.as_json:
+        for each in entries:
+            print_json(_object(algorithm, each, machine))
+    else:
+        head = (algorithm.word("index").upper(), algorithm.word("term").upper(), "TIME", *shown, "COMMAND")
+        print_table(head, [row for each in entries for row in _rows(algorithm, each, machine)])
+    if first + query.limit <= last:
+        say(f"the log goes on to {last}; see more with --from {first + query.limit}")
+
+
+async def _windows(logs: Mapping[str, PeerLog], indices: range) -> dict[str, LogWindow]:
+    return dict(zip(logs, await asyncio.gather(*(log.window(indices) for log in logs.values())), strict=True))
+
+
+async def _first_difference(logs: Mapping[str, PeerLog], last: int) -> int | None:
+    """Return the first index at which the logs differ. Entries that all peers know to be committed are the same."""
+    if len(logs) < 2:
+        return None
+    for first in range(min(log.outline.committed for log in logs.values()) + 1, last + 1, PAGE_ENTRIES_MAX):
+        indices = range(first, min(first + PAGE_ENTRIES_MAX, last + 1))
+        if (index := first_difference(await _windows(logs, indices), indices)) is not None:
+            return index
+    return None
+
+
+def _commands(algorithm: LogAlgorithm, entry: ListedEntry, machine: MachineShapes) -> EntryCommands:
+    try:
+        return algorithm.commands(entry, machine)
+    except (TypeError, ValueError):  # the log is not that of a state machine, or a later version has written it
+        return EntryCommands(0, [entry.body])
+
+
+def _term(entry: ListedEntry) -> int | str:
+    return f"{entry.term} of {node_of(entry.proposer)}" if entry.proposer else entry.term
+
+
+def _object(algorithm: LogAlgorithm, each: ComparedEntry, machine: MachineShapes) -> dict[str, object]:
+    time_ns, commands = _commands(algorithm, each.entry, machine)
+    return {
+        algorithm.word("index"): each.entry.index,
+        algorithm.word("term"): _term(each.entry),
+        "time_ns": time_ns or None,
+        algorithm.word(COMMITTED): COMMITTED in each.states.values(),
+        "peers": [name for name, state in each.states.items() if state in (COMMITTED, STORED)],
+        "commands": [plain_value(command) for command in commands],
+    }
+
+
+def _rows(algorithm: LogAlgorithm, each: ComparedEntry, machine: MachineShapes) -> Iterator[tuple[object, ...]]:
+    """Yield a row for each command of an entry."""
+    time_ns, commands = _commands(algorithm, each.entry, machine)
+    time = datetime.fromtimestamp(time_ns / 1e9).isoformat(" ", "milliseconds") if time_ns else "-"
+    states = [algorithm.word(state) for state in each.states.values()]
+    for text in map(text_of_value, commands):
+        short = text if len(text) <= COMMAND_LENGTH_MAX else f"{text[:COMMAND_LENGTH_MAX]}..."
+        yield each.entry.index, _term(each.entry), time, *states, short

@@ -1,0 +1,204 @@
+"""Opens the bytes in the messages and logs of Raft and Paxos, so that tools show the commands of the state machine.
+
+A command lies three levels deep: an entry has a batch, a batch has records of sessions, and a record has bodies. The
+classes of these levels stand above this package, but their encodings are stored data, and never change. So this file
+reads them as plain values, and `tests/debug/test_commands.py` holds it against the classes. The types of the bodies
+come from `zactor.recording.machines`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from zactor.debug.envelopes import NamedValue, ShownField
+from zactor.debug.plain import arms_of, decoded, decoded_layout
+from zactor.recording.machines import BodyShape, MachineShapes
+from zactor.recording.values import LostValue
+from zactor.values.secret import hidden
+
+NO_MACHINE = MachineShapes()
+
+
+class EntryCommands(NamedTuple):
+    """The content of an entry or a slot. `time_ns` is the log's time, or 0 for an entry of the algorithm itself."""
+
+    time_ns: int
+    commands: list[Any]
+
+
+# --- bodies
+def opened(body: Any, shape: BodyShape) -> Any:
+    """Return a body as a value of its type. Without a type that fits: as text, as plain values, or as it is."""
+    if body.__class__ is not bytes:
+        return body  # it is too long for its recording
+    value = _plain(body)
+    return _named(value, decoded_layout(shape.layout), shape) if shape.layout else value
+
+
+def _plain(body: bytes) -> Any:
+    """Decode a body as JSON, text or msgpack. A single byte of text is valid msgpack, too, so text comes first."""
+    try:
+        text: str = hidden(body.decode())
+    except UnicodeDecodeError:
+        value = decoded(body)
+        return body if isinstance(value, LostValue) else value
+    if text.startswith(("{", "[")):
+        try:
+            return msgspec.json.decode(text)
+        except (msgspec.DecodeError, RecursionError):
+            return text
+    return text if "".join(text.split()).isprintable() else body
+
+
+def _named(value: Any, layout: Any, shape: BodyShape) -> Any:
+    """Replace each part of a value that fits exactly one struct of its layout by a `NamedValue`."""
+    if not isinstance(value, list | dict):
+        return value
+    arms = arms_of(layout)
+    fitting = [(arm[1], fields) for arm in arms if (fields := _fields_of(value, arm, shape)) is not None]
+    if len(fitting) == 1:
+        name, fields = fitting[0]
+        if name in shape.enclosing:
+            return NamedValue(name, {field.name: opened(field.value, shape) for field in fields})
+        return NamedValue(name, {field.name: _named(field.value, field.layout, shape) for field in fields})
+    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    if isinstance(value, dict):
+        return {key: _named(each, inner, shape) for key, each in value.items()}
+    return [_named(each, inner, shape) for each in value]
+
+
+def _fields_of(value: list[Any] | dict[Any, Any], layout: Any, shape: BodyShape) -> list[ShownField] | None:
+    """Return the fields of a value that fits the layout of a struct, or None. An older value may have fewer fields."""
+    if layout[0] != ("array" if isinstance(value, list) else "object"):
+        return None
+    _, name, fields, *_ = layout
+    tag = shape.tags.get(name)
+    types = {field: inner for field, inner, *_ in fields}
+    if isinstance(value, list):
+        tags = value[: tag is not None]
+        if len(value) > len(tags) + len(types):
+            return None
+        given = dict(zip(types, value[len(tags) :], strict=False))
+    else:
+        tags = [each for key, each in value.items() if key not in types]
+        given = {key: each for key, each in value.items() if key in types}
+    needed = {field for field, _, _, is_needed, *_ in fields if is_needed}
+    if tags != ([] if tag is None else [tag]) or not needed <= given.keys():
+        return None
+    return [ShownField(field, each, types[field]) for field, each in given.items()]
+
+
+def _commands(bodies: list[Any], machine: MachineShapes) -> list[Any]:
+    """Return the commands in some bodies. A body of the file system has several."""
+    found: list[Any] = []
+    for body in bodies:
+        value = opened(body, machine.commands)
+        is_several = value and isinstance(value, list) and all(isinstance(each, NamedValue) for each in value)
+        found += value if is_several else [value]
+    return found
+
+
+# --- entries
+def batch_commands(body: bytes, machine: MachineShapes) -> EntryCommands:
+    """Return the commands in an encoded `CommandBatch`. Raises ValueError or TypeError for other bytes."""
+    match decoded(body):
+        case [int(time_ns), list(records)]:
+            return EntryCommands(time_ns, [each for record in records for each in _record_commands(record, machine)])
+    raise ValueError("it is no batch of commands")
+
+
+def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
+    """Return the commands in a record of `zactor.replication.sessions`."""
+    match decoded(record):
+        case [0]:
+            return [NamedValue("OpenSession", {})]
+        case [1, _session, _sequence, _acknowledged_below, list(bodies)]:
+            return _commands(bodies, machine)
+        case [2, session]:
+            return [NamedValue("EndSession", {"session": session})]
+        case [3, b""]:
+            return [NamedValue("AdvanceTime", {})]
+        case [3, body]:
+            return _commands([body], machine)
+        case [4, count, *_]:
+            return [NamedValue("SkipIndices", {"count": count})]
+    raise ValueError("it is no record of a session")
+
+
+def raft_commands(kind: int, body: Any, machine: MachineShapes) -> EntryCommands:
+    """Return the content of a Raft entry with an `EntryType`. Raises as `batch_commands` does."""
+    if isinstance(body, LostValue):
+        return EntryCommands(0, [body])
+    if kind == 0:
+        return batch_commands(body, machine)
+    if kind == 1:
+        return EntryCommands(0, [NamedValue("NoOp", {})])
+    members = dict(zip(("voters", "learners", "outgoing"), decoded(body), strict=False))
+    return EntryCommands(0, [NamedValue("Members", members)])
+
+
+def paxos_commands(value: Any, machine: MachineShapes) -> EntryCommands:
+    """Return the content of a slot of Paxos. Raises as `batch_commands` does."""
+    if isinstance(value, LostValue):
+        return EntryCommands(0, [value])
+    if not value:
+        return EntryCommands(0, [NamedValue("NoOp", {})])
+    if value[:1] != b"Q":
+        return batch_commands(value, machine)
+    quorums = dict(zip(("acceptors", "phase1", "phase2"), decoded(value[1:]), strict=False))
+    return EntryCommands(0, [NamedValue("Quorums", quorums)])
+
+
+# --- messages
+class CommandForm(NamedTuple):
+    """Says how tools show a message with commands: the fields that `read` returns stand first, and replace `field`."""
+
+    field: str
+    read: Callable[[Any, MachineShapes], dict[str, Any]]
+    has_answers: bool = False
+
+
+def _of_submit(bodies: list[Any], machine: MachineShapes) -> dict[str, Any]:
+    return {"commands": _commands(bodies, machine)}
+
+
+def _of_query(body: Any, machine: MachineShapes) -> dict[str, Any]:
+    return {"query": opened(body, machine.queries)}
+
+
+def _of_entries(entries: list[Any], machine: MachineShapes) -> dict[str, Any]:
+    commands = [each for _, kind, body in entries for each in raft_commands(kind, body, machine).commands]
+    return {"commands": commands, "entry_terms": [term for term, _, _ in entries]}
+
+
+def _of_values(values: list[Any], machine: MachineShapes) -> dict[str, Any]:
+    return {"commands": [each for value in values for each in paxos_commands(value, machine).commands]}
+
+
+def _of_accepted(accepted: list[Any], machine: MachineShapes) -> dict[str, Any]:
+    shown = [
+        {"slot": slot, "ballot": ballot, "commands": paxos_commands(value, machine).commands}
+        for slot, ballot, value in accepted
+    ]
+    return {"accepted": [NamedValue("PValue", each) for each in shown]}
+
+
+COMMAND_FORMS = {
+    "replication.Submit": CommandForm("bodies", _of_submit, has_answers=True),
+    "replication.Query": CommandForm("body", _of_query, has_answers=True),
+    "replication.Watch": CommandForm("body", _of_query, has_answers=True),
+    "raft.AppendEntries": CommandForm("entries", _of_entries),
+    "paxos.AcceptSlots": CommandForm("values", _of_values),
+    "paxos.PromiseSlots": CommandForm("accepted", _of_accepted),
+}
+"""The forms, by the wire names of their messages."""
+
+
+def opened_answer(answer: Any, machine: MachineShapes) -> Any:
+    """Return the decoded answer to a message with `has_answers`: one body, or one for each command."""
+    if isinstance(answer, list):
+        return [opened(each, machine.answers) for each in answer]
+    return opened(answer, machine.answers)
