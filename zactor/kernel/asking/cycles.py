@@ -29,6 +29,15 @@ if TYPE_CHECKING:
 PROBE_NS_MAX = 1_280_000_000
 """The longest pause between two probes for one ask. Probes are repeated, since a probe can overtake an ask."""
 
+NEW_NS = 2_000_000
+"""An ask has *just begun* for this long."""
+
+LOOK_NS_BUSY = 200_000_000
+"""The pause between two looks at the waiting handlers, while each look finds only asks that have just begun.
+
+A look doubles the time of the ask that it meets. Each 20 ms, that would be one ask in a hundred.
+"""
+
 
 class Cycles:
     """Finds the cycles in which the actors of one kernel wait."""
@@ -55,11 +64,11 @@ class Cycles:
         if wait.target.name == cell.name:
             self._kernel.settle(wait, None, AskCycle(_text([cell.name])))
         if not self.looking:
-            self._plan_probes(self._kernel.now_ns)
+            self._plan_probes(self._kernel.now_ns + PROBE_NS)
 
-    def _plan_probes(self, now_ns: int) -> None:
+    def _plan_probes(self, at_ns: int) -> None:
         self.looking = True
-        self._kernel.waits.at(now_ns + PROBE_NS, self._probe)
+        self._kernel.waits.at(at_ns, self._probe)
 
     def _probe(self) -> None:
         self.looking = False
@@ -71,7 +80,9 @@ class Cycles:
                 self.blocked[cell] = (wait, now_ns, Backoff(PROBE_NS, PROBE_NS_MAX).after(span_ns))
                 self._follow(wait.target, ((cell.name, wait.id),))
         if self.blocked:
-            self._plan_probes(now_ns)
+            waits = self.blocked.values()
+            are_all_new = all(now_ns - since_ns < NEW_NS and span_ns == PROBE_NS for _, since_ns, span_ns in waits)
+            self._plan_probes(now_ns + (LOOK_NS_BUSY if are_all_new else PROBE_NS))
 
     def _follow(self, target: Ref[object], path: Chain) -> None:
         cell = self._kernel.cells.get(target.name)
