@@ -14,12 +14,19 @@ from typing import Any
 
 from zactor.context import with_traceback
 from zactor.live import speakers
+from zactor.system.direct_selector import HAS_EPOLL, DirectSelector
 
 
 class NodeLoop(asyncio.SelectorEventLoop):
     """An asyncio loop that survives failing callbacks of libraries. `broken` gets zactor's own exceptions."""
 
     broken: Callable[[BaseException], None] | None = None
+
+    def __init__(self) -> None:
+        self.direct_selector = DirectSelector() if HAS_EPOLL else None
+        super().__init__(self.direct_selector)
+        if self.direct_selector is not None:
+            self.direct_selector.loop = self
 
     def run_forever(self) -> None:
         """Run until `stop` is called, also if a library's callback or task calls `sys.exit`."""

@@ -67,7 +67,7 @@ def _polling(_folder: Path) -> None:
 
     async def watch(here: socket.socket, there: socket.socket) -> None:
         woken = asyncio.Event()
-        with closing(Poller(woken.set)) as poller:
+        with closing(Poller(lambda _events: woken.set())) as poller:
             poller.register(here, IN)
             expect("events of a silent socket", poller.poll(0), [])
             there.send(b"last", sockets.QUIET)

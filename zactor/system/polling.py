@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from zactor.system.direct_selector import DirectSelector, Events
+
 # The events of a socket. Epoll and poll have the same numbers.
 IN = 0x01  # readable
 OUT = 0x04  # writable
@@ -25,20 +27,61 @@ def _original(name: str) -> Any:
     return getattr(select, name) if monkey is None else monkey.get_original("select", name)
 
 
+def _direct_selector() -> DirectSelector | None:
+    """Return the selector of the running loop, if that is the loop of a process with nodes."""
+    return getattr(asyncio.get_running_loop(), "direct_selector", None)
+
+
+def add_reader(descriptor: int, read: Callable[[], object]) -> None:
+    """Have the running loop call `read` while a descriptor is readable, by the shortest way that the loop has."""
+    if (direct := _direct_selector()) is None:
+        asyncio.get_running_loop().add_reader(descriptor, read)
+    else:
+        direct.add(descriptor, IN, direct.in_this_context(lambda _events: read()))
+
+
+def remove_reader(loop: asyncio.AbstractEventLoop, descriptor: int) -> None:
+    """Undo `add_reader`, if it was called for this descriptor."""
+    if (direct := getattr(loop, "direct_selector", None)) is None:
+        loop.remove_reader(descriptor)
+    else:
+        direct.remove(descriptor)
+
+
 if sys.platform == "linux":
 
     class Poller:
-        """A set of sockets. The running loop calls `on_ready` while any socket has events, and `poll` lists them."""
+        """A set of sockets. The running loop calls `on_ready` with events while any socket has some.
 
-        def __init__(self, on_ready: Callable[[], object]) -> None:
+        The events may include descriptors of others.
+        """
+
+        def __init__(self, on_ready: Callable[[Events], object]) -> None:
             self._loop = asyncio.get_running_loop()
             self._epoll: select.epoll = _original("epoll")()
-            # Not wrapped in methods: each message would pay for one more call.
-            self.register = self._epoll.register
-            self.modify = self._epoll.modify
-            self.unregister = self._epoll.unregister
             self.poll = self._epoll.poll
-            self._loop.add_reader(self._epoll.fileno(), on_ready)
+            self._direct = _direct_selector()
+            if self._direct is None:
+                self._loop.add_reader(self._epoll.fileno(), lambda: on_ready(self.poll(0)))
+            self._on_ready = DirectSelector.in_this_context(on_ready)
+
+        def register(self, watched: socket.socket, events: int) -> None:
+            """Watch a socket for these events."""
+            self._epoll.register(watched, events)
+            if self._direct is not None:
+                self._direct.add(watched.fileno(), events, self._on_ready)
+
+        def modify(self, watched: socket.socket, events: int) -> None:
+            """Watch a socket for these events, and for no others."""
+            self._epoll.modify(watched, events)
+            if self._direct is not None:
+                self._direct.epoll.modify(watched, events)
+
+        def unregister(self, watched: socket.socket) -> None:
+            """Stop watching a socket."""
+            self._epoll.unregister(watched)
+            if self._direct is not None:
+                self._direct.remove(watched.fileno())
 
         def close(self) -> None:
             """Free the set, after its last socket was unregistered."""
@@ -57,11 +100,11 @@ if sys.platform == "linux":
 else:
 
     class Poller:
-        """A set of sockets. The running loop calls `on_ready` while any socket has events, and `poll` lists them."""
+        """A set of sockets. The running loop calls `on_ready` with events while any socket has some."""
 
-        def __init__(self, on_ready: Callable[[], object]) -> None:
+        def __init__(self, on_ready: Callable[[Events], object]) -> None:
             self._loop = asyncio.get_running_loop()
-            self._on_ready = on_ready
+            self._on_ready = lambda: on_ready(self.poll(0))
             self._poll: select.poll = _original("poll")()
 
         def register(self, watched: socket.socket, events: int) -> None:

@@ -294,8 +294,8 @@ class Ipc:
         self._files_max = raise_limit()
         self._pid = os.getpid()
 
-    def _drain(self, wait_s: float = 0) -> None:
-        for descriptor, events in self.poller.poll(wait_s):
+    def _drain(self, ready: list[tuple[int, int]]) -> None:
+        for descriptor, events in ready:
             handler = self._handlers.get(descriptor)
             if handler is not None:
                 handler(events)
@@ -395,7 +395,7 @@ class Ipc:
             connection.close(LINGER_MS)
         until_s = time.monotonic() + LINGER_MS / 1000
         while self.connections and (left_s := until_s - time.monotonic()) > 0:
-            self._drain(left_s)
+            self._drain(self.poller.poll(left_s))
         for connection in list(self.connections):
             connection.close(0)
         self.poller.close()

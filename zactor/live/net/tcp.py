@@ -14,6 +14,7 @@ import asyncio
 import os
 import threading
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import zmq
 
@@ -33,6 +34,7 @@ from zactor.live.net.transport import (
     Owner,
     OwnOutlet,
 )
+from zactor.system import polling
 
 DRAIN_FRAMES = 16
 """Most frames that are read before the kernel's next pass, so that reading and handling take turns."""
@@ -288,7 +290,7 @@ class Tcp:
 
     def _read(self, socket: Socket, drain: Callable[[], None]) -> None:
         self._drains[socket] = drain
-        self._loop.add_reader(int(socket.get(zmq.FD)), self._take_in, drain)
+        polling.add_reader(int(socket.get(zmq.FD)), partial(self._take_in, drain))
         self._loop.call_soon(self._take_in, drain)  # the first edge comes only after a first check
 
     def look_again(self, socket: Socket) -> None:
@@ -427,7 +429,7 @@ class Tcp:
         if monitor is not None:
             monitor.close()
         self._drains.pop(socket, None)
-        self._loop.remove_reader(int(socket.get(zmq.FD)))
+        polling.remove_reader(self._loop, int(socket.get(zmq.FD)))
         socket.close(linger_ms)
 
     def close(self) -> None:
