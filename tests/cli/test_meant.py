@@ -81,6 +81,22 @@ def test_a_file_of_another_tool_is_no_topology_of_its_folder(place: Place, text:
         assert home.runs() == [RUN]
 
 
+def test_a_python_file_is_a_topology_of_its_folder_once_it_has_run(place: Place) -> None:
+    (place.base / "till").mkdir()
+    (place.base / "till/counter.py").write_text("name: str\nnodes: list")
+
+    with locked(place.base / "books/topology.yaml", "books"):
+        assert called_in(place, "till", "runs").err == ""
+        (place.base / "till/.zactor/counter").mkdir(parents=True)
+        assert "nothing was done: this folder has counter.py" in called_in(place, "till", f"runs rm {OLD_RUN}").err
+
+
+def test_a_python_file_names_its_running_topology_also_with_a_class(place: Place) -> None:
+    with locked(place.base / "till/counter.py", "counter") as home:
+        assert called_in(place, "till", f"runs rm {OLD_RUN} -t counter.py:Counter").code == 0
+        assert home.runs() == [RUN]
+
+
 @pytest.mark.platform
 def test_the_tables_name_only_flags_that_are_there() -> None:
     commands = dict(commands_below(ROOT))

@@ -475,3 +475,24 @@ def test_a_discovered_module_is_checked_and_loaded_on_save(place: Place) -> None
     assert "b.py:1: SyntaxError" in watching.until("up to date", "not loaded")
     watching.edit(new, '"two', '"two"')
     assert said_by(place) == "two."
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_the_nodes_of_a_python_file_follow_its_classes_and_keep_their_gateway(place: Place) -> None:
+    port = free_port()
+    write(place.folder / "talk.py", TELLER.replace('os.environ["SIGN"]', '"."'))
+    watching = Watching(place, f"talk.py --http {port} --set teller.mark=!")
+
+    def said(node: str) -> object:
+        return httpx.post(f"http://127.0.0.1:{port}/v1/{node}/Say", timeout=TIMEOUT_S, trust_env=False).json()
+
+    watching.edit("talk.py", '"one"', '"two"')
+    assert said("teller") == "two.!"
+    other = "class Other(Actor):\n    @on\n    def say(self, message: Say) -> str:\n        return 'other'\n\n"
+    watching.edit("talk.py", "class Teller", f"{other}class Teller")
+    assert said("other") == "other"
+    assert "NameError" in watching.edit("talk.py", "Other(Actor)", "Other(Acter)", is_loaded=False)
+    watching.edit("talk.py", "Other(Acter)", "Third(Actor)")
+    assert (said("third"), said("teller")) == ("other", "two.!")
+    assert "other" not in place.shell("zactor ps -t talk.py").out

@@ -75,6 +75,44 @@ def test_runs_and_entities_go_on_and_each_step_has_the_key_of_the_script(
                 ]
 
 
+TRIP = """
+from nodes.hello import Greet
+from zactor import Workflow
+from zactor.judges.workload import Work
+
+def book(idempotency_key: str) -> str:
+    return idempotency_key
+
+class Trip(Workflow):
+    async def run(self, request: Greet) -> str:
+        await self.step(book)
+        await self.receive(Work)
+        return await self.step(book)
+"""
+
+
+def test_a_run_whose_messages_are_not_of_the_script_keeps_its_keys_too(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployment = Deployment(monkeypatch)
+    script = run_script(folder / "trip.py", TRIP)
+    with deployment.started({"trip": script.Trip}) as stage:
+        stage.start("trip:1", script.Greet(name="Ada"))
+        stage.run(1)
+    waiting = SortedDict(deployment.placement.rows["trip", 0])
+
+    def last_key() -> str:
+        deployment.placement.rows["trip", 0] = SortedDict(waiting)
+        with deployment.started({"trip": script.Trip}) as stage:
+            stage.tell("trip:1", script.Work())
+            return stage.ask("trip:1", GetResult())
+
+    as_script = last_key()
+    registry.module_of(folder / "trip.py")
+    assert script.book.__module__ == "trip"
+    assert last_key() == as_script
+
+
 @pytest.mark.parametrize("actor", ["stock", "order:flying"])
 def test_a_recording_replays_from_the_file_that_has_the_class(
     folder: Path, actor: str, capsys: pytest.CaptureFixture[str]

@@ -43,17 +43,16 @@ def rename(module: ModuleType, old: str, new: str) -> None:
 
     Actors go on taking the messages by their old wire names, too.
     """
-    everything = _subclasses(object)
-    classes = [each for each in everything if vars(each).get("__module__") == old]
+    # Not `vars`, which would run the metaclasses of libraries, which may warn or fail.
+    classes = [each for each in _subclasses(object) if type.__getattribute__(each, "__dict__").get("__module__") == old]
     for kind in classes:
         _rename_class(kind, old, new)
     for owner in (module, *classes):
         for function in (each for value in vars(owner).values() for each in _functions_in(value)):
             if function.__module__ == old:
                 function.__module__ = new
-    for kind in everything:
-        if Actor in kind.__mro__:
-            kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()} | kind._wires
+    for kind in _subclasses(Actor):
+        kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()} | kind._wires
 
 
 def note_candidate(name: str, module: ModuleType) -> None:
