@@ -63,6 +63,7 @@ LIBRARIES = (
     Library("anycrc", "anycrc", "2.1", "2.1", ("s3",)),
     Library("pydantic-ai-slim", "pydantic_ai", "2.82", "2.82", ("pydantic-ai",), below="3"),
     Library("fsspec", "fsspec", "2025.3", "2026.9", ("fsspec",)),
+    Library("mfusepy", "mfusepy", "3.2", "3.2", ("mount",), below="4"),
     Library("numpy", "numpy", "1.26", "2.5", ("view",)),
 )
 
@@ -114,7 +115,8 @@ def installed_version(library: Library) -> str | None:
         return "" if sys.modules.get(library.module) else None
     if spec is None or spec.origin is None:
         return None
-    folder = spec.origin.rsplit(os.sep, library.module.count(".") + 2)[0]
+    depth = library.module.count(".") + (1 if spec.submodule_search_locations is None else 2)  # a file, or a package
+    folder = spec.origin.rsplit(os.sep, depth)[0]
     title = re.compile(rf"{re.sub('[-.]', '[_.]', library.name)}-(\d[^-]*).*\.(dist|egg)-info", re.IGNORECASE)
     versions = [found[1] for name in _metadata_in(folder) if (found := title.fullmatch(name))]
     return max(versions, key=_numbers_of, default="")  # `pip install --target --upgrade` leaves the older ones
