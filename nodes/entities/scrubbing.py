@@ -5,6 +5,9 @@ other, until no copy is whole. Scrubbing finds the first damage while the other 
 
 A damaged block goes to `repair.py`. Everything else is also in memory or in a twin, so a merge repairs the damage by a
 new file and a new journal. The copies of a process share one bounded rate.
+
+At that rate a process with 100,000 waiting runs would scrub most of the time, at four times the CPU of an idle one.
+So a pass reads only its first bytes so fast, and spreads the rest over up to an hour.
 """
 
 from __future__ import annotations
@@ -21,6 +24,15 @@ from .storage import WINDOW_SIZE
 
 RATE = 4 << 20
 """Bytes a second that the copies of one process read together, at most."""
+
+QUICK_SIZE = 256 << 10
+"""Bytes of each pass that a copy reads at the full rate."""
+
+CALM_RATE = 128 << 10
+"""Bytes a second for the rest of a pass, for the copies of one process together."""
+
+PASS_S = 3600
+"""A copy that would need longer for a pass reads faster, up to `RATE`. A restart begins the pass again."""
 
 READ_COST = 64 << 10
 """Bytes that each read counts in addition: a read costs as much time of the processor."""
@@ -46,7 +58,8 @@ class Scrubber:
         self._copy = copy
         self._folder = folder
         self._disk = copy.disk
-        self._rate = RATE / copy.placement.runtime.sharding.shards
+        self._shards = copy.placement.runtime.sharding.shards
+        self._read_size = 0  # in this pass
 
     def begin(self) -> None:
         """Plan the first pass. The virtual world gets no pass: there disks have no faults, and years may go by."""
@@ -57,6 +70,7 @@ class Scrubber:
     async def run(self) -> None:
         """Do one pass, and plan the next."""
         copy = self._copy
+        self._read_size = 0
         file = self._copy.table.file
         flaws = [await self._check_rows(file) if file else "", await self._check_journal()]
         if any(flaws) and copy.table.file == file:  # else a merge has replaced both files meanwhile
@@ -66,8 +80,17 @@ class Scrubber:
         copy.scrubbed()
         copy.after(PAUSE_S, Scrub())
 
+    @property
+    def _rate(self) -> float:
+        """The bytes a second for this copy, at this point of its pass."""
+        if self._read_size <= QUICK_SIZE:
+            return RATE / self._shards
+        needed = (self._copy.storage.snapshot_size + self._copy.storage.durable_length.size) / PASS_S
+        return min(max(needed, CALM_RATE / self._shards), RATE / self._shards)
+
     async def _read(self, file: str, offset: int, size: int) -> bytes:
         await self._copy.sleep((size + READ_COST) / self._rate)
+        self._read_size += size
         return await self._disk.read(file, offset, size)
 
     async def _check_rows(self, file: str) -> str:
