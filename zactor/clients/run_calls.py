@@ -1,20 +1,25 @@
-"""The calls of clients for the runs of workflows. Each call is one ask, whose message the platform makes."""
+"""The calls of clients for the runs of workflows, and for limits. The platform makes their messages."""
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from zactor.clients.awaitables import marked_async
 from zactor.message import Message, Ref
 from zactor.seams.seam import Seam
-from zactor.units import TimeSpan
+from zactor.units import TimeSpan, to_seconds
 
 if TYPE_CHECKING:
     from zactor import RunStatus
 
 NO_END_S = 10 * 365 * 86_400.0
 """The timeout of a wait that has no end: ten years."""
+
+RECALL_S = 0.05
+"""The time between two questions whether a paused limit has its permits back."""
 
 
 class _StartOf(Protocol):
@@ -29,6 +34,9 @@ class RunMessages(NamedTuple):
     status: Callable[[], Message[RunStatus]]
     cancel: Callable[[], Message[RunStatus]]
     retry: Callable[[], Message[RunStatus]]
+    pause: Callable[[str, str | None], Message[Any]]
+    next_look: Callable[[str, str | None, Any, float], Message[Any] | None]
+    resume: Callable[[str, str | None], Message[Any]]
 
 
 RUN_MESSAGES: Seam[RunMessages] = Seam("run_messages")
@@ -98,6 +106,33 @@ class RunCalls:
         status: RunStatus = self.ask(run, _messages().retry(), timeout_s)
         return status
 
+    def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
+        """Let no further attempt begin under a limit, or under one limit key: `client.pause_limit("crm", "acme")`.
+
+        The call returns when the workers have given back their unused permits. For a worker that does not answer, that
+        takes about 35 s. Attempts that run go on to their end. The pause lasts until `resume_limit`, through restarts,
+        `up` and failovers. The key "" means the steps without a key. The call needs the right `ask` for the limit.
+
+        Raises:
+            AskTimeout: The limit is paused, but a worker may still begin an attempt. Call again to wait for that.
+            Refused: 1,000 keys are paused already, or somebody has resumed the limit meanwhile.
+        """
+        until_s = self._seconds() + to_seconds(timeout_s)
+        pause = self.ask(limit, _messages().pause(limit, key), timeout_s)
+        while (look := _messages().next_look(limit, key, pause, until_s - self._seconds())) is not None:
+            self._let_pass(RECALL_S)
+            pause = self.ask(limit, look, max(until_s - self._seconds(), 1.0))
+
+    def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
+        """End the pause of a limit; or that of one limit key, with the hold of a `RetryAfter`. Others stay paused."""
+        self.ask(limit, _messages().resume(limit, key), timeout_s)
+
+    def _seconds(self) -> float:
+        return time.monotonic()
+
+    def _let_pass(self, span_s: float) -> None:
+        time.sleep(span_s)
+
 
 class AsyncRunCalls:
     """The workflow calls of `AsyncClient`. `RunCalls` describes them."""
@@ -143,3 +178,16 @@ class AsyncRunCalls:
         """Let a parked run go on, as `Client.retry` does."""
         status: Awaitable[RunStatus] = self.ask(run, _messages().retry(), timeout_s)
         return status
+
+    async def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
+        """Let no further attempt begin under a limit, or under one limit key, as `Client.pause_limit` does."""
+        seconds = asyncio.get_running_loop().time
+        until_s = seconds() + to_seconds(timeout_s)
+        pause = await self.ask(limit, _messages().pause(limit, key), timeout_s)
+        while (look := _messages().next_look(limit, key, pause, until_s - seconds())) is not None:
+            await asyncio.sleep(RECALL_S)
+            pause = await self.ask(limit, look, max(until_s - seconds(), 1.0))
+
+    async def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
+        """End the pause of a limit, or of one limit key, as `Client.resume_limit` does."""
+        await self.ask(limit, _messages().resume(limit, key), timeout_s)

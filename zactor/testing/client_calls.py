@@ -53,6 +53,14 @@ class ClientCalls(RunCalls):
         __tracebackhide__ = True
         return self._started_clients().app(name_of(node)).new_client()
 
+    def _seconds(self) -> float:
+        stage: Any = self
+        return float(stage.now_ns / 1e9)
+
+    def _let_pass(self, span_s: float) -> None:
+        stage: Any = self
+        stage.run(span_s)
+
     def _as_client(self) -> Client:
         return self._started_clients().of_test
 

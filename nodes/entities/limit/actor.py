@@ -9,11 +9,20 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from zactor.actor import Actor, NodeConfig, on
+from zactor.errors import Refused
 from zactor.message import BUILT_IN, Message
 from zactor.stateful.durable.store import drop_former_values
 from zactor.stateful.limits.ledger import LedgerHolder, PermitLedger
-from zactor.stateful.limits.messages import ExchangePermits, PermitGrants
+from zactor.stateful.limits.messages import (
+    ExchangePermits,
+    GetLimitPause,
+    LimitPause,
+    PauseLimit,
+    PermitGrants,
+    ResumeLimit,
+)
 from zactor.stateful.limits.order import LimitNumbers
+from zactor.stateful.limits.pauses import PAUSED_KEYS_MAX
 from zactor.stateful.limits.process import LimitProcess
 from zactor.stateful.limits.rates import Rate, doubt_about, interval_ns
 from zactor.stateful.limits.rows import read_row
@@ -28,6 +37,12 @@ REWRITE_NS = 45 * 60 * 10**9
 
 SKEW_NS = 5_000_000_000
 """The most that the wall clocks of two computers may differ, when a limit moves from one to the other."""
+
+PAUSES = "pauses"
+"""The attribute with the table of pauses and holds. A limit that never had one lacks the attribute."""
+
+HOLDS_SHOWN = 20
+"""The most held keys that `ps` shows: a service may refuse the calls of thousands of tenants."""
 
 
 class EachKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -115,6 +130,52 @@ class StepLimiter(Actor, durable=True):
         return outcome.grants
 
     @on
+    def pause(self, message: PauseLimit) -> LimitPause:
+        """Grant no permits for a key or for all keys, and recall those that are not used yet."""
+        ledger = self._take_ledger()
+        if not ledger.pauses.is_paused(message.key):
+            if message.key is not None and len(ledger.pauses.paused_keys()) >= PAUSED_KEYS_MAX:
+                raise Refused(f"{PAUSED_KEYS_MAX:,} keys are paused already; resume some, or pause the whole limit")
+            ledger.pauses.pause(message.key)
+            self._announce(ledger, "limit_paused", message.key)
+        return self._pause_of(ledger, message.key)
+
+    @on
+    def resume(self, message: ResumeLimit) -> LimitPause:
+        """End a pause, and the hold of its key."""
+        ledger = self._take_ledger()
+        was_stopped = message.key in ledger.pauses.rows
+        if was_stopped:
+            ledger.pauses.resume(message.key)
+            self._announce(ledger, "limit_resumed", message.key)
+        pause = self._pause_of(ledger, message.key)
+        return msgspec.structs.replace(pause, was_stopped=was_stopped, paused_keys=tuple(ledger.pauses.paused_keys()))
+
+    @on
+    def look_at_pause(self, message: GetLimitPause) -> LimitPause:
+        """Say which workers may still begin an attempt."""
+        return self._pause_of(self._take_ledger(), message.key)
+
+    def _announce(self, ledger: PermitLedger, event: str, key: str | None) -> None:
+        """Log a change of a pause, and have all holders ask now."""
+        self.log.info(event, **({} if key is None else {"limit_key": key}))
+        ledger.wake_sleepers()
+        for actor in sorted({holder.row.origin.actor for holder in ledger.holders.values()}):
+            LimitProcess(self).call(actor)
+
+    def _pause_of(self, ledger: PermitLedger, key: str | None) -> LimitPause:
+        """Store the ledger, and describe the pause of a key."""
+        process = LimitProcess(self)
+        self._drop_dead_holders(ledger, process)
+        self._store(ledger, self._limit_now_ns(process))
+        return LimitPause(
+            is_paused=ledger.pauses.is_paused(key),
+            unrecalled=tuple(ledger.unrecalled(key)),
+            running=len(ledger.permits_of(key)),
+            is_all_paused=ledger.pauses.is_paused(None),
+        )
+
+    @on
     def tick(self, message: LimitTick) -> None:  # noqa: ARG002 - it has no fields
         """Forget the holders that are dead or silent, and the idle keys."""
         process = LimitProcess(self)
@@ -127,6 +188,8 @@ class StepLimiter(Actor, durable=True):
                     because = f"it was silent for {TICK_S * SILENT_TICKS_MAX} s; its attempts may still run"
                     self.log.warning("permits_expired", holder=name, count=len(holder.permits), because=because)
                 _drop(ledger, process, holder)
+        if not ledger.holders:  # else an exchange ends a hold, and grants its permits
+            ledger.pauses.end_holds(now_ns)
         ledger.order.forget_idle(now_ns)
         drop_former_values(self, REWRITE_NS)
         self.is_ticking = False
@@ -137,7 +200,8 @@ class StepLimiter(Actor, durable=True):
         ledger = self._ledger()
         most = f" of {self.at_once:,}" if self.at_once else ""
         rate = f"; {self.rate}" if self.rate else ""
-        lines = [f"{ledger.permit_count:,}{most} permits, {ledger.waiting_count:,} waiting{rate}"]
+        paused = "; paused" if ledger.pauses.is_paused(None) else ""
+        lines = [f"{ledger.permit_count:,}{most} permits, {ledger.waiting_count:,} waiting{rate}{paused}"]
         for name, holder in sorted(ledger.holders.items()):
             lines.append(
                 f"{name}: {len(holder.permits):,} permits, {len(holder.waiters) + holder.row.waiting:,} waiting"
@@ -148,6 +212,20 @@ class StepLimiter(Actor, durable=True):
         """Return the numbers for `ps` and for the metrics."""
         ledger = self._ledger()
         return {"permits": ledger.permit_count, "waiting": ledger.waiting_count, "keys": len(ledger.order.keys)}
+
+    def shown_pauses(self) -> list[dict[str, object]]:
+        """Return the pauses and some holds for `ps`. A hold has `until_ns`, by the wall clock."""
+        ledger = self._ledger()
+        rows = sorted(ledger.pauses.rows.values(), key=lambda row: row.name)
+        shown = [row for row in rows if row.is_paused] + [row for row in rows if not row.is_paused][:HOLDS_SHOWN]
+        return [
+            {
+                "key": row.key,
+                "waiting": ledger.waiting_count_of(row.key),
+                "until_ns": None if row.is_paused else self.changed_wall_ns + row.held_until_ns - self.changed_ns,
+            }
+            for row in shown
+        ]
 
     def _drop_dead_holders(self, ledger: PermitLedger, process: LimitProcess, but: str = "") -> None:
         for name, holder in sorted(ledger.holders.items()):
@@ -172,7 +250,8 @@ class StepLimiter(Actor, durable=True):
         if cached is None or cached.revision != revision:
             total = LimitNumbers(self.at_once or 0, interval_ns(self.rate))
             each_key = LimitNumbers(self.each_key.at_once or 0, interval_ns(self.each_key.rate))
-            ledger = PermitLedger(total, each_key, map(read_row, self.rows.values()))
+            rows = (*self.rows.values(), *vars(self).get(PAUSES, {}).values())
+            ledger = PermitLedger(total, each_key, map(read_row, rows))
             cached = _CachedLedger(revision, ledger)
             _ledgers[self] = cached
         return cached.ledger
@@ -183,11 +262,14 @@ class StepLimiter(Actor, durable=True):
         return _ledgers.pop(self).ledger
 
     def _store(self, ledger: PermitLedger, now_ns: int) -> None:
-        if ledger.changes.write(self.rows):
+        has_changed = ledger.changes.write(self.rows)
+        if ledger.pauses.changes:
+            has_changed = ledger.pauses.changes.write(vars(self).setdefault(PAUSES, Table()))
+        if has_changed:
             self.changes += 1
             self.changed_ns = now_ns
             self.changed_wall_ns = self.wall_ns()
-        if not self.is_ticking and (ledger.holders or ledger.order.keys):
+        if not self.is_ticking and (ledger.holders or ledger.order.keys or ledger.pauses.hold_end_ns()):
             self.is_ticking = True
             self.after(TICK_S, LimitTick())
         _ledgers[self] = _CachedLedger((self.changes, self.changed_ns), ledger)

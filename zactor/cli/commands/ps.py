@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
@@ -28,7 +29,7 @@ from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
-from zactor.values.text import harmless
+from zactor.values.text import harmless, one_line
 
 app = typer.Typer()
 
@@ -125,6 +126,16 @@ def _print_limits(rows: list[dict[str, Any]]) -> None:
     names = ("permits", "waiting", "keys")
     if cells := [[row["node"], *(f"{row['limit'][name]:,}" for name in names)] for row in rows]:
         print_table(["LIMIT", *map(str.upper, names)], cells)
+    if cells := [_pause_cells(row["node"], each) for row in rows for each in row.get("pauses", ())]:
+        print_table(["PAUSED", "WAITING", "UNTIL"], cells)
+
+
+def _pause_cells(instance: str, pause: dict[str, Any]) -> list[str]:
+    """Return the row for the pause of a limit, or of one of its keys."""
+    node, _, _ = instance.partition("/")
+    until_ns = pause["until_ns"]
+    until = "resume" if until_ns is None else time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(until_ns // 10**9))
+    return [node if pause["key"] is None else one_line(f"{node}:{pause['key']}"), f"{pause['waiting']:,}", until]
 
 
 def _print_schedules(rows: list[dict[str, Any]]) -> None:

@@ -30,7 +30,9 @@ CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progres
 Each concerns only the client's own asks and connection, or gets an answer that is cut to the client's rights.
 """
 
-FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun", "StartRunAgain", "RetryRun")}
+_FOR_RUNS = ("StartRun", "StartRunAgain", "RetryRun", "CancelFoundRun", "RetryFoundRun")
+_FOR_LIMITS = ("PauseLimit", "ResumeLimit", "GetLimitPause")
+FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", *_FOR_RUNS, *_FOR_LIMITS)}
 """The built-in messages of durable nodes that a client may ask."""
 
 _ERASING = (

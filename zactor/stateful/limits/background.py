@@ -22,16 +22,16 @@ if TYPE_CHECKING:
 class Background:
     """The cell of one process that asks limits and calls the functions that have a permit or a thread."""
 
-    def __init__(self, kernel: Kernel) -> None:
+    def __init__(self, kernel: Kernel, purpose: str) -> None:
         self.kernel = kernel
-        self._cell = Cell(kernel, f"@permits/{kernel.process}", Actor, {})
-        self._cell.recorded = False
+        self.cell = Cell(kernel, f"@{purpose}/{kernel.process}", Actor, {})
+        self.cell.recorded = False
         self._due: dict[Callable[[], None], None] = {}
 
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function after the present turn. Several requests for the same function give one call."""
         if not self._due:
-            self.kernel.waits.wake(self._cell, self._call_due)
+            self.kernel.waits.wake(self.cell, self._call_due)
         self._due[function] = None
 
     def _call_due(self, _wait: Wait) -> None:
@@ -45,7 +45,7 @@ class Background:
 
         `then` is called when the function ends, even if the node stopped.
         """
-        wait = self.kernel.waits.wait(self._cell)
+        wait = self.kernel.waits.wait(self.cell)
         wait.notify = then
         return wait
 
@@ -62,10 +62,18 @@ class Background:
 
     def ask(self, target: Ref[Any], message: Message[object], timeout_ns: int, then: Callable[[Wait], None]) -> None:
         """Ask an actor, in a trace of its own."""
-        self.kernel.run_for(NOTHING, self.kernel.ask, self._cell, target, message, timeout_ns).notify = then
+        self.kernel.run_for(NOTHING, self.kernel.ask, self.cell, target, message, timeout_ns).notify = then
 
     def is_down(self, node: str) -> bool:
         """Return whether the address book has no running process for a node. An ask would be a dead letter."""
         kernel = self.kernel
         names = kernel.routing.instances(node) or [node]
         return not any(name in kernel.cells or kernel.peers.runs(kernel.peers.process_of(name)) for name in names)
+
+
+def background_of(cell: Cell, purpose: str = "permits") -> Background:
+    """Return the `Background` of a cell's process. Traces show its `purpose` as the name of the sender."""
+    shared: dict[str, Background] = vars(cell.kernel).setdefault("backgrounds", {})
+    if purpose not in shared:
+        shared[purpose] = Background(cell.kernel, purpose)
+    return shared[purpose]

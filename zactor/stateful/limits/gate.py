@@ -74,6 +74,10 @@ class StepGate:
         self._thread_waiters[key] = started
         threads.wait(started)
 
+    def hold_key(self, limit: StepLimit, span_ns: int, *, is_async: bool) -> None:
+        """Hold back the limit key of an attempt that has failed, and that still has its permit."""
+        self.node.holder(limit.node, is_async=is_async).hold_key(limit.key, span_ns)
+
     def withdraw(self, owner: str, key: str) -> None:
         """Forget an attempt that has not begun. If its step is queued, the step keeps its place."""
         self._leave_threads(key)

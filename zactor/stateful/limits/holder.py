@@ -22,6 +22,7 @@ from zactor.stateful.limits.limit_clock import LimitClock
 from zactor.stateful.limits.lines import PLACES_MAX, PermitWaiter, WaitingLines
 from zactor.stateful.limits.messages import (
     HEARTBEAT_NS,
+    RECALLED_NS,
     UNUSED_NS,
     ExchangePermits,
     HolderOrigin,
@@ -68,6 +69,8 @@ class PermitHolder:
         self._running: dict[int, PermitWaiter] = {}
         self._ended: list[int] = []
         self._unused: list[int] = []
+        self._begun: list[int] = []  # the recalled permits whose attempts run
+        self._holds: dict[str, int] = {}  # the times by limit key, until an exchange takes them
         self._clock = LimitClock()
         self._lead_ns = 0
         self._was_late = False
@@ -103,6 +106,12 @@ class PermitHolder:
         waiter.ticket = 0
         self.go_on_soon()
 
+    def hold_key(self, key: str, span_ns: int) -> None:
+        """Begin no attempt of a limit key for some time. Call this before the permit of the failed attempt ends."""
+        self._holds[key] = max(span_ns, self._holds.get(key, 0))
+        for waiter in [each for each in self._granted.values() if each.limit.key == key]:
+            self._recall(waiter.ticket)
+
     def go_on_soon(self) -> None:
         """Look at waiters and permits after this turn."""
         self._background.soon(self._go_on)
@@ -134,12 +143,14 @@ class PermitHolder:
     # --- permits
     def _go_on(self) -> None:
         """Begin the attempts whose time has come, and then talk to the limit."""
-        for waiter in list(self._granted.values()):
+        for ticket in list(self._granted):
+            waiter = self._granted[ticket]
             now_ns = self._world.now_ns()
             if now_ns > waiter.void_ns:
                 if not waiter.was_in_time:  # else this process stood still, and no lead would help
                     self._was_late = True
-                self._void(waiter)
+                self.remove(waiter)
+                self._keep_order(waiter)
             elif waiter.start is None:
                 self._wake_at(waiter.void_ns + 1)
             elif now_ns < waiter.start_ns:
@@ -162,15 +173,49 @@ class PermitHolder:
         self._background.soon(self._go_on)
 
     def _void(self, waiter: PermitWaiter) -> None:
-        """Give an unused permit back.
-
-        A waiter that is not ready leaves the line until it is ready, and so blocks nobody.
-        """
+        """Give an unused permit back."""
         self.remove(waiter)
-        if waiter.start is not None or waiter.wake is not None:
+        self._back_to_line(waiter)
+
+    def _back_to_line(self, waiter: PermitWaiter) -> None:
+        """Let a waiter without a ticket wait again. One that is not ready stays out until it is, and blocks nobody."""
+        if waiter.is_ready:
             self._lines.add(waiter)
         elif waiter.on_void is not None:
             waiter.on_void(waiter)
+
+    def _recall(self, ticket: int) -> None:
+        """Give a permit back for a pause or a hold, or else have the limit told that its attempt runs."""
+        waiter = self._granted.get(ticket) or self._lines.waiters.get(ticket)
+        if waiter is not None:
+            waiter.has_had_permit = False  # it will wait for long, so its owner may queue it
+            self._void(waiter)
+        elif ticket in self._running:
+            self._begun.append(ticket)
+
+    def _keep_order(self, waiter: PermitWaiter) -> None:
+        """Give a waiter without a ticket the permit of the next in its line, and so on. The last one waits again.
+
+        A rate grants several permits ahead. A waiter that has missed its start would else be passed by all of them.
+        """
+        for later in list(self._granted.values()):
+            if later.limit == waiter.limit and later.since_ns > waiter.since_ns and waiter.is_ready:
+                waiter.ticket = later.ticket
+                later.ticket = 0
+                self._give(waiter, later.start_ns, later.void_ns)
+                waiter = later
+        self._back_to_line(waiter)
+
+    def _give(self, waiter: PermitWaiter, start_ns: int, void_ns: int) -> None:
+        self._granted[waiter.ticket] = waiter
+        waiter.stage = "granted"
+        waiter.has_had_permit = True
+        waiter.was_in_time = False
+        waiter.start_ns = start_ns
+        waiter.void_ns = void_ns
+        if (wake := waiter.wake) is not None:
+            waiter.wake = None
+            wake()
 
     def _take(self, waiter: PermitWaiter, start_ns: int, tolerance_ns: int) -> None:
         waiter.has_had_permit = True
@@ -179,15 +224,17 @@ class PermitHolder:
             self._void(waiter)
             return
         self._lines.remove(waiter)
-        self._granted[waiter.ticket] = waiter
-        waiter.stage = "granted"
         self._spare_until_ns = 0
-        waiter.was_in_time = False
-        waiter.start_ns = start_ns
-        waiter.void_ns = start_ns + (tolerance_ns or UNUSED_NS)
-        if (wake := waiter.wake) is not None:
-            waiter.wake = None
-            wake()
+        void_ns = start_ns + (tolerance_ns or UNUSED_NS)
+        first = self._lines.first_of(waiter.limit) if tolerance_ns else None
+        if first is None or first.since_ns >= waiter.since_ns or not first.is_ready:
+            self._give(waiter, start_ns, void_ns)
+            return
+        self.remove(first)  # it came back to the line while this permit was on its way
+        first.ticket = waiter.ticket
+        waiter.ticket = 0
+        self._give(first, start_ns, void_ns)
+        self._back_to_line(waiter)
 
     def _look_at_spare(self, threads: ThreadShare) -> None:
         now_ns = self._world.now_ns()
@@ -216,11 +263,12 @@ class PermitHolder:
         """Send the changes, a heartbeat or a repetition, if the time for that has come."""
         now_ns = self._world.now_ns()
         last = self._last
+        is_urgent = self._unused or self._begun or self._holds or self._lines.has_unoffered
         if self._unanswered_since_ns is None and not (self._calm_count and self._only_waits()):
             self._ask_ns = min(self._ask_ns, self._heartbeat_ns)
         if self._unanswered_since_ns is not None:
             is_due = now_ns >= self._ask_ns
-        elif (self._ended and not self._may_delay_ends()) or self._unused or self._lines.has_unoffered:
+        elif is_urgent or (self._ended and not self._may_delay_ends()):
             is_due = True
         elif not (self._lines.waiters or self._granted or self._running or (last is not None and last.waiting)):
             self._last = None  # the limit forgets a holder that is silent
@@ -266,7 +314,10 @@ class PermitHolder:
             running = tuple(map(_ticket_of, self._running.values()))
         else:
             session = self._last.session
-            number = self._last.number + 1 if added or self._ended or self._unused else self._last.number
+            if self._begun:
+                running = tuple(_ticket_of(self._running[each]) for each in self._begun if each in self._running)
+            has_changes = added or running or self._ended or self._unused
+            number = self._last.number + 1 if has_changes else self._last.number
         if self._was_late:
             self._lead_ns = LEADS_NS.after(self._lead_ns)
         elif self._ended:
@@ -285,7 +336,11 @@ class PermitHolder:
             unused=tuple(self._unused),
             is_first=self._last is None,
             may_sleep=self._calm_count > CALM_HEARTBEATS,
+            holds=tuple(self._holds.items()),
+            behind=self._lines.behind_counts(),
         )
+        self._holds = {}
+        self._begun.clear()
         self._was_late = False
         self._ended.clear()
         self._unused.clear()
@@ -309,12 +364,18 @@ class PermitHolder:
         elif grants.tolerance_ns:
             self._clock.observe(grants.clock, asked_ns, grants.now_ns, now_ns)
         for ticket, start_ns in grants.starts_ns.items():
-            if (waiter := self._lines.waiters.get(ticket)) is not None:
-                own_ns = start_ns + self._clock.offset_ns if grants.tolerance_ns else now_ns
-                self._take(waiter, own_ns, grants.tolerance_ns)
+            waiter = self._lines.waiters.get(ticket)
+            if start_ns == RECALLED_NS or (waiter is not None and waiter.limit.key in self._holds):
+                self._recall(ticket)
+            elif waiter is not None and grants.tolerance_ns:
+                self._take(waiter, start_ns + self._clock.offset_ns, grants.tolerance_ns)
+            elif waiter is not None:  # the limit may have forgotten a process that stood still with this answer
+                self._take(waiter, min(now_ns, asked_ns + ANSWER_NS), 0)
         self._go_on()
 
     def _end_session(self) -> None:
+        if self._last is not None:
+            self._holds = dict(self._last.holds) | self._holds
         self._last = None
         for waiter in list(self._granted.values()):
             self._void(waiter)

@@ -14,9 +14,26 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.stateful.limits.messages import HEARTBEAT_NS, SLEEP_NS, UNUSED_NS, ExchangePermits, PermitGrants
+from zactor.stateful.limits.messages import (
+    HEARTBEAT_NS,
+    RECALLED_NS,
+    SLEEP_NS,
+    UNUSED_NS,
+    ExchangePermits,
+    PermitGrants,
+)
 from zactor.stateful.limits.order import LimitNumbers, WaiterOrder
-from zactor.stateful.limits.rows import LONG_AGO_NS, HolderRow, KeyRow, LimitChanges, LimitRow, TicketRow, TotalsRow
+from zactor.stateful.limits.pauses import LimitPauses
+from zactor.stateful.limits.rows import (
+    LONG_AGO_NS,
+    HolderRow,
+    KeyRow,
+    LimitChanges,
+    LimitRow,
+    PauseRow,
+    TicketRow,
+    TotalsRow,
+)
 
 AHEAD_NS = 200_000_000
 """Permits are granted this long before their start, and holders ask again after half of this time.
@@ -61,6 +78,8 @@ class PermitLedger:
         self._totals = next((row for row in rows if isinstance(row, TotalsRow)), TotalsRow())
         self.changes = LimitChanges()
         self.order = WaiterOrder(each_key, self._totals, self.changes, [row for row in rows if isinstance(row, KeyRow)])
+        self.pauses = LimitPauses((row for row in rows if isinstance(row, PauseRow)), self.order.note_change)
+        self.order.stopped = self.pauses.rows
         self.holders = {row.holder: LedgerHolder(row) for row in rows if isinstance(row, HolderRow)}
         self.permit_count = 0
         self._has_at_once = bool(total.at_once or each_key.at_once)
@@ -88,6 +107,8 @@ class PermitLedger:
         if has_news:
             ended_count = len(message.ended)
             unused_count = self._apply(holder, message)
+            for key, span_ns in message.holds:
+                self.pauses.hold(key, now_ns + span_ns)
         self._update(
             holder,
             number=message.number,
@@ -100,7 +121,10 @@ class PermitLedger:
         for other in others:
             self._take_back_untold(other, now_ns)
         granted_to: set[str] = set()
-        again_ns = self._grant_all(now_ns, granted_to)
+        if self.pauses.rows:
+            again_ns = self._grant_beside_pauses(message, now_ns, granted_to)
+        else:
+            again_ns = self._grant_all(now_ns, granted_to)
         self.order.forget_idle(now_ns)
         if again_ns < HEARTBEAT_NS and not holder.waiters and (message.ended or message.unused):
             granted_to.update(other.row.holder for other in others if other.waiters)  # this holder may not ask again
@@ -113,6 +137,21 @@ class PermitLedger:
         again_ns = min(again_ns, SLEEP_NS if is_asleep else HEARTBEAT_NS)
         grants = PermitGrants(True, starts_ns, clock, now_ns, self._tolerance_ns, again_ns, self._has_at_once)
         return ExchangeOutcome(grants, actors, ended_count, unused_count)
+
+    def waiting_count_of(self, key: str | None) -> int:
+        """Return the number of waiters of a paused or held limit key; with None, of all keys."""
+        if key is None:
+            return self.waiting_count
+        behind = self.pauses.rows[key].behind
+        return self.order.waiter_count(key) + sum(behind.get(name, 0) for name in self.holders)
+
+    def permits_of(self, key: str | None) -> list[TicketRow]:
+        """Return the permits of a limit key; with None, of all keys."""
+        return [each for holder in self.holders.values() for each in holder.permits.values() if key in (None, each.key)]
+
+    def unrecalled(self, key: str | None) -> list[str]:
+        """Return the holders that have a permit of a limit key, and have not said that its attempt has begun."""
+        return sorted({each.holder for each in self.permits_of(key) if each.start_ns != LONG_AGO_NS})
 
     def wake_sleepers(self, but: str = "") -> list[str]:
         """Wake the sleeping holders after a change, and return their actors, which the limit has to call.
@@ -141,7 +180,7 @@ class PermitLedger:
         """Return the holder of an exchange, or None if the ledger lacks an earlier exchange of the session."""
         holder = self.holders.get(message.holder)
         if holder is not None and holder.row.session == message.session:
-            has_changes = message.added or message.ended or message.unused
+            has_changes = message.added or message.ended or message.unused or message.running
             is_next = has_changes and message.number == holder.row.number + 1
             return holder if is_next or message.number == holder.row.number else None
         if not message.is_first:
@@ -162,6 +201,8 @@ class PermitLedger:
         """Make the changes of an exchange. Return the number of permits that came back unused."""
         for tickets, start_ns, told_in in ((message.added, None, 0), (message.running, LONG_AGO_NS, message.number)):
             for each in tickets:
+                if each.id in holder.permits:  # it was recalled too late
+                    self._remove(holder, each.id)
                 row = TicketRow(message.holder, each.id, each.key, each.priority, each.since_ns, start_ns, told_in)
                 self._add(row)
                 self.changes.put(row)
@@ -223,6 +264,19 @@ class PermitLedger:
             self.changes.put(ticket)
 
     # --- grants
+    def _grant_beside_pauses(self, message: ExchangePermits, now_ns: int, to_call: set[str]) -> int:
+        """Do `_grant_all` while a pause or a hold exists. A new hold also has the holders of its permits called."""
+        pauses = self.pauses
+        pauses.end_holds(now_ns)
+        pauses.note_behind(message.holder, dict(message.behind))
+        for key, _ in message.holds:
+            to_call.update(self.unrecalled(key))
+        if pauses.is_paused(None):
+            return SLEEP_NS
+        again_ns = self._grant_all(now_ns, to_call)
+        end_ns = pauses.hold_end_ns()
+        return again_ns if end_ns is None else min(again_ns, end_ns - now_ns)
+
     def _grant_all(self, now_ns: int, granted_to: set[str]) -> int:
         """Grant permits while the numbers allow that. Return the time after which a rate allows more."""
         if now_ns < self._totals.quiet_until_ns:
@@ -258,7 +312,7 @@ class PermitLedger:
         self.changes.put(ticket)
 
     def _tell(self, holder: LedgerHolder) -> dict[int, int]:
-        """Return the start times of the permits that a holder may not know: the last answer may have been lost."""
+        """Return the start times of recalled permits, and of those that a holder may not know after a lost answer."""
         number = holder.row.number
         new = [each for each in holder.permits.values() if each.told_in in (0, number)]
         for ticket in new:
@@ -266,4 +320,8 @@ class PermitLedger:
                 ticket.told_in = number
                 self.changes.put(ticket)
         new.sort(key=lambda each: (each.start_ns, -each.priority, each.since_ns, each.id))
-        return {ticket.id: ticket.start_ns or 0 for ticket in new}
+        starts_ns = {ticket.id: ticket.start_ns or 0 for ticket in new}
+        if self.pauses.rows:
+            covered = (each for each in holder.permits.values() if self.pauses.covers(each.key))
+            starts_ns |= {each.id: RECALLED_NS for each in covered if each.start_ns != LONG_AGO_NS}
+        return starts_ns

@@ -46,6 +46,11 @@ class PermitWaiter(msgspec.Struct, eq=False):
     start_ns: int = 0
     void_ns: int = 0
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether a permit would let the attempt begin, or wake its owner."""
+        return self.start is not None or self.wake is not None
+
 
 _Place: TypeAlias = tuple[int, int]
 """The `since_ns` and the ticket of a waiter. The collector need not visit a million plain tuples."""
@@ -69,6 +74,7 @@ class WaitingLines:
         self.urgent_count = 0  # of the waiters with a priority above 0
         self._lines: dict[StepLimit, _Line] = {}
         self._unoffered: list[tuple[int, int, int]] = []  # a heap of the fronts, the most urgent waiter first
+        self._long: dict[StepLimit, _Line] = {}  # the lines that have had waiters behind their front
         self._last_ticket = 0
         self._offered_count = 0
 
@@ -109,6 +115,21 @@ class WaitingLines:
                 self._to_front(line, self.waiters[ticket])
         if not line.front:
             del self._lines[waiter.limit]
+            self._long.pop(waiter.limit, None)
+
+    def first_of(self, limit: StepLimit) -> PermitWaiter | None:
+        """Return the oldest waiter of a line."""
+        if limit not in self._lines:
+            return None
+        _, ticket = self._lines[limit].front[0]
+        return self.waiters[ticket]
+
+    def behind_counts(self) -> tuple[tuple[str, int], ...]:
+        """Return the number of waiters behind the front of a line, by limit key."""
+        counts: dict[str, int] = {}
+        for limit, line in self._long.items():
+            counts[limit.key] = counts.get(limit.key, 0) + line.behind_count
+        return tuple(counts.items())
 
     def _to_front(self, line: _Line, waiter: PermitWaiter) -> None:
         bisect.insort(line.front, (waiter.since_ns, waiter.ticket))
@@ -122,6 +143,7 @@ class WaitingLines:
 
     def _to_behind(self, line: _Line, waiter: PermitWaiter) -> None:
         waiter.stage = "behind"
+        self._long[waiter.limit] = line
         line.behind_count += 1
         heapq.heappush(line.behind, (waiter.since_ns, waiter.ticket))
 

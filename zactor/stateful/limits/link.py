@@ -30,7 +30,17 @@ class Limit(Ref[Any]):
     Call the link with a key, such as a tenant, and a `priority`. Both are optional. A higher priority goes first.
     Within a priority the keys take turns, and each key has the numbers of `each_key`. See `zactor help jobs`.
 
-    Each limit key is first in, first out, and steps without one count as one limit key. The default priority is 0.
+    Steps without a key count as one limit key. The default priority is 0. Attempts of one key and priority get their
+    permits in the order in which they began to wait. With `at_once: 1` and no `rate`, they also begin in that order,
+    unless one needs over 2 s to get ready. Otherwise the order holds with these exceptions:
+
+    - Attempts that get their permits together run side by side, and any of them may call the service first.
+    - Under a `rate`, an attempt may miss its start, since its process or disk is slow. It takes the next permit of its
+      own process, so attempts of other processes may pass it. So may later ones until its own turn is committed.
+
+    A retry begins to wait when its pause is over, so later jobs pass it. Several computers order their attempts by
+    their clocks.
+
     Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, permits are given about 200 ms before their
     start, and an urgent step does not overtake those. A step has one limit, and any other value, such as `limit=10`,
     goes to your function. One process of a node holds at most 256 permits of a limit. With a `thread_pool_size`, a

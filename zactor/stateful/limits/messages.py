@@ -15,6 +15,9 @@ SLEEP_NS = 10_000_000_000
 UNUSED_NS = 2_000_000_000
 """A permit is void when its attempt has not begun within this time. A rate shortens the time."""
 
+RECALLED_NS = -(1 << 61)
+"""The start time of a permit that the limit wants back. The holder reports such a permit as unused, or as running."""
+
 
 class PermitTicket(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The request for one permit. `id` is unique within its holder. `since_ns` orders the tickets of one limit key.
@@ -62,7 +65,10 @@ class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
     that the limit knows of the holder, and names the attempts that are `running`. `places` is the most permits that
     the holder can use at once, `waiting` the number of its waiters without a ticket at the limit, and `lead_ns` the
     time that the holder needs between a grant and a start. A holder that `may_sleep` accepts an `again_ns` beyond its
-    heartbeat.
+    heartbeat. A later message names a permit as `running` only if the limit has recalled it.
+
+    `holds` has the time for which a `RetryAfter` holds back each limit key. `behind` has the waiters without a ticket
+    by limit key.
     """
 
     holder: str
@@ -78,6 +84,41 @@ class ExchangePermits(Message[PermitGrants], wire=f"{BUILT_IN}ExchangePermits"):
     unused: tuple[int, ...] = ()
     is_first: bool = False
     may_sleep: bool = False
+    holds: tuple[tuple[str, int], ...] = ()
+    behind: tuple[tuple[str, int], ...] = ()
+
+
+class LimitPause(msgspec.Struct, frozen=True):
+    """The state of the pause of a limit or of a limit key, which has `running` attempts.
+
+    `unrecalled` names the workers that may still begin an attempt. `was_stopped` says whether a resume has ended a
+    pause or a hold.
+    """
+
+    is_paused: bool
+    unrecalled: tuple[str, ...] = ()
+    running: int = 0
+    was_stopped: bool = False
+    is_all_paused: bool = False
+    paused_keys: tuple[str, ...] = ()
+
+
+class PauseLimit(Message[LimitPause], wire=f"{BUILT_IN}PauseLimit"):
+    """Pauses a limit key, or with None the whole limit. The answer does not wait for the recall of permits."""
+
+    key: str | None = None
+
+
+class ResumeLimit(Message[LimitPause], wire=f"{BUILT_IN}ResumeLimit"):
+    """Ends the pause of a limit key with its hold, or with None the pause of the whole limit."""
+
+    key: str | None = None
+
+
+class GetLimitPause(Message[LimitPause], wire=f"{BUILT_IN}GetLimitPause"):
+    """Asks a limit how far a pause has got."""
+
+    key: str | None = None
 
 
 class PermitsWait(Message[None], wire=f"{BUILT_IN}PermitsWait"):

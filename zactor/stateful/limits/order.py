@@ -8,7 +8,7 @@ one waiter for each key that may start now. A grant then costs the same for any 
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
@@ -64,6 +64,7 @@ class WaiterOrder:
         self._resting = SortedList((row.start_ns, row.key) for row in rows if row.is_resting)
         self._changed = dict.fromkeys(self.keys)  # the keys whose entries in `_next` may be outdated
         self._idle: dict[str, None] = {}  # keys without tickets whose rest ends soon
+        self.stopped: Container[str | None] = ()  # the keys that are paused or held; `note_change` gets each change
 
     def add_waiter(self, ticket: TicketRow) -> None:
         """Add a waiter. A key that is new in its priority comes after the keys that wait there."""
@@ -94,6 +95,15 @@ class WaiterOrder:
             del key.counts[ticket.priority]
             del key.row.turns[ticket.priority]
             self._changes.put(key.row)
+
+    def note_change(self, name: str) -> None:
+        """Look at a key again, since its pause has begun or ended."""
+        if name in self.keys:
+            self._changed[name] = None
+
+    def waiter_count(self, name: str) -> int:
+        """Return the number of a key's waiters that have a ticket."""
+        return sum(self.keys[name].counts.values()) if name in self.keys else 0
 
     def count_permits(self, name: str, more: int) -> None:
         """Add `more` to the number of permits that a key holds. `more` is negative for permits that have ended."""
@@ -181,6 +191,8 @@ class WaiterOrder:
                 continue
             if not key.places and not key.permits:
                 self._idle[name] = None
+            if name in self.stopped:
+                continue
             for holder, places in key.places.items():
                 place = places[0]
                 waiter = NextWaiter(place.rank, key.row.turns[-place.rank], place.since_ns, holder, place.id)

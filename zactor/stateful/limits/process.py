@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import zlib
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zactor.actor import Actor, describe
 from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import Ref
 from zactor.stateful.durable.library_errors import read_body
-from zactor.stateful.limits.background import Background
+from zactor.stateful.limits.background import background_of
 from zactor.stateful.limits.holder import ANSWER_NS, PermitHolder
 from zactor.stateful.limits.messages import ExchangePermits, HolderOrigin, PermitsWait
 from zactor.stateful.limits.threads import StepThreads
@@ -33,7 +33,7 @@ class NodePermits:
 
     def __init__(self, cell: Cell) -> None:
         self._name = cell.name
-        self.background = _background_of(cell)
+        self.background = background_of(cell)
         self.threads: StepThreads | None = None
         self.resize(pool_size_of(cell))
         self.holders: dict[_HolderName, PermitHolder] = {}
@@ -80,14 +80,6 @@ def pool_size_of(cell: Cell) -> int:
     return max(size, 0) if isinstance(size, int) else 0
 
 
-def _background_of(cell: Cell) -> Background:
-    shared = vars(cell.kernel)
-    if "permits_background" not in shared:
-        shared["permits_background"] = Background(cell.kernel)
-    background: Background = shared["permits_background"]
-    return background
-
-
 def _nodes_of(cell: Cell) -> dict[str, NodePermits]:
     nodes: dict[str, NodePermits] = vars(cell.kernel).setdefault("node_permits", {})
     return nodes
@@ -125,11 +117,13 @@ def limit_warnings(cell: Cell) -> dict[str, str]:
     return found
 
 
-def limit_counts(actor: Actor | None) -> dict[str, dict[str, int]]:
-    """Return the part of `ps` with the permits and the waiters of a limit, or nothing for another actor."""
+def limit_counts(actor: Actor | None) -> dict[str, object]:
+    """Return the part of `ps` with the permits, waiters and pauses of a limit, or nothing for another actor."""
     if actor is None or ExchangePermits not in actor._handlers:
         return {}
-    return {"limit": actor.limit_counts()}  # type: ignore[attr-defined]
+    limit: Any = actor
+    pauses = limit.shown_pauses()
+    return {"limit": limit.limit_counts(), **({"pauses": pauses} if pauses else {})}
 
 
 def permits_wait(actor: Actor, message: PermitsWait) -> None:
@@ -161,7 +155,7 @@ class LimitProcess:
 
     def call(self, actor: str) -> None:
         """Have the holders of an actor ask this limit. A told message would wait in the outbox for a dead actor."""
-        background = _background_of(self._cell)
+        background = background_of(self._cell)
         message = PermitsWait(limit=self._cell.name.partition("/")[0])
         background.soon(partial(background.ask, Ref(actor), message, ANSWER_NS, lambda _answer: None))
 

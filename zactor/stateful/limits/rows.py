@@ -85,7 +85,24 @@ class KeyRow(msgspec.Struct, array_like=True, tag="key"):
         return f"key {self.key}"
 
 
-LimitRow: TypeAlias = TotalsRow | HolderRow | TicketRow | KeyRow
+class PauseRow(msgspec.Struct, array_like=True, tag="pause"):
+    """A limit key, or with None the whole limit, that an operator has paused or that is held until a time.
+
+    `behind` has the key's waiters without a ticket, by holder. These rows are in a table of their own.
+    """
+
+    key: str | None
+    is_paused: bool = False
+    held_until_ns: int = 0
+    behind: dict[str, int] = {}
+
+    @property
+    def name(self) -> str:
+        """The row key."""
+        return "all" if self.key is None else f"key {self.key}"
+
+
+LimitRow: TypeAlias = TotalsRow | HolderRow | TicketRow | KeyRow | PauseRow
 
 read_row = msgspec.json.Decoder(LimitRow).decode
 _encode = msgspec.json.Encoder().encode
@@ -96,6 +113,9 @@ class LimitChanges:
 
     def __init__(self) -> None:
         self._rows: dict[str, LimitRow | None] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._rows)
 
     def put(self, row: LimitRow) -> None:
         """Mark a row for storing. `write` stores the row's content at the end of the handler."""

@@ -1,0 +1,93 @@
+"""`workflow pause` and `workflow resume`: stop the attempts of a limit or of one limit key, and let them go on."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from zactor.cli.client import TopologyClient, run
+from zactor.cli.common import TimeoutOption, say, seconds
+from zactor.cli.flags import ONLY, TopologyFlags
+from zactor.clients.node_states import states
+from zactor.errors import Refused, Unhandled, UserError
+from zactor.stateful.entities.cli_shards import check_started
+from zactor.stateful.limits.client import resume_of
+from zactor.stateful.limits.messages import GetLimitPause
+from zactor.values.text import did_you_mean, one_line
+
+KIND = "entities.limit"
+
+KEYS_SHOWN = 10
+
+_VERSIONS_WITHOUT_PAUSES = ("0.1.", "0.2.", "0.3.")
+
+LimitArgument = Annotated[
+    str, typer.Argument(metavar="LIMIT[:KEY]", help="A limit, such as crm, or one of its keys: crm:acme.")
+]
+
+
+def pause(address: LimitArgument, timeout: TimeoutOption = "60s", flags: TopologyFlags = ONLY) -> None:
+    """Let no further attempt begin under a limit, or under one of its keys. Attempts that run go on to their end.
+
+    The command returns when the workers have given back their unused permits. For a worker that does not answer, that
+    takes about 35 s. The pause lasts until `resume`, through restarts, `up` and failovers, and `ps` shows it. `crm:`
+    means the steps without a key.
+    """
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> None:
+        node, key = _limit_at(client, address)
+        await _check_versions(client, node)
+        await client.pause_limit(node, key, timeout_s)
+        running = (await client.ask(node, GetLimitPause(key=key), timeout_s)).running
+        still = {0: "", 1: "; 1 attempt still runs"}.get(running, f"; {running:,} attempts still run")
+        typer.echo(f"{one_line(address)}: paused{still}")
+
+    run(work, *flags)
+
+
+def resume(address: LimitArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
+    """End the pause of a limit, or of one of its keys. For a key, this also ends the hold of a `RetryAfter`.
+
+    The pause of the whole limit and those of its keys end separately.
+    """
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> None:
+        node, key = _limit_at(client, address)
+        try:
+            after = await client.ask(node, resume_of(node, key), timeout_s)
+        except Unhandled:
+            raise _too_old(node) from None
+        typer.echo(f"{one_line(address)}: {'resumed' if after.was_stopped else 'was not paused'}")
+        if after.is_all_paused:
+            say(f"the whole limit is still paused; end that with: zactor workflow resume {node}")
+        elif key is None and after.paused_keys:
+            more = ", ..." if len(after.paused_keys) > KEYS_SHOWN else ""
+            say(one_line(f"these keys are still paused: {', '.join(after.paused_keys[:KEYS_SHOWN])}{more}"))
+
+    run(work, *flags)
+
+
+def _limit_at(client: TopologyClient, address: str) -> tuple[str, str | None]:
+    """Return the node and the limit key of an address; None stands for the whole limit. Raises `UserError`."""
+    node, colon, key = address.partition(":")
+    known = sorted(name for name, each in client.topology.nodes.items() if each.kind == KIND)
+    if node not in known:
+        hint = did_you_mean(node, known) or f" The limits are: {', '.join(known) or 'none'}."
+        raise UserError(f"{node[:80]!r} is no limit.{hint}")
+    check_started(client, node)
+    return node, key if colon else None
+
+
+async def _check_versions(client: TopologyClient, node: str) -> None:
+    """Refuse a limit with an older process, which would overlook the pause after a failover."""
+    rows, _ = await states(client)
+    versions = (row["version"] or "" for row in rows if row["node"].partition("/")[0] == node)
+    if any(version.startswith(_VERSIONS_WITHOUT_PAUSES) for version in versions):
+        raise _too_old(node)
+
+
+def _too_old(node: str) -> Refused:
+    return Refused(f"{node} runs a zactor without pauses; first: zactor restart {node}")
