@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from zactor.stateful.durable.attempts import Attempt
     from zactor.stateful.durable.idempotency import AnswerErased, IdempotencyKey, IdempotencyKeyReused
     from zactor.stateful.durable.outcomes import NotStorable
+    from zactor.stateful.durable.retries import RetryAfter
     from zactor.stateful.durable.session import Session
     from zactor.stateful.entities.messages import NoSuchEntity
     from zactor.stateful.erasing.outcomes import Erasure, PurgeIncomplete
@@ -81,6 +82,7 @@ if TYPE_CHECKING:
         StepCancelled,
         start_of,
     )
+    from zactor.stateful.workflows.schedules import Schedule
     from zactor.stateful.workflows.workflow import Workflow
     from zactor.storage.disk import Disk
     from zactor.storage.journal import Journal
@@ -113,6 +115,8 @@ moved.lend_names(
         "zactor.stateful.introspection.step_functions": "renamed",
         "zactor.stateful.workflows.awaiting": "StepHandle",
         "zactor.stateful.workflows.calls": "new_arguments",
+        "zactor.stateful.workflows.schedules": "Schedule",
+        "zactor.stateful.durable.retries": "RetryAfter",
         "zactor.stateful.workflows.workflow": "Workflow",
         "zactor.errors": "AskCancelled WorkerLost DeadlineExceeded NotBegun"
         " ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost"
@@ -213,11 +217,13 @@ __all__ = [
     "Refused",
     "Replicated",
     "Reset",
+    "RetryAfter",
     "RunCancelled",
     "RunEnded",
     "RunNotReplayable",
     "RunParked",
     "RunStatus",
+    "Schedule",
     "Secret",
     "Session",
     "SessionClient",

@@ -182,6 +182,7 @@ class VirtualWorld:
         self.steps = LoopOnDemand(self.now_ns, self._push, self._complete)
         self.report = self.steps.report
         self.has_threads = False
+        self.has_jitter = False  # so a test can expect the very pauses that it has written
 
     def now_ns(self) -> int:
         return self.virtual.now_ns

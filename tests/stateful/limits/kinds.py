@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from zactor import Actor, Attempt, Limit, Message, Workflow, on
+from zactor import Actor, Attempt, Limit, Message, RetryAfter, Workflow, on
 
 
 class Visit(NamedTuple):
@@ -36,12 +36,12 @@ class Outside:
 outside = Outside()
 
 
-def visit(name: str, takes_s: float, failures: int, attempt: Attempt) -> str:
+def visit(name: str, takes_s: float, failures: int, attempt: Attempt, hold_s: float = 0.0) -> str:
     now_s = outside.now_s()
     outside.visits.append(Visit(name, now_s, now_s + takes_s))
     time.sleep(takes_s)
     if attempt.number <= failures:
-        raise ConnectionError(name)
+        raise RetryAfter(hold_s, hold_key=True) if hold_s else ConnectionError(name)
     return name
 
 
@@ -53,6 +53,7 @@ class Job(Message[None]):
     failures: int = 0
     timeout_s: float = 600.0
     is_limited: bool = True
+    hold_s: float = 0.0
 
 
 class Visited(Message[None]):
@@ -62,7 +63,8 @@ class Visited(Message[None]):
 
 def options_of(crm: Limit, job: Job) -> dict:
     limit = {"limit": crm(job.tenant, priority=job.priority)} if job.is_limited else {}
-    return {"retries": job.failures, "pause_s": 0.1, "timeout_s": job.timeout_s, **limit}
+    hold = {"hold_s": job.hold_s} if job.hold_s else {}
+    return {"retries": job.failures, "pause_s": 0.1, "timeout_s": job.timeout_s, **limit, **hold}
 
 
 class Enrich(Workflow):

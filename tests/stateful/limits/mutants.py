@@ -14,8 +14,14 @@ MUTANTS = (
     Mutant(
         "a permit that comes late is still good",
         "zactor/stateful/limits/holder.py",
-        "        waiter.void_ns = start_ns + (tolerance_ns or UNUSED_NS)\n",
-        "        waiter.void_ns = start_ns + UNUSED_NS\n",
+        "        void_ns = start_ns + (tolerance_ns or UNUSED_NS)\n",
+        "        void_ns = start_ns + UNUSED_NS\n",
+    ),
+    Mutant(
+        "a restart forgets the pause of a key that has waiters",
+        "zactor/stateful/limits/ledger.py",
+        "(row for row in rows if isinstance(row, PauseRow))",
+        "(row for row in rows if isinstance(row, PauseRow) and row.key not in self.order.keys)",
     ),
     Mutant(
         "a process without a connection has ended",

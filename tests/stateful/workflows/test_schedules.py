@@ -7,9 +7,8 @@ from datetime import datetime
 import pytest
 
 from tests.stateful.limits.restarts import restart_within_process
-from zactor import Actor, Attempt, Cron, Message, Workflow
+from zactor import Actor, Attempt, Cron, Message, Schedule, Workflow
 from zactor.stateful.entities import rows
-from zactor.stateful.workflows.schedules import Schedule
 from zactor.testing import Simulated
 
 HOUR_S = 3600

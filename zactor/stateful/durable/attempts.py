@@ -7,6 +7,7 @@ parameter and the parameter `idempotency_key`; `with_attempt` fills in the forme
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import functools
 import inspect
@@ -16,16 +17,22 @@ import time
 import typing
 from collections.abc import Awaitable, Callable
 from types import CodeType, FunctionType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-from zactor.errors import Cancelled
+from zactor.errors import AskTimeout, Cancelled
+from zactor.message import Message, Ref, detached, is_stream
 from zactor.stateful.feeds.emitter import Emitter, NoWait, replaced
 from zactor.stateful.feeds.messages import stored_item
-from zactor.units import TimeSpan, to_seconds
+from zactor.units import TimeSpan, to_ns, to_seconds
 from zactor.values.hints import signature_of
 from zactor.values.stored import loads
 
+A = TypeVar("A")
+
 KEY_PARAMETER = "idempotency_key"
+
+STOPPED_S = 10.0
+"""A thread waits so much longer than the timeout of its ask. Only a kernel that has stopped does not end the ask."""
 
 BY_NAME = 1 << 30
 """The position of a keyword-only parameter."""
@@ -48,8 +55,8 @@ class Attempt:
     """
 
     __slots__ = (
-        "_emitted", "_emitter", "_event", "_inline_thread", "_is_cancelled", "_is_over", "_is_stopping", "_key",
-        "_listeners", "_new_emitter", "_number",
+        "_asker", "_emitted", "_emitter", "_event", "_inline_thread", "_is_cancelled", "_is_over", "_is_stopping",
+        "_key", "_listeners", "_new_emitter", "_number",
     )  # fmt: skip
 
     def __init__(
@@ -65,6 +72,7 @@ class Attempt:
         self._is_over = False
         self._new_emitter: Callable[[int], Emitter] | None = None  # set by a runner; most attempts never emit
         self._emitter: Emitter | None = None
+        self._asker: Callable[[StepAsk], None] | None = None  # set by a runner
         self._emitted: list[Any] = []
         if is_cancelled or is_stopping:
             self._interrupt(is_cancelled=is_cancelled, is_stopping=is_stopping)
@@ -127,6 +135,67 @@ class Attempt:
         """The items of an `Attempt()` that a test has made. Those of a real step are only in the feed."""
         return self._emitted
 
+    def ask(
+        self,
+        node: str | Ref[Any],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        idempotency_key: str | None = None,
+    ) -> A:
+        """Ask a node of the step's own topology from a `def`, and wait for the answer.
+
+            left = attempt.ask("stock:tea", Reserve(count=1), idempotency_key=attempt.key)
+
+        `node` is a name, or a link that the run has given the step. A step may run twice, so give a message that
+        changes something an `idempotency_key`, and another one to each such ask. `start_of`, `GetStatus` and
+        `CancelRun` reach workflows. In a stage or a simulation a `def` cannot wait, so use `ask_async` or a stand-in.
+
+        Raises:
+            Failure: As `Actor.ask` does.
+            RuntimeError: The caller is an `async def`, or runs in a stage; or a test has made this `Attempt`.
+        """
+        if threading.get_ident() == self._inline_thread:
+            fix = "write `await attempt.ask_async(...)` in an `async def`"
+            raise RuntimeError(f"attempt.ask cannot wait in an `async def`, a stage or a simulation; {fix}")
+        answer: concurrent.futures.Future[A] = concurrent.futures.Future()
+        self._begin_ask(node, message, timeout_s, idempotency_key, functools.partial(_settle, answer))
+        if not concurrent.futures.wait((answer,), min(to_seconds(timeout_s) + STOPPED_S, threading.TIMEOUT_MAX)).done:
+            raise AskTimeout(f"{type(message).__name__}: no answer, since the process of the step has stopped")
+        return answer.result()
+
+    async def ask_async(
+        self,
+        node: str | Ref[Any],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        idempotency_key: str | None = None,
+    ) -> A:
+        """Do `ask` in an `async def`. This also works in a stage and in a simulation."""
+        import asyncio  # only now: most steps never ask
+
+        loop = asyncio.get_running_loop()
+        answer: asyncio.Future[A] = loop.create_future()
+
+        def settle(value: Any, error: BaseException | None) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop has ended
+                loop.call_soon_threadsafe(_settle, answer, value, error)
+
+        self._begin_ask(node, message, timeout_s, idempotency_key, settle)
+        return await answer
+
+    def _begin_ask(
+        self, node: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan, key: str | None, settle: Any
+    ) -> None:
+        if not isinstance(node, str | Ref) or not isinstance(message, Message) or is_stream(message):
+            found = f"a {type(node).__name__} and a {type(message).__name__}"
+            raise TypeError(f"attempt.ask takes a name or a Ref, and a Message, and got {found}")
+        if self._asker is None:
+            raise RuntimeError("this Attempt belongs to no topology; run the step in a stage, or give it a mock")
+        target: Ref[Any] = Ref(node if isinstance(node, str) else node.name)
+        self._asker(StepAsk(target, detached(message), to_ns(timeout_s), key, settle))
+
     def check(self) -> None:
         """Give up if the step is cancelled or the node stops.
 
@@ -168,6 +237,25 @@ class Attempt:
 
     def __repr__(self) -> str:
         return f"Attempt({self._number}, {self._key!r})"
+
+
+class StepAsk(NamedTuple):
+    """One ask of a step. `settle` gets the answer and the error, in the kernel's thread."""
+
+    target: Ref[Any]
+    message: Message[Any]
+    timeout_ns: int
+    idempotency_key: str | None
+    settle: Callable[[Any, BaseException | None], None]
+
+
+def _settle(answer: Any, value: object, error: BaseException | None) -> None:
+    if answer.done():  # the step was cancelled
+        return
+    if error is None:
+        answer.set_result(value)
+    else:
+        answer.set_exception(error)
 
 
 class FunctionTraits(NamedTuple):

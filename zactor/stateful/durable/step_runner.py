@@ -20,6 +20,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
 from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
 from zactor.kernel.events import StepOwner, step_owner
@@ -33,6 +34,8 @@ from zactor.stateful.durable.draining import steps_of
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.lost_steps import HELD, SuspectSteps
 from zactor.stateful.durable.outcomes import stored_value
+from zactor.stateful.durable.retries import RetryAfter, fix_wait, hold_ns_of
+from zactor.stateful.durable.step_asks import begin_ask
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
 from zactor.stateful.durable.stored_errors import LostClass, stored_error
 from zactor.stateful.feeds.emitter import Emitter
@@ -323,6 +326,7 @@ class StepRunner:
         traits = traits_of(job.function)
         if traits.attempt_position is not None:
             job.signals = Attempt(job.attempt, job.key)
+            job.signals._asker = functools.partial(begin_ask, self._cell, job.mail)
             job.signals._new_emitter = functools.partial(self._new_emitter, job)
             values, named = with_attempt(traits, values, named, job.signals)
         if traits.key_position is not None and KEY_PARAMETER not in named and len(values) <= traits.key_position:
@@ -370,6 +374,9 @@ class StepRunner:
             return
 
         def function_ended(call: Wait) -> None:
+            hold_ns = hold_ns_of(call.error, kernel.hlc & WALL_MASK) if isinstance(call.error, RetryAfter) else 0
+            if hold_ns and job.limit is not None:
+                self.gate.hold_key(job.limit, hold_ns, is_async=isinstance(operation, Call))
             release()
             node.left_calls.pop(call.id, None)
             kernel.settle(wait, call.value, call.error)
@@ -502,6 +509,9 @@ class StepRunner:
                 error = problem
                 is_final = True
         if error is not None:
+            if isinstance(error, RetryAfter) and (because := fix_wait(error, self._kernel.hlc & WALL_MASK)):
+                fields = {"when": f"{error.when!s:.60}", "because": because}
+                self._log("warning", "retry_after_changed", job, fields, is_turn=False)
             lost: list[LostClass] = []
             body = stored_error(error, lost)
             for each in lost:

@@ -30,6 +30,7 @@ from zactor.stateful.durable.entries import FEED, TIMER, Entries
 from zactor.stateful.durable.kept_shapes import KeptType, kept_type
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.stateful.durable.outcomes import stored_value
+from zactor.stateful.durable.retries import pause_after
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepOptions, StepsInterrupted, step_name
 from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.stateful.durable.stored_errors import error_text
@@ -195,7 +196,8 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
     if message.has_failed and not message.is_final and message.attempt <= options.retries:
         _end_items(context, key, has_result=False)
         row["attempt"] += 1
-        row["timer"] = context.timers.after(options.pause_after(message.attempt), StepDue(step=message.step, key=key))
+        pause_ns = pause_after(context.cell, options, message)
+        row["timer"] = context.timers.after(pause_ns, StepDue(step=message.step, key=key))
         return
     del steps[key]
     because = error_text(message.body) if message.has_failed else ""

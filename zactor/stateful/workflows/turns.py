@@ -7,6 +7,7 @@ from typing import Any
 from zactor.errors import AskTimeout, Cancelled, Failure, Refused, TooLarge, Unhandled
 from zactor.stateful.durable.durable_asks import AskAnswered, answer_of
 from zactor.stateful.durable.outcomes import stored_value
+from zactor.stateful.durable.retries import pause_after
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import stored_error
 from zactor.stateful.workflows.awaiting import CommandPromise
@@ -33,7 +34,7 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | 
         return RunTurn(now_ns, RETURNED, promise.number, _NONE if is_spared else ended.body)
     is_final = ended.is_final or promise.is_cancelled
     if promise.command.sort == STEP and not is_final and promise.attempt <= promise.details.options.retries:
-        pause_ns = promise.details.options.pause_after(promise.attempt)
+        pause_ns = pause_after(execution.workflow._cell, promise.details.options, ended)
         return failed_attempt(now_ns, promise.number, ended.body, pause_ns)
     return RunTurn(now_ns, RAISED, promise.number, ended.body)
 

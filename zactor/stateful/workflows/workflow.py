@@ -266,7 +266,8 @@ class Workflow(Actor):
 
         Args:
             retries: Further attempts after an exception or a timeout. A `Refused` is final.
-            pause_s: The pause before the second attempt. It doubles, up to a minute.
+            pause_s: The pause before the second attempt. It doubles, up to a minute. Except in `virtual`, each pause
+                gets a jitter of up to a quarter, and at most 15 s. A `RetryAfter` sets the pause itself.
             timeout_s: The time for each attempt.
             named: Keywords for the function. With `limit=` and a `Limit` link, each attempt waits for a permit.
 

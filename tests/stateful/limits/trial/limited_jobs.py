@@ -30,6 +30,7 @@ from zactor import (
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy
 from zactor.stateful.limits.ledger import LedgerHolder
+from zactor.stateful.limits.messages import GetLimitPause, PauseLimit, ResumeLimit
 from zactor.stateful.limits.process import permits_of
 from zactor.stateful.workflows.messages import EraseRun, RetryRun
 
@@ -69,6 +70,9 @@ class CountMails(Message[int], idempotent=True):
 
 begun: list[tuple[str, float]] = []
 """The tenant and the seconds of each function that has begun since the invariant last looked."""
+
+paused: dict[str | None, str] = {}
+"""The pauses that hold, by limit key: each from the return of its pause until its operator begins to resume."""
 
 
 def call_crm(tenant: str, takes_s: float, failures: int, attempt: Attempt) -> None:
@@ -128,18 +132,42 @@ class Site(Workload):
 
     jobs: Keyed[Job | GetStatus]
     mailer: Ref[Job | CountMails]
+    crm: Ref[PauseLimit | GetLimitPause | ResumeLimit]
     last_client = "./limited_jobs.py:LastLook"
 
     async def run(self) -> None:
         """Look at a run or at the mailer, and act on what is there."""
         self.exports: dict[str, bytes] = {}
+        self.pause_stage = "resume"
+        self.pause_until_ns = 0
         while True:
+            with contextlib.suppress(Failure):
+                await self._operate()
             with contextlib.suppress(Failure):
                 if self.rng.random() < 0.4:
                     await self._visit(self.jobs[str(self.rng.randrange(RUN_KEYS))])
                 elif await self._do(self.mailer, CountMails()) < MAILS_MAX:
                     await self._do(self.mailer, self._job())
             await self.sleep(0.18)
+
+    async def _operate(self) -> None:
+        """Take the next step of a pause. One client pauses the whole limit, and the other a key."""
+        key = None if self.ref.name.endswith("0") else "a"
+        if self.now_ns() < self.pause_until_ns:
+            return
+        if self.pause_stage == "resume":
+            paused.pop(key, None)
+            await self.ask(self.crm, ResumeLimit(key=key), 0.3)
+            self.pause_stage = "pause"
+            self.pause_until_ns = self.now_ns() + self.rng.randrange((12 if key is None else 3) * SECOND_NS)
+        elif self.pause_stage == "pause":
+            await self.ask(self.crm, PauseLimit(key=key), 0.3)
+            self.pause_stage = "recall"
+        elif not (await self.ask(self.crm, GetLimitPause(key=key), 0.3)).unrecalled:
+            paused[key] = self.ref.name
+            self.log.info("pause_holds")
+            self.pause_stage = "resume"
+            self.pause_until_ns = self.now_ns() + self.rng.randrange((2 if key is None else 6) * SECOND_NS)
 
     async def _visit(self, run: Ref[Any]) -> None:
         status = await self._do(run, GetStatus())
@@ -199,7 +227,7 @@ class _Call(NamedTuple):
 
 
 class AttemptsKeepTheLimit:
-    """No more functions run at once than the limit allows, and no stretch of time has more starts than its rate."""
+    """No more functions run at once than the limit allows, the starts keep its rate, and none is in a pause."""
 
     is_local = True
 
@@ -210,6 +238,7 @@ class AttemptsKeepTheLimit:
         self._ahead_ns = 0  # of the wall clock of that world
         self._counted_from_ns = 0
         begun.clear()
+        paused.clear()
 
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Judge the functions that the last pass of a process has begun."""
@@ -218,6 +247,8 @@ class AttemptsKeepTheLimit:
                 self._note_move(limit.clock_offset_ns, actor._cell.kernel.world)
         while begun:
             tenant, takes_s = begun.pop(0)
+            if operator := paused.get(None) or paused.get(tenant):
+                return f"an attempt of the key {tenant} has begun in the pause of {operator}"
             world: Any = next(iter(actors.values()))._cell.kernel.world
             now_ns = world.sim.now_ns
             self._calls.append(_Call(tenant, now_ns, now_ns + int(takes_s * SECOND_NS), world))
@@ -301,7 +332,14 @@ class LastLook(Site):
     """Waits until each run has ended, or is parked for the error of its step."""
 
     async def run(self) -> None:
-        """Ask each run until it no longer runs."""
+        """End the pauses, and ask each run until it no longer runs."""
+        paused.clear()
+        limit_keys = [None, "a"]
+        while limit_keys:
+            with contextlib.suppress(Failure):
+                await self.ask(self.crm, ResumeLimit(key=limit_keys[-1]))
+                limit_keys.pop()
+            await self.sleep(0.1)
         for key in range(RUN_KEYS):
             while not await self._is_over(self.jobs[str(key)]):
                 await self.sleep(1.0)

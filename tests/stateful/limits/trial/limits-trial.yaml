@@ -1,4 +1,4 @@
-# Runs and a durable actor share one limit, while clients cancel, park, erase and restore their jobs.
+# Runs and a durable actor share one limit, while clients pause it, and cancel, park, erase and restore their jobs.
 # Run with: zactor sim tests/stateful/limits/trial/limits-trial.yaml
 name: limits-trial
 nodes:
@@ -16,6 +16,7 @@ sim:
   heal: 90s
   damage: 0
   without: [double, reorder]
-  sometimes: [permits_freed, run_parked, run_retried, state_restored, waiter_cancelled, waiter_erased, waiter_restored]
+  sometimes:
+    [pause_holds, permits_freed, run_parked, run_retried, state_restored, waiter_cancelled, waiter_erased, waiter_restored]
   judges: [./limited_jobs.py:AttemptsKeepTheLimit, ./limited_jobs.py:NoPermitIsLost]
   settles: [./limited_jobs.py:all_jobs_have_ended]
