@@ -362,7 +362,7 @@ class EntityReplay(EntityTap):
             return True
         kind = self._type_of(new)
         if new.sort == "answer" and is_run(self._entity) and _is_run_status(kind):
-            return _status_of_run(old.body) == _status_of_run(new.body)
+            return _status_of_run(old.body).items() <= _status_of_run(new.body).items()  # later versions add fields
         return same_value(new.body, old.body, kind)
 
     def _type_of(self, deed: Deed) -> object:

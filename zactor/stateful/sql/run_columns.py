@@ -16,6 +16,7 @@ from zactor.stateful.workflows.arrivals import BeginArrival, read_arrival
 from zactor.stateful.workflows.history import (
     ARRIVALS,
     DONE,
+    FAILING,
     HEADER,
     HISTORY,
     QUEUED,
@@ -30,6 +31,7 @@ from zactor.values.secret import BLANK, Secret, texts_of_secrets
 from zactor.values.stored import dumps, loads
 
 _FROM_THE_HISTORY = ("line", "waits_for", "updated", "message", "result", "error")
+_OF_TROUBLE = ("attempt", "last_error", "next_attempt", "is_cancelled")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
@@ -45,7 +47,18 @@ class WorkflowColumns:
     """Shows each run of a workflow as a row with fixed columns. Implements `RunColumns`."""
 
     outline = ClassOutline(
-        columns=("status", "line", "waits_for", "started", "updated", "ended", "message", "result", "error")
+        columns=(
+            "status",
+            "line",
+            "waits_for",
+            "started",
+            "updated",
+            "ended",
+            "message",
+            "result",
+            "error",
+            *_OF_TROUBLE,
+        )
     )
 
     def add(
@@ -60,15 +73,19 @@ class WorkflowColumns:
         history = _table(attributes.get(HISTORY), rows)
         last = read_turn(history[len(history) - 1]) if history else None
         limit = min((limit_in(str(row)) for row in _table(attributes.get(QUEUED), rows).values()), default="")
-        status = status_of(header, last, limit)
+        status = status_of(header, last, limit, decode_any(attributes[FAILING]) if FAILING in attributes else None)
         values: dict[str, object] = dict.fromkeys(self.outline.columns)
         values["status"] = status.status or "not started"
         values["line"] = status.place or None
         values["waits_for"] = status.waits_for or None
+        values["attempt"] = status.attempt or None
+        values["last_error"] = status.last_error or None
+        values["is_cancelled"] = status.is_cancelled
         arrivals = _table(attributes.get(ARRIVALS), rows).values()
         if status.error and writer.wants("error"):
             values["error"] = _masked(status.error, (*history.values(), *arrivals))
         times = {"started": header.started_ns, "updated": last.at_ns if last else 0, "ended": header.ended_ns}
+        times["next_attempt"] = status.next_attempt_ns
         for name, at_ns in times.items():
             if at_ns and writer.wants(name):
                 values[name] = Raw(dumps(_EPOCH + timedelta(microseconds=at_ns // 1000)))

@@ -162,6 +162,11 @@ class RunCalls:
         self.changed_results: dict[int, ChangedResult] = {}
         self.rewritten: list[RunTurn] = []
 
+    @property
+    def secrets(self) -> list[str]:
+        """The texts of the secrets in the settings and in the history so far."""
+        return self._around.secrets
+
     def begin_turn(self, turn: RunTurn, *, is_live: bool) -> None:
         """Read the time and the secrets of a turn. The first turn also fixes the format of the idempotency keys."""
         self._now_ns = turn.at_ns

@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 import typer
 
 from zactor.cli.asking import NodeAsker
@@ -41,20 +40,45 @@ from zactor.stateful.durable.cli_parked import give_back, parked_at
 from zactor.stateful.entities.cli_shards import check_started
 from zactor.stateful.entities.client import raise_for_damage
 from zactor.stateful.feeds.cli import follow
-from zactor.stateful.workflows.cli_runs import STATUSES, statuses_of_runs
+from zactor.stateful.limits.cli import pause, resume
+from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction
+from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run, statuses_of_runs
 from zactor.stateful.workflows.history import PARKED
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
+from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 from zactor.topology.instances import workflows_in
 from zactor.values.text import did_you_mean, harmless, one_line
 
 app = Commands(no_args_is_help=True)
 
 RunArgument = Annotated[str, typer.Argument(metavar="NODE:KEY", help="The run, such as checkouts:17.")]
+RunsArgument = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="NODE[:KEY]...", help="Runs, such as checkouts:17. With a filter: nodes; default: all."),
+]
+StatusOption = Annotated[
+    str | None,
+    typer.Option("--status", metavar="STATUS", help="Only these: running, parked, done, refused, cancelled."),
+]
+PrefixOption = Annotated[str | None, typer.Option("--prefix", metavar="TEXT", help="Only keys that begin with this.")]
+ErrorOption = Annotated[
+    str | None, typer.Option("--error", metavar="TEXT", help="Only runs whose error, or last failed attempt, has this.")
+]
+StartedSinceOption = Annotated[
+    str | None, typer.Option("--since", metavar="TIME", help="Only runs that started since then: 10:15:00, or 5m ago.")
+]
+StartedUntilOption = Annotated[
+    str | None, typer.Option("--until", metavar="TIME", help="Only runs that started until then: 2h means older ones.")
+]
+SqlOption = Annotated[
+    str | None, typer.Option("--sql", metavar="CONDITION", help="Only runs that meet this `where` of `state query`.")
+]
+DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Only name the runs, and change nothing.")]
 
 
 @app.callback()
 def workflow() -> None:
-    """Start, list, cancel and retry runs of workflows, and try new code on them."""
+    """Start, list, cancel and retry runs of workflows, pause their limits, and try new code on them."""
 
 
 @app.command()
@@ -124,14 +148,39 @@ def status(
 
 @app.command()
 def cancel(
-    address: RunArgument, timeout: TimeoutOption = "30s", as_json: JsonOption = False, flags: TopologyFlags = ONLY
+    address: RunsArgument = None,
+    only: StatusOption = None,
+    prefix: PrefixOption = None,
+    error: ErrorOption = None,
+    since: StartedSinceOption = None,
+    until: StartedUntilOption = None,
+    sql: SqlOption = None,
+    is_all: Annotated[bool, typer.Option("--all", help="Cancel all runs of the nodes that have not ended.")] = False,
+    is_dry_run: DryRunOption = False,
+    timeout: TimeoutOption = "30s",
+    as_json: JsonOption = False,
+    flags: TopologyFlags = ONLY,
 ) -> None:
-    """Raise Cancelled at the await of a run, once, and show its status. `result` waits for its compensation."""
-    timeout_s = seconds(timeout)
+    """Raise Cancelled at the await of runs, once, and show their status. `result` waits for a compensation.
 
-    async def work(client: TopologyClient) -> None:
-        _check_run(client, address)
-        _show(address, await client.cancel(address, timeout_s), as_json)
+    Name the runs, or give a filter as for `list`. With a filter or `--all`, the command says first how many runs it has
+    found, and cancels only these: a run that starts meanwhile is left alone, also under the same key. After an
+    interruption, repeat the command. A parked run takes its cancellation when it is retried.
+    """
+    timeout_s = seconds(timeout)
+    wanted = selection_of(only, prefix, error, since, until, sql)
+
+    async def work(client: TopologyClient) -> int:
+        if not _names_runs(client, address or [], wanted, CANCEL, is_all=is_all):
+            many = ManyRuns(client, CANCEL, timeout_s, as_json=as_json)
+            return await many.run(_started_nodes(client, address), wanted, is_dry_run=is_dry_run)
+        for each in dict.fromkeys(address or ()):
+            found = await (client.status if is_dry_run else client.cancel)(each, timeout_s)
+            _show(each, found, as_json)
+            if found.status == PARKED and found.is_cancelled:
+                ways = "it takes that at `workflow retry`; `state erase` gives it up without compensation"
+                say(f"{one_line(each)} is cancelled, and stays parked: {ways}")
+        return OK
 
     run(work, *flags)
 
@@ -139,39 +188,43 @@ def cancel(
 @app.command(name="list")
 def list_runs(
     nodes: Annotated[list[str] | None, typer.Argument(metavar="NODE...", help="Default: all workflows.")] = None,
-    only: Annotated[
-        str | None,
-        typer.Option("--status", metavar="STATUS", help="Only these: running, parked, done, refused, cancelled."),
-    ] = None,
-    prefix: Annotated[str, typer.Option("--prefix", metavar="TEXT", help="Only keys that begin with this.")] = "",
+    only: StatusOption = None,
+    prefix: PrefixOption = None,
+    error: ErrorOption = None,
+    since: StartedSinceOption = None,
+    until: StartedUntilOption = None,
+    sql: SqlOption = None,
     limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="List at most N runs.")] = None,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """List runs, each with its status, the line where it waits, and its failure. `state list` counts them."""
-    timeout_s = seconds(timeout)
-    if only not in (None, "all", *STATUSES):
-        raise UserError(f"--status is {only!r}; expected {', '.join(STATUSES)} or all")
-    statuses = STATUSES if only in (None, "all") else (only,)
+    """List runs, each with its status, the line where it waits, and its failure or the attempt of a failing step.
 
-    def show(node: str, found: list[tuple[str, RunStatus]]) -> None:
-        for key, each in found:
-            _show(f"{node}:{key}", each, as_json)
+    A run has to meet all conditions of the filter. With a filter, the count comes first, on standard error.
+    `state list` counts the runs by line.
+    """
+    timeout_s = seconds(timeout)
+    wanted = selection_of(only, prefix, error, since, until, sql)
+
+    def show(found: list[tuple[str, RunStatus]]) -> None:
+        for address, each in found:
+            _show(address, each, as_json)
 
     async def work(client: TopologyClient) -> None:
-        for node in nodes or ():
-            _check_node(client, node)
-        left = sys.maxsize if limit is None else limit
-        damage: dict[str, list[str]] = {}
-        for node in dict.fromkeys(nodes or sorted(workflows_in(client.topology))):
-            check_started(client, node)
-            damage[node] = []
-            found = await statuses_of_runs(client, node, statuses, prefix, left, timeout_s, damage[node])
-            await asyncio.to_thread(show, node, found)  # a full pipe must not stop the heartbeats of the client
-            left -= len(found)
-            if not left:
-                break
+        damage: dict[str, list[str]] = {node: [] for node in _started_nodes(client, nodes)}
+        found: list[tuple[str, RunStatus]] = []
+        total = 0
+        for node, blocks in damage.items():
+            left = sys.maxsize if limit is None else limit - len(found)
+            own, count = await statuses_of_runs(client, node, wanted, left, timeout_s, blocks)
+            found += own
+            total += count
+        if wanted.is_given and total:
+            say(f"{counted_runs(total)} found")
+        elif wanted.is_given:
+            say_no_match(damage, wanted.statuses, wanted)
+        await asyncio.to_thread(show, found)  # a full pipe must not stop the heartbeats of the client
         for node, blocks in damage.items():
             raise_for_damage(node, blocks)
 
@@ -180,13 +233,22 @@ def list_runs(
 
 @app.command()
 def retry(
-    addresses: Annotated[list[str], typer.Argument(metavar="NODE:KEY...", help="Parked runs, such as checkouts:17.")],
+    addresses: RunsArgument = None,
+    only: StatusOption = None,
+    prefix: PrefixOption = None,
+    error: ErrorOption = None,
+    since: StartedSinceOption = None,
+    until: StartedUntilOption = None,
+    sql: SqlOption = None,
     is_all: Annotated[bool, typer.Option("--all", help="Name nodes instead: retry all their parked runs.")] = False,
+    is_dry_run: DryRunOption = False,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Retry parked runs, and show their status. A run that fails again stays parked.
+
+    Name the runs, or give a filter or `--all`, as for `cancel`.
 
     If the exception came from a step, or from the failed handler of a durable actor, the retry repeats that step or
     ask, and the other failed calls of that line. After a timeout of `receive` or `ask`, it takes a signal or an answer
@@ -197,30 +259,60 @@ def retry(
     `lost drop` refuses a parked run.
     """
     timeout_s = seconds(timeout)
+    wanted = selection_of(only, prefix, error, since, until, sql)
 
     async def work(client: TopologyClient) -> int:
-        for address in addresses:
-            if is_all:
-                _check_node(client, address)
-                check_started(client, address)
-            elif ":" not in address:
-                _check_node(client, address)
-                raise UserError(f"a run has a key: write {address}:KEY, or add --all for all parked runs")
-            else:
-                _check_run(client, address)
+        named = addresses or []
+        if not _names_runs(client, named, wanted, RETRY, is_all=is_all):
+            many = ManyRuns(client, RETRY, timeout_s, as_json=as_json)
+            return await many.run(_started_nodes(client, named), wanted, is_dry_run=is_dry_run)
         parked: dict[str, str] = {}  # the ids of parked messages, by their runs
-        for node in dict.fromkeys(each.partition(":")[0] for each in addresses):
+        for node in dict.fromkeys(each.partition(":")[0] for each in named):
             found = await parked_at(client, node, timeout_s)
             parked |= {each.target: each.id for each in found if each.message == ResumeRun.__name__}
-        if is_all and not parked:
-            say(f"no run of {', '.join(addresses)} is parked")
         has_failed = False
-        for address in dict.fromkeys(parked if is_all else addresses):
-            if not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json):
+        for address in dict.fromkeys(named):
+            if is_dry_run and address in parked:
+                _show(address, await client.status(address, timeout_s), as_json)
+            elif not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json):
                 has_failed = True
         return FAILED if has_failed else OK
 
     run(work, *flags)
+
+
+app.command()(pause)
+app.command()(resume)
+
+
+def _names_runs(
+    client: TopologyClient, addresses: list[str], wanted: RunSelection, action: RunAction, *, is_all: bool
+) -> bool:
+    """Return whether a command names its runs one by one, and not by a filter or `--all`. Raises `UserError`."""
+    if not set(wanted.statuses) & set(action.statuses):
+        raise UserError(f"{action.verb} is for runs that are {' or '.join(action.statuses)}; change --status")
+    if wanted.is_given or is_all:
+        for each in addresses:
+            if ":" in each:
+                raise UserError(f"{one_line(each)} is one run; with a filter or --all, name only its node")
+        return False
+    for each in addresses or ["NODE"]:
+        if ":" not in each:
+            if addresses:
+                _check_node(client, each)
+            ways = f"give a filter such as --error or --sql, or add --all for all {' and '.join(action.statuses)} runs"
+            raise UserError(f"a run has a key: write {each}:KEY, {ways}")
+        _check_run(client, each)
+    return True
+
+
+def _started_nodes(client: TopologyClient, nodes: list[str] | None) -> list[str]:
+    """Return the named workflows, or else all. Raises `UserError` for one that is stopped."""
+    chosen = list(dict.fromkeys(nodes or sorted(workflows_in(client.topology))))
+    for node in chosen:
+        _check_node(client, node)
+        check_started(client, node)
+    return chosen
 
 
 async def _retry(client: TopologyClient, address: str, parked: str | None, timeout_s: float, *, as_json: bool) -> bool:
@@ -346,15 +438,7 @@ def _check_run(client: TopologyClient, address: str) -> None:
 
 
 def _show(address: str, found: RunStatus, as_json: bool) -> None:
-    if as_json:
-        print_json(
-            {"run": address} | {name: each for name, each in msgspec.to_builtins(found).items() if each is not None}
-        )
-        return
-    waits = f", waits for `{found.waits_for}`" if found.waits_for else ""
-    place = found.place and f" at {found.place}"
-    error = found.error and f": {found.error.removeprefix('Refused: ')}"
-    typer.echo(one_line(f"{address}: {found.status}{waits}{place}{error}"))
-    if found.is_new is False:
+    show_run(address, found, as_json=as_json)
+    if found.is_new is False and not as_json:
         hint = "; --again starts a new run" if found.ended_ns else ""
         typer.echo(f"nothing was started, since this key has a run{hint}", err=True)

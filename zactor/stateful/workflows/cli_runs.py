@@ -9,18 +9,22 @@ from collections.abc import Collection
 from operator import itemgetter
 from typing import Any
 
+import msgspec
+import typer
+
 from zactor.cli.client import TopologyClient
-from zactor.cli.common import print_json, print_table
+from zactor.cli.common import print_json, print_table, say
+from zactor.cli.gaps import moment
 from zactor.errors import Refused, UserError
 from zactor.stateful.checks.waiting_runs import is_workflow as is_workflow
 from zactor.stateful.checks.waiting_runs import stored_runs
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.entities.messages import NoSuchEntity
-from zactor.stateful.workflows.history import ENDED, PARKED, RUNNING
+from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import ResumeRun, RunStatus
+from zactor.stateful.workflows.run_filter import STATUSES as STATUSES
+from zactor.stateful.workflows.run_filter import RunSelection, find_runs
 from zactor.values.text import one_line
-
-STATUSES = (RUNNING, PARKED, *ENDED)
 
 
 async def count_runs(
@@ -69,23 +73,58 @@ async def keys_of_runs(
 
 
 async def statuses_of_runs(
-    client: TopologyClient,
-    node: str,
-    statuses: Collection[str | None],
-    prefix: str,
-    limit: int,
-    timeout_s: float,
-    damage: list[str],
-) -> list[tuple[str, RunStatus]]:
-    """Return key and status of the first `limit` runs, in the order of keys, that have one of these statuses."""
+    client: TopologyClient, node: str, wanted: RunSelection, limit: int, timeout_s: float, damage: list[str]
+) -> tuple[list[tuple[str, RunStatus]], int]:
+    """Return address and status of the first `limit` runs that fit, in the order of keys; and how many fit in all."""
+    by_sql = set(await find_runs(client, node, wanted, timeout_s)) if wanted.sql else None
     found: list[tuple[str, RunStatus]] = []
+    count = 0
     async for runs in stored_runs(client, node, timeout_s, damage):
-        found += [
-            (run.key, run.status()) for run in runs if run.header.status in statuses and run.key.startswith(prefix)
-        ]
+        for run in runs:
+            address = f"{node}:{run.key}"
+            if run.header.status not in wanted.statuses or not run.key.startswith(wanted.prefix):
+                continue  # before its history is decoded
+            if by_sql is not None and (address, run.header.started_ns // 1000) not in by_sql:
+                continue
+            if wanted.fits(run.key, status := run.status()):
+                found.append((address, status))
+                count += 1
         if len(found) > 2 * limit:
             found = heapq.nsmallest(limit, found, key=itemgetter(0))
-    return sorted(found, key=itemgetter(0))[:limit]
+    return sorted(found, key=itemgetter(0))[:limit], count
+
+
+def show_run(address: str, found: RunStatus, *, as_json: bool) -> None:
+    """Print the line of a run."""
+    if as_json:
+        fields = msgspec.to_builtins(found)
+        print_json({"run": address} | {name: each for name, each in fields.items() if each is not None})
+        return
+    line = f"{address}: {found.status}"
+    if found.is_cancelled and found.status in (RUNNING, PARKED):
+        line += " and cancelled"
+    if found.waits_for:
+        line += f", waits for `{found.waits_for}`"
+    if found.place:
+        line += f" at {found.place}"
+    if found.error:
+        line += f": {found.error.removeprefix('Refused: ')}"
+    if found.attempt:
+        line += f"; attempt {found.attempt} is due at {moment(found.next_attempt_ns)}, after {found.last_error}"
+    typer.echo(one_line(line))
+
+
+def counted_runs(count: int) -> str:
+    """Return a number of runs in words."""
+    return "1 run" if count == 1 else f"{count:,} runs"
+
+
+def say_no_match(nodes: Collection[str], statuses: Collection[str], wanted: RunSelection) -> None:
+    """Say that a command has found no run."""
+    parts = [] if len(statuses) == len(STATUSES) else [f"is {' or '.join(statuses)}"]
+    if wanted._replace(statuses=STATUSES, is_given=False) != RunSelection():
+        parts.append("fits the filter")
+    say(f"no run of {', '.join(nodes) or 'any workflow'} {' and '.join(parts)}")
 
 
 async def refuse_drop(client: TopologyClient, parked: str, timeout_s: float) -> None:

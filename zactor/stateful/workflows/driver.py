@@ -47,6 +47,7 @@ from zactor.stateful.workflows.capacity import ARRIVALS_SIZE_MAX, FULL, SIGNALS_
 from zactor.stateful.workflows.effects import RunEffects
 from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.execution import Execution, UnreadableRun
+from zactor.stateful.workflows.failing import note_failing
 from zactor.stateful.workflows.history import (
     ALL_STEPS,
     ARRIVALS,
@@ -54,6 +55,7 @@ from zactor.stateful.workflows.history import (
     CANCELLED,
     DONE,
     ENDED,
+    FAILING,
     HEADER,
     HISTORY,
     LOSSES,
@@ -146,7 +148,9 @@ class RunDriver:
         body = stored_value(message, type(message).__name__)
         started_ns = run.now_ns
         if run.header.status in ENDED:
-            started_ns = max(started_ns, run.header.started_ns + 1)  # waiting callers tell runs apart by this time
+            # Waiting callers tell runs apart by this time, and commands by its microsecond.
+            gap_ns = 1 if replays_rules_of_0_3(Disk(run.context.cell)) else 1000
+            started_ns = max(started_ns, run.header.started_ns + gap_ns)
             run.forget_end()
         run.header.status = RUNNING
         run.header.started_ns = started_ns
@@ -439,6 +443,8 @@ class RunDriver:
         run.attributes[HISTORY][execution.turns - 1] = row
         run.values.note_turn(turn, has_failed=main.error is not None)
         execution.size += len(row)
+        if turn.event == RETRYING or FAILING in run.attributes:
+            note_failing(run, execution, turn)
         if LOSSES in run.attributes:
             self._effects.forget_losses(execution)
         if signal is not None:
@@ -511,6 +517,7 @@ class RunDriver:
         header = run.header
         run.unload()
         unqueue_all(run)
+        run.attributes.pop(FAILING, None)
         if FEED in run.context.entries.values:
             run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):

@@ -6,7 +6,7 @@ from typing import Any
 
 from zactor.servers.stateful_routes import DURABLE_REQUESTS, DurableRequests
 from zactor.stateful.durable.idempotency import IdempotencyKey
-from zactor.stateful.workflows.messages import PARKED_TEXT, CancelRun, GetStatus, start_of
+from zactor.stateful.workflows.messages import FAILING_TEXT, PARKED_TEXT, CancelRun, GetStatus, start_of
 
 _ANSWERED_BY_STATUS = (GetStatus.wire, CancelRun.wire)
 
@@ -14,6 +14,8 @@ _ANSWERED_BY_STATUS = (GetStatus.wire, CancelRun.wire)
 def _hide_errors(wire: str, answer: Any) -> None:
     if wire in _ANSWERED_BY_STATUS and answer["status"] == "parked":
         answer["error"] = PARKED_TEXT
+    if wire in _ANSWERED_BY_STATUS and answer.get("last_error"):
+        answer["last_error"] = FAILING_TEXT
 
 
 REQUESTS = DURABLE_REQUESTS.provider(

@@ -13,17 +13,20 @@ from zactor.message import Message
 from zactor.stateful.durable.durable_asks import AskAnswered, AskProbe, unwrapped
 from zactor.stateful.durable.step_jobs import StepEnded, StepsInterrupted
 from zactor.stateful.durable.steps import own_context
+from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival
 from zactor.stateful.workflows.callers import probe, result_of
 from zactor.stateful.workflows.driver import RunDriver
 from zactor.stateful.workflows.history import UNSTARTED
 from zactor.stateful.workflows.messages import (
+    CancelFoundRun,
     CancelRun,
     EraseRun,
     GetResult,
     GetStatus,
     ResumeRun,
+    RetryFoundRun,
     RetryRun,
     RewriteRun,
     RunAlarm,
@@ -75,16 +78,23 @@ def _start_scheduled(entity: Workflow, message: StartScheduledRun) -> None:
         note_ignored_start(driver.run, first)
 
 
-def _retry(entity: Workflow, _message: RetryRun) -> RunStatus:
+def _retry(entity: Workflow, _message: RetryRun | RetryFoundRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.retry()
     return driver.run.status()
 
 
-def _cancel(entity: Workflow, _message: CancelRun) -> RunStatus:
+def _cancel(entity: Workflow, _message: CancelRun | CancelFoundRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.cancel()
     return driver.run.status()
+
+
+def _for_found_run(entity: Workflow, message: CancelFoundRun | RetryFoundRun) -> RunStatus:
+    run = RunState(entity)
+    if run.header.started_ns // 1000 != message.started_us:
+        raise NoSuchEntity(f"the run {run.context.name} that was found has been erased or replaced")
+    return _cancel(entity, message) if isinstance(message, CancelFoundRun) else _retry(entity, message)
 
 
 def _step_ended(entity: Workflow, message: StepEnded) -> None:
@@ -101,6 +111,8 @@ HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     StartScheduledRun: _start_scheduled,
     RetryRun: _retry,
     CancelRun: _cancel,
+    CancelFoundRun: _for_found_run,
+    RetryFoundRun: _for_found_run,
     EraseRun: lambda entity, _message: RunDriver(entity).erase(),
     GetStatus: lambda entity, _message: RunState(entity).status(),
     GetResult: lambda entity, _message: result_of(RunState(entity)),

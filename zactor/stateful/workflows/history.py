@@ -32,6 +32,9 @@ QUEUED = "_queued"
 LOSSES = "_losses"
 """An attribute while attempts were lost or repeated since the last turn: the losses by idempotency key."""
 
+FAILING = "_failing"
+"""An attribute while a step is tried again after a failure: the encoded `FailingStep`."""
+
 STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 """Sorts of commands."""
 
@@ -152,7 +155,17 @@ class RunHeader(msgspec.Struct, array_like=True, gc=False):
     place: str = ""
 
 
+class FailingStep(msgspec.Struct, array_like=True, gc=False):
+    """The step with the idempotency key `key`. Its `attempt` may begin at `next_ns`; the one before had the `error`."""
+
+    key: str = ""
+    attempt: int = 0
+    error: str = ""
+    next_ns: int = 0
+
+
 stored = msgspec.msgpack.Encoder().encode
+read_failing = msgspec.msgpack.Decoder(FailingStep).decode
 read_turn = msgspec.msgpack.Decoder(RunTurn).decode
 read_header = msgspec.msgpack.Decoder(RunHeader).decode
 

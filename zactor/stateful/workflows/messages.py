@@ -13,6 +13,9 @@ from zactor.stateful.durable.kept_shapes import KeptType
 PARKED_TEXT = "the run has failed, and waits for a retry; `zactor lost` has the reason"
 """Stands for the error of a parked run outside of the topology. The error has whatever the run has raised."""
 
+FAILING_TEXT = "an attempt has failed; `zactor workflow status` has the reason"
+"""Stands for the `last_error` of a run outside of the topology."""
+
 
 class RunCancelled(Refused):
     """The run was cancelled, so it has no result."""
@@ -47,6 +50,11 @@ class RunStatus:
     A running one `waits_for` a command at the line `place`, such as `shop.py:41`. `error` says why a run is parked or
     was refused. Times are nanoseconds since 1970; `ended_ns` is 0 until the end. In the answer of `start`, `is_new`
     says whether that call has started the run; elsewhere `is_new` is None.
+
+    While a step is tried again after a failure, `attempt` is the number of the attempt that runs or comes next, and
+    `last_error` the error of the attempt before. `next_attempt_ns` is the end of the pause between the two; a limit may
+    delay the attempt further. Of several such steps, the one with the most attempts is shown. Otherwise the three
+    fields are 0 or "". `is_cancelled` says that the run was cancelled, even if it is parked or still compensates.
     """
 
     status: str
@@ -56,6 +64,10 @@ class RunStatus:
     ended_ns: int = 0
     error: str = ""
     is_new: bool | None = field(default=None, compare=False)
+    attempt: int = 0
+    last_error: str = ""
+    next_attempt_ns: int = 0
+    is_cancelled: bool = False
 
 
 class GetStatus(Message[RunStatus], wire="zactor.GetStatus", idempotent=True):
@@ -115,6 +127,18 @@ class StartScheduledRun(Message[None], wire=f"{BUILT_IN}StartScheduledRun"):
 
 class RetryRun(Message[RunStatus], wire=f"{BUILT_IN}RetryRun"):
     """Lets a parked run go on, as `zactor lost retry` does. A client needs only the right `ask` for that."""
+
+
+class CancelFoundRun(Message[RunStatus], wire=f"{BUILT_IN}CancelFoundRun"):
+    """Does a `CancelRun` for the run that has started in this microsecond. Another run raises `NoSuchEntity`."""
+
+    started_us: int
+
+
+class RetryFoundRun(Message[RunStatus], wire=f"{BUILT_IN}RetryFoundRun"):
+    """Does a `RetryRun` for the run that has started in this microsecond. Another run raises `NoSuchEntity`."""
+
+    started_us: int
 
 
 class EraseRun(Message[bool], wire=f"{BUILT_IN}EraseRun"):

@@ -23,6 +23,7 @@ from zactor.stateful.workflows.execution import Execution, RunDiffers
 from zactor.stateful.workflows.history import (
     ARRIVALS,
     ASKERS,
+    FAILING,
     HEADER,
     HISTORY,
     LOSSES,
@@ -31,9 +32,11 @@ from zactor.stateful.workflows.history import (
     RUNNING,
     SIGNALS,
     UNSTARTED,
+    FailingStep,
     RunHeader,
     RunTurn,
     last_turn,
+    read_failing,
     read_header,
     set_result_type,
 )
@@ -53,6 +56,8 @@ DIFFERS = "the run "
 
 ERROR_LENGTH_MAX = 1000
 """Characters of an error in a header or in the log."""
+
+_NOT_FAILING = FailingStep()
 
 
 class RunState:
@@ -169,7 +174,8 @@ class RunState:
     def status(self) -> RunStatus:
         """Answer `GetStatus`."""
         self.check_started()
-        return status_of(self.header, last_turn(self.attributes[HISTORY]), awaited_limit(self))
+        last = last_turn(self.attributes[HISTORY])
+        return status_of(self.header, last, awaited_limit(self), self.attributes.get(FAILING))
 
     def check_started(self) -> None:
         """Raise `NoSuchEntity` if the key has no run."""
@@ -212,8 +218,8 @@ def new_execution(entity: Workflow, address: str, nonce: str) -> Execution:
     return Execution(workflow, address, nonce)
 
 
-def status_of(header: RunHeader, last: RunTurn | None, limit: str = "") -> RunStatus:
-    """Return the status of a run by the header, the last row of the history, and the limit that a step waits for."""
+def status_of(header: RunHeader, last: RunTurn | None, limit: str = "", failing: bytes | None = None) -> RunStatus:
+    """Return the status of a run by the header, the last row, the limit that a step waits for, and its `FAILING`."""
     place = header.place
     waits_for = ""
     error = header.error
@@ -222,4 +228,16 @@ def status_of(header: RunHeader, last: RunTurn | None, limit: str = "") -> RunSt
         waits_for = f"limit {limit}: {last.waits_for}" if limit else last.waits_for
     elif header.status == REFUSED and last is not None:
         error = error_text(last.outcome)
-    return RunStatus(header.status, place, waits_for, header.started_ns, header.ended_ns, error)
+    step = read_failing(failing) if failing and header.status == RUNNING else _NOT_FAILING
+    return RunStatus(
+        header.status,
+        place,
+        waits_for,
+        header.started_ns,
+        header.ended_ns,
+        error,
+        attempt=step.attempt,
+        last_error=step.error,
+        next_attempt_ns=step.next_ns,
+        is_cancelled=header.is_cancelled,
+    )

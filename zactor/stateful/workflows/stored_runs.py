@@ -20,6 +20,7 @@ from zactor.stateful.workflows.history import (
     ARRIVALS,
     CANCELLED,
     DONE,
+    FAILING,
     HEADER,
     HISTORY,
     MARKS_OF_PYTHON,
@@ -62,10 +63,12 @@ class StoredRun(msgspec.Struct):
     shapes: bytes | None = None
     limit: str = ""  # the node of a limit at which a step is queued
     retention_ns: int = 0  # with which its node last ran; 0 if that is unknown
+    failing: bytes | None = None
 
     def status(self) -> RunStatus:
         """Return the same status as `GetStatus`."""
-        return status_of(self.header, read_turn(self.history[-1]) if self.history else None, self.limit)
+        last = read_turn(self.history[-1]) if self.history else None
+        return status_of(self.header, last, self.limit, self.failing)
 
 
 def runs_in(page: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> Iterator[StoredRun]:
@@ -101,7 +104,9 @@ def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: byte
     signals = table(SIGNALS) if SIGNALS in state else []
     arrivals = [row for _, row in table(ARRIVALS)] if ARRIVALS in state else []
     limit = min((limit_in(str(row)) for _, row in table(QUEUED)), default="") if QUEUED in state else ""
-    return StoredRun(key, read_header(state[HEADER]), history, signals, arrivals, shapes, limit)
+    return StoredRun(
+        key, read_header(state[HEADER]), history, signals, arrivals, shapes, limit, failing=state.get(FAILING)
+    )
 
 
 def described(run: StoredRun) -> dict[str, Any]:
@@ -109,8 +114,10 @@ def described(run: StoredRun) -> dict[str, Any]:
     status = run.status()
     turns = [read_turn(row) for row in run.history]
     shown: dict[str, object] = {"status": status.status or "not started"}
-    shown |= {name: getattr(status, name) for name in ("place", "waits_for", "error") if getattr(status, name)}
-    shown |= {name: _time(at) for name, at in (("started", status.started_ns), ("ended", status.ended_ns)) if at}
+    names = "place", "waits_for", "error", "attempt", "last_error", "is_cancelled"
+    shown |= {name: getattr(status, name) for name in names if getattr(status, name)}
+    times = {"next_attempt": status.next_attempt_ns, "started": status.started_ns, "ended": status.ended_ns}
+    shown |= {name: _time(at) for name, at in times.items() if at}
     if status.status == DONE:
         shown["result"] = _value(turns[-1].outcome)
     shown["history"] = _history(turns)

@@ -39,6 +39,9 @@ class RunRow(msgspec.Struct, gc=False):
     attempts: int
     error: str
     is_troubled: bool
+    attempt: int = 0
+    next_attempt_ns: int = 0
+    is_cancelled: bool = False
 
 
 class LineCount(msgspec.Struct):
@@ -139,13 +142,14 @@ class RunList:
 def row_of(run: StoredRun) -> RunRow:
     """Return the row of a run. Only the end of its history is decoded."""
     turn = read_turn(run.history[-1]) if run.history else None
-    status = status_of(run.header, turn, run.limit)
-    error = status.error
+    status = status_of(run.header, turn, run.limit, run.failing)
+    error = status.error or status.last_error
     attempts = 0
     while turn is not None and turn.event == RETRYING:  # the first turn is always the start
         error = error or turn.body.decode()
         attempts += 1
         turn = read_turn(run.history[-1 - attempts])
+    attempts = max(attempts, status.attempt - 1)  # other steps may have ended since
     return RunRow(
         key=run.key,
         status=status.status or NOT_STARTED,
@@ -156,6 +160,9 @@ def row_of(run: StoredRun) -> RunRow:
         attempts=attempts,
         error=error[:ERROR_LENGTH_MAX],
         is_troubled=status.status == PARKED or attempts > 0 or status.waits_for.startswith(STUCK),
+        attempt=status.attempt,
+        next_attempt_ns=status.next_attempt_ns,
+        is_cancelled=status.is_cancelled,
     )
 
 

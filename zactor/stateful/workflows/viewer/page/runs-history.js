@@ -66,6 +66,7 @@ function moment(at, now) {
 function summary({ row, history, result, read_ns }, node) {
   const waiting = history.find(entry => entry.state === "waiting");
   const failed = waiting?.attempts.at(-1);
+  const due_ns = row.next_attempt_ns || (failed && failed.at_ns + failed.pause_ns);
   const trace = new URLSearchParams({ entity: row.key, tab: "messages", theme: choices().theme ?? "" });
   const head = h(
     "div.head",
@@ -73,6 +74,7 @@ function summary({ row, history, result, read_ns }, node) {
     link({ key: "" }, false, "← ", own(node)),
     h("h2", {}, own(row.key)),
     chip(row.status),
+    row.is_cancelled && row.status === "parked" && chip("cancelled"),
     row.attempts && h("span.chip.error", {}, counted(row.attempts, "failed attempt")),
     h("a", { href: `./#${trace}`, "data-key": "trace" }, "Trace: its messages and log →"),
   );
@@ -81,7 +83,7 @@ function summary({ row, history, result, read_ns }, node) {
     Line: row.place && h("b", { id: "line" }, row.place),
     [isOpen(row) ? "Since" : "Ended"]: moment(row.since_ns, read_ns),
     Until: moment(waiting?.due_ns, read_ns),
-    [`Attempt ${waiting?.attempts.length + 1}`]: failed && `due ${moment(failed.at_ns + failed.pause_ns, read_ns)}`,
+    [`Attempt ${row.attempt || waiting?.attempts.length + 1}`]: due_ns && `due ${moment(due_ns, read_ns)}`,
     Started: moment(row.started_ns, read_ns),
     "First message": value(history[0]?.value),
     Result: value(result),

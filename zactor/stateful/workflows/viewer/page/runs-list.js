@@ -58,7 +58,12 @@ function showLines(list, chosen) {
 function cellsOf(row, node, now) {
   return [
     link({ node, key: row.key }, false, h("span", { title: row.key }, own(row.key))),
-    [chip(row.status), row.attempts && h("span.chip.error", {}, counted(row.attempts, "failed attempt"))],
+    [
+      chip(row.status),
+      row.is_cancelled && row.status === "parked" && chip("cancelled"),
+      row.attempts && h("span.chip.error", {}, counted(row.attempts, "failed attempt")),
+      row.next_attempt_ns > now && h("span.chip", {}, `attempt ${row.attempt} in ${lasting(row.next_attempt_ns - now)}`),
+    ],
     own(row.place),
     own(row.waits_for),
     row.since_ns && lasting(now - row.since_ns),

@@ -1,0 +1,167 @@
+"""The filter of `workflow list`, `cancel` and `retry`, on a stage. `limits/test_bad_day.py` has the commands."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from zactor import Message, Refused, UserError, Workflow
+from zactor.cli.common import FAILED, OK
+from zactor.cli.selection import TimeSpan
+from zactor.stateful.workflows import cli, cli_many
+from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns
+from zactor.stateful.workflows.run_filter import RunSelection, selection_of
+
+broken: set[str] = set()
+
+
+class Job(Message[None]):
+    tenant: str
+    retries: int = 99
+
+
+class Finish(Message[None]):
+    pass
+
+
+def call(tenant: str) -> None:
+    if tenant in broken:
+        raise ConnectionError(f"{tenant} is Down")
+
+
+class Work(Workflow):
+    async def run(self, job: Job) -> None:
+        await self.step(call, job.tenant, retries=job.retries, pause_s=1000)
+        await self.receive(Finish)
+
+
+class StagedClient:
+    """Gives a command the calls of a stage. `after_search` runs between the search and the first call."""
+
+    def __init__(self, stage, after_search=lambda: None):
+        self.stage = stage
+        self.after_search = after_search
+
+    async def query(self, sql, timeout_s):
+        loop = asyncio.get_running_loop()
+        asyncio._set_running_loop(None)  # the client of a stage has a loop of its own
+        try:
+            result = self.stage.query(sql)
+            self.after_search()
+        finally:
+            asyncio._set_running_loop(loop)
+        return result
+
+    async def ask(self, address, message, timeout_s):
+        return self.stage.ask(address, message)
+
+
+def wanted(**flags):
+    return selection_of(**dict.fromkeys(("status", "prefix", "error", "since", "until", "sql")) | flags)
+
+
+def act(client, action, selection, *, is_dry_run=False):
+    return asyncio.run(ManyRuns(client, action, 5, as_json=False).run(["jobs"], selection, is_dry_run=is_dry_run))
+
+
+@pytest.fixture
+def jobs(virtual, monkeypatch):
+    monkeypatch.setattr(cli_many, "REST_FACTOR", 0)
+    monkeypatch.setattr(cli_many, "BATCH_RUNS", 2)
+    broken.clear()
+    broken.add("bad")
+    virtual.add("jobs", Work, shards=2)
+    started = {"waits": Job(tenant="acme"), "fails": Job(tenant="bad"), "parked": Job(tenant="bad", retries=0)}
+    for key, job in started.items():
+        virtual.start(f"jobs:{key}", job)
+        virtual.run(1)
+    return StagedClient(virtual)
+
+
+@pytest.mark.parametrize(
+    ("flags", "keys"),
+    [
+        ({}, "waits fails parked"),
+        ({"status": "parked"}, "parked"),
+        ({"error": "is dOWN"}, "fails parked"),
+        ({"error": "is down", "prefix": "f"}, "fails"),
+        ({"sql": "message ->> 'tenant' = 'acme' or attempt > 1 -- note"}, "waits fails"),
+    ],
+)
+def test_a_dry_run_names_the_runs_that_fit_and_changes_nothing(jobs, capsys, flags, keys):
+    assert act(jobs, CANCEL, wanted(**flags), is_dry_run=True) == OK
+
+    said = capsys.readouterr()
+    assert said.out.split() == [f"jobs:{key}" for key in keys.split()]
+    assert f"{len(keys.split())} run" in said.err
+    assert not jobs.stage.status("jobs:fails").is_cancelled
+
+
+def test_the_age_counts_from_the_start(jobs, capsys):
+    middle_ns = jobs.stage.status("jobs:fails").started_ns
+    act(jobs, CANCEL, RunSelection(started=TimeSpan(middle_ns - 10**6, middle_ns + 10**6)), is_dry_run=True)
+
+    assert capsys.readouterr().out == "jobs:fails\n"
+    assert wanted(until="1h").started.last_ns < wanted(since="59m").started.first_ns
+
+
+def test_a_cancel_leaves_a_later_run_of_the_key_alone_says_what_stays_parked_and_can_be_repeated(jobs, capsys):
+    stage = jobs.stage
+
+    def start_again():
+        stage.ask("jobs:waits", Finish())
+        assert stage.start("jobs:waits", Job(tenant="acme"), again=True).is_new
+
+    assert act(StagedClient(stage, start_again), CANCEL, wanted()) == OK
+    said = capsys.readouterr()
+    assert said.err.splitlines()[0].endswith("3 runs to cancel")
+    assert "1 cancelled; 1 erased or replaced meanwhile, and left alone; 1 parked, to take" in said.err
+    assert "jobs:parked: parked and cancelled at" in said.out
+    assert not stage.status("jobs:waits").is_cancelled
+
+    assert act(jobs, CANCEL, wanted(error="down")) == OK
+    assert act(jobs, RETRY, wanted(sql="is_cancelled")) == OK
+    assert stage.status("jobs:parked").status == "cancelled"
+    capsys.readouterr()
+    assert act(jobs, CANCEL, wanted(error="down")) == OK
+    assert "no run of jobs is running or parked and fits the filter" in capsys.readouterr().err
+
+
+def test_an_error_ends_the_command_with_the_count_of_what_is_left(jobs, capsys):
+    async def ask(address, message, timeout_s):
+        raise Refused("away")
+
+    jobs.ask = ask
+    with pytest.raises(Refused, match="away"):
+        act(jobs, CANCEL, wanted())
+    assert "3 not confirmed: repeat the command" in capsys.readouterr().err
+
+
+def test_a_retry_takes_only_parked_runs_and_fails_if_one_is_parked_again(jobs, capsys, monkeypatch):
+    monkeypatch.setattr(Work, "run", lambda self, job: _raise())
+    jobs.stage.start("jobs:bug", Job(tenant="acme"))
+
+    assert act(jobs, RETRY, wanted(prefix="bug")) == FAILED
+    assert act(jobs, RETRY, wanted(prefix="fails")) == OK
+    assert "no run of jobs is parked and fits the filter" in capsys.readouterr().err
+
+
+async def _raise():
+    raise KeyError("bug")
+
+
+def test_bad_filters_are_refused_with_what_is_known(jobs):
+    with pytest.raises(UserError, match="expected running, parked, done"):
+        wanted(status="failed")
+    with pytest.raises(UserError, match="--sql is empty"):
+        wanted(sql=" ")
+    with pytest.raises(UserError, match="The columns are: key, status"):
+        act(jobs, CANCEL, wanted(sql="tenant = 'acme'"))
+    for flags in ({}, {"status": "all"}, {"prefix": ""}):
+        with pytest.raises(UserError, match="add --all"):
+            cli._names_runs(jobs, [], wanted(**flags), CANCEL, is_all=False)
+    with pytest.raises(UserError, match="is one run"):
+        cli._names_runs(jobs, ["jobs:1"], wanted(), CANCEL, is_all=True)
+    with pytest.raises(UserError, match="retry is for runs that are parked"):
+        cli._names_runs(jobs, ["jobs"], wanted(status="running"), RETRY, is_all=False)

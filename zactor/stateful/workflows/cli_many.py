@@ -1,0 +1,147 @@
+"""Cancels or retries all runs that fit a filter, for `workflow cancel` and `workflow retry`.
+
+The search and the calls are not one moment: a key may get a new run in between. So each call names the start of the run
+that was found. Both calls change nothing the second time, so an interrupted command can simply be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from zactor.cli.client import TopologyClient
+from zactor.cli.common import FAILED, OK, print_json, say
+from zactor.errors import ActorFailed, Refused, Unhandled
+from zactor.message import Message
+from zactor.stateful.entities.messages import NoSuchEntity
+from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run
+from zactor.stateful.workflows.history import PARKED, RUNNING
+from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RunStatus
+from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_runs
+from zactor.values.text import one_line
+
+BATCH_RUNS = 32
+"""The calls in flight. They share commits, and other calls wait for no more than these."""
+
+REST_FACTOR = 1.5
+REST_S_MAX = 1.0
+"""After a batch the command rests for so many times the batch's time. So other calls keep over half of their rate."""
+
+SEARCH_S_MIN = 300.0
+"""The least time for the search of one node, as for `state query`."""
+
+LOG_S = 5.0
+"""Seconds between two lines of progress in a file. On a terminal each batch replaces the line before."""
+
+_GONE = "gone"
+_FAILED = "failed"
+
+
+class RunAction(NamedTuple):
+    """What a command does to each run. It can do that only to runs with one of the `statuses`."""
+
+    verb: str
+    statuses: tuple[str, ...]
+    message: Callable[[int], Message[RunStatus]]
+
+
+CANCEL = RunAction("cancel", (RUNNING, PARKED), lambda started_us: CancelFoundRun(started_us=started_us))
+RETRY = RunAction("retry", (PARKED,), lambda started_us: RetryFoundRun(started_us=started_us))
+
+
+class ManyRuns:
+    """One command for many runs. Each run gets a line on standard output, and the counts go to standard error."""
+
+    def __init__(self, client: TopologyClient, action: RunAction, timeout_s: float, *, as_json: bool) -> None:
+        self._client = client
+        self._action = action
+        self._timeout_s = timeout_s
+        self._as_json = as_json
+        self._outcomes: Counter[str] = Counter()
+        self._is_terminal = sys.stderr.isatty()
+        self._progress_s = time.monotonic() + LOG_S
+
+    async def run(self, nodes: Collection[str], wanted: RunSelection, *, is_dry_run: bool) -> int:
+        """Find the runs of all nodes, say how many they are, and then act on them. Return the exit code."""
+        statuses = [each for each in wanted.statuses if each in self._action.statuses]
+        search_s = max(self._timeout_s, SEARCH_S_MIN)
+        found: list[FoundRun] = []
+        for node in nodes:
+            found += await find_runs(self._client, node, wanted._replace(statuses=statuses), search_s)
+        if not found:
+            say_no_match(nodes, statuses, wanted)
+            return OK
+        say(f"{counted_runs(len(found))} to {self._action.verb}{'; nothing was changed' if is_dry_run else ''}")
+        if is_dry_run:
+            await asyncio.to_thread(self._name, found)
+            return OK
+        try:
+            for start in range(0, len(found), BATCH_RUNS):
+                await self._do_batch(found[start : start + BATCH_RUNS], len(found))
+        finally:
+            self._sum_up(len(found))
+        stays_parked = self._action is RETRY and self._outcomes[PARKED]
+        return FAILED if stays_parked or self._outcomes[_FAILED] else OK
+
+    def _name(self, found: list[FoundRun]) -> None:
+        for run in found:
+            if self._as_json:
+                print_json({"run": run.address})
+            else:
+                print(one_line(run.address))
+
+    async def _do_batch(self, batch: list[FoundRun], total: int) -> None:
+        began_s = time.monotonic()
+        asks = [self._client.ask(run.address, self._action.message(run.started_us), self._timeout_s) for run in batch]
+        answers = await asyncio.gather(*asks, return_exceptions=True)
+        took_s = time.monotonic() - began_s
+        showing = asyncio.to_thread(self._show, batch, answers, total)  # a full pipe must not stop the heartbeats
+        await asyncio.gather(showing, asyncio.sleep(min(REST_FACTOR * took_s, REST_S_MAX)))
+
+    def _show(self, batch: list[FoundRun], answers: list[RunStatus | BaseException], total: int) -> None:
+        """Show and count the answers. Then raise an error that is not about one run, such as a timeout."""
+        self._clear_progress()
+        error: BaseException | None = None
+        for run, answer in zip(batch, answers, strict=True):
+            if isinstance(answer, RunStatus):
+                self._outcomes[answer.status] += 1
+                show_run(run.address, answer, as_json=self._as_json)
+            elif isinstance(answer, NoSuchEntity):
+                self._outcomes[_GONE] += 1
+            elif isinstance(answer, Unhandled):
+                node, _, _ = run.address.partition(":")
+                error = Refused(f"{node} runs an older zactor; first: zactor restart {node}")
+            elif isinstance(answer, ActorFailed):
+                self._outcomes[_FAILED] += 1
+                say(f"{one_line(run.address)}: {answer}")
+            else:
+                error = answer
+        if error is not None:
+            raise error
+        if self._is_terminal or time.monotonic() >= self._progress_s:
+            self._progress_s = time.monotonic() + LOG_S
+            text = f"{self._outcomes.total():,} of {total:,} done"
+            sys.stdout.flush()
+            sys.stderr.write(text if self._is_terminal else f"{text}\n")
+            sys.stderr.flush()
+
+    def _clear_progress(self) -> None:
+        if self._is_terminal:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+
+    def _sum_up(self, total: int) -> None:
+        self._clear_progress()
+        outcomes = self._outcomes
+        words = {_GONE: "erased or replaced meanwhile, and left alone"}
+        if self._action is CANCEL:
+            words |= {RUNNING: "cancelled and still running", PARKED: "parked, to take the cancellation at a retry"}
+        parts = [f"{count:,} {words.get(name, name)}" for name, count in sorted(outcomes.items())]
+        if left := total - outcomes.total():
+            parts.append(f"{left:,} not confirmed: repeat the command")
+        sys.stdout.flush()
+        say("; ".join(parts))

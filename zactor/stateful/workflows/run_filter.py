@@ -1,0 +1,85 @@
+"""The filter of `workflow list`, `cancel` and `retry`, and the search for the runs that fit it."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Collection
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from zactor.cli.client import TopologyClient
+from zactor.cli.common import say
+from zactor.cli.selection import RunTimes, TimeSpan
+from zactor.errors import UserError
+from zactor.stateful.workflows.history import ENDED, PARKED, RUNNING
+from zactor.stateful.workflows.messages import RunStatus
+
+STATUSES = (RUNNING, PARKED, *ENDED)
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_NO_RUN = Path("/dev/null/no run")  # no folder has this path, so times count from now
+
+
+class FoundRun(NamedTuple):
+    """A run that fits a filter. Its start tells it from a later run of the same key."""
+
+    address: str
+    started_us: int
+
+
+class RunSelection(NamedTuple):
+    """The conditions that a run has to meet, all together. `started` is the span in which the run has started."""
+
+    statuses: Collection[str] = STATUSES
+    prefix: str = ""
+    error: str = ""
+    started: TimeSpan = TimeSpan()
+    sql: str = ""
+    is_given: bool = False
+
+    def fits(self, key: str, status: RunStatus) -> bool:
+        """Return whether a run meets all conditions but `sql`."""
+        if status.status not in self.statuses or not key.startswith(self.prefix):
+            return False
+        has_error = (
+            not self.error or self.error in status.error.casefold() or self.error in status.last_error.casefold()
+        )
+        return has_error and self.started.has(status.started_ns)
+
+
+def selection_of(
+    status: str | None, prefix: str | None, error: str | None, since: str | None, until: str | None, sql: str | None
+) -> RunSelection:
+    """Check the flags of a filter. Raises `UserError`."""
+    if status not in (None, "all", *STATUSES):
+        raise UserError(f"--status is {status!r}; expected {', '.join(STATUSES)} or all")
+    for flag, text in (("--error", error), ("--sql", sql)):
+        if text is not None and not text.strip():  # an unset variable of the shell must not select all runs
+            raise UserError(f"{flag} is empty; give it a text, or leave it out")
+    statuses = STATUSES if status is None or status == "all" else (status,)
+    is_given = statuses != STATUSES or any((prefix, error, since, until, sql))
+    started = RunTimes(_NO_RUN).span(since, until)
+    return RunSelection(statuses, prefix or "", (error or "").casefold(), started, sql or "", is_given)
+
+
+async def find_runs(client: TopologyClient, node: str, wanted: RunSelection, timeout_s: float) -> list[FoundRun]:
+    """Return the runs of a node that fit, the oldest first. The scan is that of SQL, which leaves room for calls."""
+    errors = "error, last_error" if wanted.error else "null, null"
+    statuses = ", ".join(f"'{each}'" for each in wanted.statuses)
+    condition = f" and (\n{wanted.sql}\n)" if wanted.sql else ""  # the line breaks end a comment
+    sql = f'select key, status, started, {errors} from "{node}" where status in ({statuses}){condition}'  # noqa: S608
+    found = []
+    for key, status, started, error, last_error in await _rows(client, sql, timeout_s):
+        started_us = (started - _EPOCH) // timedelta(microseconds=1)
+        if wanted.fits(key, RunStatus(status, "", "", 1000 * started_us, 0, error or "", last_error=last_error or "")):
+            found.append(FoundRun(f"{node}:{key}", started_us))
+    return sorted(found, key=lambda run: (run.started_us, run.address))
+
+
+async def _rows(client: TopologyClient, sql: str, timeout_s: float) -> list[Any]:
+    with warnings.catch_warnings(action="ignore"):  # the result has them, too
+        result = await client.query(sql, timeout_s=timeout_s)
+    for text in result.warnings:
+        say(text)
+    return list(result)
