@@ -5,4 +5,3 @@ nodes:
   crm: {kind: entities.limit, settings: {at_once: 5, rate: 10/s}}
   enrich: {kind: ./contacts/jobs.py:Enrich, replicas: 2, shards: 4, links: {crm: crm}}
   reports: {kind: ./contacts/jobs.py:Report, shards: 1}
-  calendar: {kind: ./contacts/jobs.py:Calendar, links: {reports: reports}}

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.db import close_old_connections  # plumbing
 from django.utils import timezone
 
-from zactor import Actor, Cron, Keyed, Limit, Message, Workflow, on
+from zactor import Cron, Limit, Message, RetryAfter, Schedule, Workflow
 
 django.setup()  # plumbing
 
@@ -25,21 +25,18 @@ class EnrichContact(Message[None]):
     is_urgent: bool = False
 
 
-class MakeReport(Message[None]):
-    """Starts the report of one day."""
-
-    day: date
-
-
 class Morning(Message[None]):
-    """The message of the schedule."""
+    """Starts the report. The schedule fills in its time."""
 
     due: datetime | None = None
 
 
 def look_up(contact_id: int) -> str:
     """Ask the CRM for the company of a contact."""
-    return crm_client.get(f"/companies/{contact_id}").raise_for_status().text
+    response = crm_client.get(f"/companies/{contact_id}")
+    if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
+        raise RetryAfter(response.headers.get("Retry-After"), "the CRM answers 429", hold_key=True)
+    return response.raise_for_status().text
 
 
 def save_company(contact_id: int, company: str) -> None:
@@ -70,31 +67,17 @@ class Enrich(DjangoJob):
     async def run(self, job: EnrichContact) -> str:
         """Call the CRM under its limit, and then the database."""
         limit = self.crm(job.tenant, priority=10 if job.is_urgent else 0)
-        company = await self.step(look_up, job.id, retries=5, limit=limit)
+        company = await self.step(look_up, job.id, retries=20, limit=limit)
         await self.step(save_company, job.id, company, retries=10)
         return company
 
 
 class Report(DjangoJob):
-    """Writes the report of one day. The day is the key of the run."""
+    """Writes the report of the day before, at six each morning."""
 
-    async def run(self, message: MakeReport) -> int:
+    at: Cron = Cron("0 6 * * *", "Europe/Berlin")
+    daily = Schedule(at, Morning())
+
+    async def run(self, morning: Morning) -> int:
         """Write the report."""
-        return await self.step(write_report, message.day, retries=10)
-
-
-class Calendar(Actor, durable=True):
-    """Starts the report of the day before, at six each morning."""
-
-    reports: Keyed[MakeReport]
-    schedule: Cron = Cron("0 6 * * *", "Europe/Berlin")
-
-    def on_start(self) -> None:
-        """Declare the schedule."""
-        self.every(self.schedule, Morning())
-
-    @on
-    def morning(self, message: Morning) -> None:
-        """Start the report."""
-        day = message.due.date() - timedelta(days=1)
-        self.tell(self.reports[day.isoformat()], MakeReport(day=day))
+        return await self.step(write_report, morning.due.date() - timedelta(days=1), retries=10)

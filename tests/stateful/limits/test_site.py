@@ -96,7 +96,7 @@ class Site:
             monkeypatch.setenv(name, value)
         self.edit("nginx.conf", ":8081;", f":{front};")
         self.edit("nginx.conf", ":8082;", f":{back};")
-        self.edit("jobs.yaml", "reports}}", "reports}, settings: {schedule: {line: '*/20 * * * * *'}}}")
+        self.edit("jobs.yaml", "shards: 1}", "shards: 1, settings: {at: {line: '*/20 * * * * *'}}}")
         self.database = stack.enter_context(Database(sockets))
         self.database.start()
         self.python("django", "migrate", "--run-syncdb", "--settings", "contacts.settings")
