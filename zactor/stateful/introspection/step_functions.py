@@ -111,7 +111,7 @@ class RealCall:
         self.lambdas: tuple[CodeType, ...] = ()
         self.outermost: FunctionType | None = None
         if function.__class__ is FunctionType and not function.__dict__ and "<" not in function.__qualname__:
-            self.functions, self.path, self.last_name = _plain_function(function)
+            self.functions, self.path, self.last_name = _plain_function(function, function.__module__)
             self.outermost = function
             return
         self.functions = self._behind(function, (), 0)
@@ -156,7 +156,9 @@ class RealCall:
         is_lambda = code.co_name == LAMBDA
         if not is_lambda and "<locals>" not in code.co_qualname:
             self.outermost = self.outermost or function
-            return [_described(function, former)] if former else _plain_function(function).functions
+            return (
+                [_described(function, former)] if former else _plain_function(function, function.__module__).functions
+            )
         if is_lambda:
             self.lambdas += (code,)
         called = []
@@ -203,7 +205,8 @@ class _PlainFunction(NamedTuple):
 
 
 @functools.lru_cache(maxsize=4096)
-def _plain_function(function: FunctionType) -> _PlainFunction:
+def _plain_function(function: FunctionType, _module: str) -> _PlainFunction:
+    """Describe a function. Its module is a key of the cache, since a script's functions get another one."""
     real = _described(function, ())
     _, _, last_name = real.path.rpartition(".")
     return _PlainFunction([real], real.path, last_name)
