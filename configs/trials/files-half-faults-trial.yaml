@@ -25,7 +25,7 @@ peer_timeout: 3s
 sim:
   workload: files.workload
   clients: 3
-  settings: {rest_ms: 300}
+  settings: {rest_ms: 300, shares: true}
   also: [busy, stall_disk, wrong_clock]
   without: [step, drift, double, reorder, lose, slow]  # so that half faults are drawn more often
   operators: {metadata: [cut_journal, flip_copies]}

@@ -25,7 +25,7 @@ peer_timeout: 1s
 sim:
   workload: files.workload
   clients: 3
-  settings: {folders: 6, rest_ms: 200, rewinds: true}
+  settings: {folders: 6, rest_ms: 200, rewinds: true, shares: true}
   replicas: {store: 3..5}
   operators:
     store: [lose_folder, old_folder, remove, replicas]

@@ -23,11 +23,13 @@ from .messages import (
     NotAFolder,
     NotEmpty,
     NotFound,
+    NotUpgraded,
     OtherVersion,
+    ReadOnly,
     Replaced,
 )
 from .metaserver.actor import Metadata
-from .operations import Part, Stat
+from .operations import Part, Snapshot, Stat
 from .s3.actor import S3Actor
 from .workload import FilesWorkload
 
@@ -54,9 +56,12 @@ __all__ = [
     "NotAFolder",
     "NotEmpty",
     "NotFound",
+    "NotUpgraded",
     "OtherVersion",
     "Part",
+    "ReadOnly",
     "Replaced",
+    "Snapshot",
     "Stat",
 ]
 

@@ -121,9 +121,12 @@ def content_crc(content: bytes) -> int:
     return seal_crc(block_checksums(content))
 
 
-def file_checksum(crcs: Sequence[int]) -> int:
-    """Return the checksum of a file from the checksums of the file's chunks. An empty file has the checksum 0."""
-    return int(crc32c(pack_checksums(crcs)))
+def file_checksum(crcs: Sequence[int], before: int = 0) -> int:
+    """Return the checksum of a file from the checksums of the file's chunks. An empty file has the checksum 0.
+
+    For an append, `crcs` are those of the new chunks, and `before` is the file's checksum so far.
+    """
+    return int(crc32c(pack_checksums(crcs), before))
 
 
 # --- the footer

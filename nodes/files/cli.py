@@ -97,9 +97,12 @@ def put(
     resume: ResumeOption = False,
     quiet: QuietOption = False,
     flags: FilesFlags = DEFAULT_FLAGS,
+    append: Annotated[bool, typer.Option("--append", help="Add to the end of the file, in one piece.")] = False,
 ) -> None:
     """Store local files; a file of the same name is replaced."""
     local_folders = {each for each in local if os.path.isdir(each)}
+    if append and (recursive or resume or local_folders):
+        raise UserError("--append adds single files; leave out folders, -r and --resume")
     for each in local:
         if each.endswith("/") and each not in local_folders:
             raise UserError(f"{each} is no folder")
@@ -107,7 +110,8 @@ def put(
         raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to put it with all that is in it")
 
     options = CopyOptions(recursive, resume, quiet)
-    _run(lambda files: cli_transfers.put(files, local, path, options), *flags)
+    transfer = cli_transfers.append if append else cli_transfers.put
+    _run(lambda files: transfer(files, local, path, options), *flags)
 
 
 @app.command()
@@ -185,7 +189,7 @@ def cp(
     recursive: RecursiveOption = False,
     flags: FilesFlags = DEFAULT_FLAGS,
 ) -> None:
-    """Copy files within the file system."""
+    """Copy files within the file system. A copy shares the content, and needs no space."""
     _run(lambda files: cli_transfers.copy(files, path, to, CopyOptions(recursive)), *flags)
 
 
@@ -223,6 +227,35 @@ def mkdir(
 ) -> None:
     """Make folders."""
     _run(lambda files: for_each(path, lambda each: files.mkdir(plain_path(each), parents=parents)), *flags)
+
+
+@app.command()
+def snapshot(
+    path: Annotated[str | None, typer.Argument(help="The folder to keep as it is now.")] = None,
+    name: Annotated[str | None, typer.Argument(help="The name of the snapshot, such as monday.")] = None,
+    remove: Annotated[str | None, typer.Option("--remove", metavar="NAME", help="Remove this snapshot.")] = None,
+    flags: FilesFlags = DEFAULT_FLAGS,
+    as_json: JsonOption = False,
+) -> None:
+    """Keep a folder as it is now, read-only, in /.snapshots/NAME. Without arguments, list the snapshots."""
+    if remove is not None and path is not None:
+        raise UserError("--remove takes only the name of a snapshot: zactor fs snapshot --remove NAME")
+    if path is not None and name is None:
+        raise UserError(f"a snapshot needs a name: zactor fs snapshot {path} NAME; without arguments, all are listed")
+
+    async def work(files: FilesClient) -> None:
+        if remove is not None:
+            await files.remove_snapshot(remove)
+        elif path is not None and name is not None:
+            taken = await files.snapshot(await path_there(files, path), name)
+            _print_either(as_json, cli_output.json_of_snapshot(taken), [cli_output.snapshot_line(taken)])
+        elif as_json:
+            for each in await files.snapshots():
+                _print_json(cli_output.json_of_snapshot(each))
+        else:
+            _print(*cli_output.snapshot_lines(await files.snapshots()))
+
+    _run(work, *flags)
 
 
 # --- reading names
@@ -292,13 +325,14 @@ def du(
     flags: FilesFlags = DEFAULT_FLAGS,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the size of a folder, and of each folder in it."""
+    """Show the size of a folder, and of each folder in it; also the stored bytes, if files share content."""
 
     async def work(files: FilesClient) -> None:
         top = await path_there(files, path)
-        async for where, size in cli_output.sizes(files, top):
+        async for where, size, stored in cli_output.stored_sizes(files, top):
             if not summary or where == top:
-                _print_either(as_json, {"path": where, "size": size}, [cli_output.size_line(size, where)])
+                row = {"path": where, "size": size, "stored": stored}
+                _print_either(as_json, row, [cli_output.size_line(size, where, stored)])
 
     _run(work, *flags)
 
@@ -316,7 +350,9 @@ def df(flags: FilesFlags = DEFAULT_FLAGS, as_json: JsonOption = False) -> None:
             await asyncio.sleep(POLL_EVERY_S)
             space = await files.space()
             health = await files.health()
-        _print_either(as_json, cli_output.json_of_space(space, health), cli_output.space_lines(space, health))
+        usage = await files.usage()
+        row = cli_output.json_of_space(space, health, usage)
+        _print_either(as_json, row, cli_output.space_lines(space, health, usage))
         return VIOLATION if health is not None and health.out_of_reach else OK
 
     _run(work, *flags)
@@ -346,7 +382,7 @@ def drain(
         left = cli_output.left(space, server)
         if detach:
             if left is not None:
-                _print_cause(left, cli_output.hindrance(space, left))
+                _print_cause(left, cli_output.hindrance(space, left, await files.usage()))
             return OK
         with progress_bar(server, left.used if left else 0, quiet=quiet) as progress:
             return await _wait_until_drained(files, server, progress)
@@ -374,7 +410,7 @@ def fsck(
     flags: FilesFlags = DEFAULT_FLAGS,
     as_json: JsonOption = False,
 ) -> None:
-    """Check all files for copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
+    """Check all files and snapshots for copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
 
     async def work(files: FilesClient) -> int:
         total = check.CheckReport()
@@ -420,7 +456,7 @@ async def _wait_until_drained(files: FilesClient, server: str, progress: Callabl
             progress(used_max - left.used)
         stalled_s = stalled_s + POLL_EVERY_S if left.chunks == last_chunk_count else 0.0
         last_chunk_count = left.chunks
-        cause = cli_output.hindrance(space, left)
+        cause = cli_output.hindrance(space, left, await files.usage())
         if not cause and stalled_s >= STALLED_AFTER_S:
             cause = "the last chunks are being read or written, or their other copies are missing; see: zactor fs fsck"
         if cause != printed_cause:

@@ -22,7 +22,7 @@ from .clients.client import FilesClient
 from .clients.fsck import CheckReport, ChunkCopies
 from .messages import NotFound
 from .metaserver.health import NEARLY_USED, Health, ServerHealth
-from .operations import ServerSpace, Space, Stat
+from .operations import ServerSpace, Shares, Snapshot, Space, Stat, Usage
 from .paths import join
 
 _FILE_TYPES = {"file": stat.S_IFREG, "folder": stat.S_IFDIR, "link": stat.S_IFLNK}
@@ -144,6 +144,22 @@ class _Listing(NamedTuple):
 
     file_bytes: int
     subfolders: list[str]
+    shares: Shares
+
+
+class _Total(NamedTuple):
+    """The size of some files, the bytes of their content, and the part of that content which other files may have."""
+
+    size: int
+    stored: int
+    shared: dict[int, int]  # bytes, by inode
+
+    def plus(self, other: _Total) -> _Total:
+        """Return the total of both. The larger `shared` is reused, so neither total is valid afterwards."""
+        smaller, larger = sorted((self.shared, other.shared), key=len)
+        twice = sum(size for inode, size in smaller.items() if inode in larger)
+        larger.update(smaller)
+        return _Total(self.size + other.size, self.stored + other.stored - twice, larger)
 
 
 async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]:
@@ -151,38 +167,52 @@ async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]
 
     If `path` is a file, yield only that file and its size.
     """
+    async for where, size, _ in stored_sizes(files, path):
+        yield where, size
+
+
+async def stored_sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int, int]]:
+    """Yield as `sizes` does, and also the bytes of each folder's content, in which shared content counts once."""
     top = await files.stat(path, follow=False)
+    usage = await files.usage()
+    is_shared = usage is not None and usage.is_shared
     if top.kind != "folder":
-        yield path, top.size
+        shares = await files.shares(path) if is_shared and top.kind == "file" else Shares(top.size, {}, b"")
+        yield path, top.size, shares.own + sum(shares.shared.values())
         return
-    listings = await _list_all(files, path)
-    totals: dict[str, int] = {}
+    listings = await _list_all(files, path, is_shared=is_shared)
+    totals: dict[str, _Total] = {}
     stack = [(path, False)]  # a folder, and whether its subfolders have their totals
     while stack:
         folder, has_totals = stack.pop()
         listing = listings[folder]
         if has_totals:
-            totals[folder] = listing.file_bytes + sum(map(totals.pop, listing.subfolders))
-            yield folder, totals[folder]
+            shares = listing.shares
+            total = _Total(listing.file_bytes, shares.own + sum(shares.shared.values()), shares.shared)
+            for subfolder in listing.subfolders:
+                total = total.plus(totals.pop(subfolder))
+            totals[folder] = total
+            yield folder, total.size, total.stored
         else:
             stack.append((folder, True))
             stack += [(subfolder, False) for subfolder in reversed(listing.subfolders)]
 
 
-async def _list_all(files: FilesClient, top: str) -> dict[str, _Listing]:
+async def _list_all(files: FilesClient, top: str, *, is_shared: bool) -> dict[str, _Listing]:
     """List a folder and all folders below it. Return, by path, each folder's subfolders and the bytes of its files."""
     folders = [top]
     listings: dict[str, _Listing] = {}
     while batch := folders[len(listings) : len(listings) + LISTED_AT_ONCE]:
-        found = await asyncio.gather(*(_list_folder(files, folder) for folder in batch))
+        found = await asyncio.gather(*(_list_folder(files, folder, is_shared=is_shared) for folder in batch))
         for folder, listing in zip(batch, found, strict=True):
             listings[folder] = listing
             folders += listing.subfolders
     return listings
 
 
-async def _list_folder(files: FilesClient, folder: str) -> _Listing:
+async def _list_folder(files: FilesClient, folder: str, *, is_shared: bool) -> _Listing:
     file_bytes = 0
+    shares = None
     subfolders = []
     with suppress(NotFound):  # another client has removed the folder meanwhile
         async for item in files.list(folder):
@@ -190,16 +220,42 @@ async def _list_folder(files: FilesClient, folder: str) -> _Listing:
                 subfolders.append(join(folder, item.name))
             elif item.kind == "file":
                 file_bytes += item.size
-    return _Listing(file_bytes, subfolders)
+        if is_shared and file_bytes:
+            shares = await files.shares(folder)
+    return _Listing(file_bytes, subfolders, shares or Shares(file_bytes, {}, b""))
 
 
-def size_line(size: int, path: str) -> str:
-    """Format a folder's total size and its path as a line of `zactor fs du`."""
-    return f"{format_size(size):>10}  {path}"
+def size_line(size: int, path: str, stored: int | None = None) -> str:
+    """Format a folder's total size and its path as a line of `zactor fs du`, with the stored bytes if they differ."""
+    note = "" if stored in (None, size) else f"  ({format_size(stored or 0)} stored)"
+    return f"{format_size(size):>10}  {path}{note}"
+
+
+# --- snapshots
+def snapshot_line(snapshot: Snapshot) -> str:
+    """Format a new snapshot: where it is, and what it has."""
+    return f"{snapshot.path}: {count(snapshot.files, 'file')} of {format_size(snapshot.bytes)}"
+
+
+def snapshot_lines(snapshots: Sequence[Snapshot]) -> list[str]:
+    """Return the table of `zactor fs snapshot`, or a hint if there is no snapshot."""
+    if not snapshots:
+        return ["no snapshots; take one with: zactor fs snapshot FOLDER NAME"]
+    rows = []
+    for each in snapshots:
+        place = each.path if each.is_complete else "(being taken)"
+        rows.append((each.name, each.source, _time(each.time_ns), each.files, format_size(each.bytes), place))
+    return list(table(("NAME", "OF", "TIME", "FILES", "SIZE", "PATH"), rows))
+
+
+def json_of_snapshot(snapshot: Snapshot) -> dict[str, Any]:
+    """Return the JSON object of a snapshot."""
+    names = ("name", "path", "source", "time_ns", "files", "folders", "bytes", "is_complete")
+    return {name: getattr(snapshot, name) for name in names}
 
 
 # --- the whole file system
-def space_lines(space: Space, health: Health | None = None) -> list[str]:
+def space_lines(space: Space, health: Health | None = None, usage: Usage | None = None) -> list[str]:
     """Return the lines of `zactor fs df`: a table of the file servers, the totals of all files, and warnings."""
     head = ("SERVER", "ZONE", "STATE", "CAPACITY", "USED", "RESERVED", "FREE", "CHUNKS")
     up = [server for server in space.servers if server.is_up]
@@ -208,7 +264,15 @@ def space_lines(space: Space, health: Health | None = None) -> list[str]:
     copies = count(space.copies, "copy", "copies")
     stored = f"{count(space.files, 'file')} of {format_size(space.bytes)} in {count(space.folders, 'folder')}, {copies}"
     warning_lines = [f"warning: {text}" for text in warnings(space, health).values()]
-    return [*table(head, [*_server_rows(space, health), total]), stored, *warning_lines]
+    return [*table(head, [*_server_rows(space, health), total]), stored, *_usage_lines(space, usage), *warning_lines]
+
+
+def _usage_lines(space: Space, usage: Usage | None) -> list[str]:
+    """Return a line with the stored bytes if there are snapshots, or if shared content makes those bytes differ."""
+    if usage is None or not (usage.snapshots or (usage.is_shared and usage.stored != space.bytes)):
+        return []
+    snapshots = f" and {count(usage.snapshots, 'snapshot')}" if usage.snapshots else ""
+    return [f"{format_size(usage.stored)} stored for these files{snapshots}, since shared content is stored once"]
 
 
 def _server_rows(space: Space, health: Health | None) -> list[tuple[object, ...]]:
@@ -235,12 +299,14 @@ def warnings(space: Space, health: Health | None) -> dict[str, str]:
     return found
 
 
-def json_of_space(space: Space, health: Health | None = None) -> dict[str, Any]:
+def json_of_space(space: Space, health: Health | None = None, usage: Usage | None = None) -> dict[str, Any]:
     """Return the JSON object of `zactor fs df`: the file servers, the totals, and with `health` the warnings."""
     names = ("server", "zone", "is_up", "is_leaving", "capacity", "used", "reserved", "room", "chunks")
     found: dict[str, Any] = {
         "servers": [{name: getattr(each, name) for name in names} for each in _sorted_servers(space)],
         **{name: getattr(space, name) for name in ("files", "folders", "bytes", "copies", "chunk_size")},
+        "stored": space.bytes if usage is None else usage.stored,
+        "snapshots": 0 if usage is None else usage.snapshots,
     }
     if health is None:
         return found
@@ -279,7 +345,7 @@ def left(space: Space, name: str) -> ServerSpace | None:
     return next((each for each in space.servers if each.server == name and not _is_drained(each)), None)
 
 
-def hindrance(space: Space, leaving: ServerSpace) -> str:
+def hindrance(space: Space, leaving: ServerSpace, usage: Usage | None = None) -> str:
     """Return why the other servers cannot take the copies of a leaving server, with the fix. Return "" if they can."""
     staying = [each for each in space.servers if each.is_up and not each.is_leaving]
     zones = {each.zone for each in staying}
@@ -293,8 +359,9 @@ def hindrance(space: Space, leaving: ServerSpace) -> str:
     if leaving.zone not in zones and len(zones) < space.copies:
         return f"it is the last server in zone {leaving.zone}, and copies stay in different zones: add a server there"
     # A server takes only one copy of each file, however much free space it has.
-    usable = sum(min(each.used + each.reserved + each.room, space.bytes) for each in staying)
-    lacking = max(leaving.used - room, space.copies * space.bytes - usable)
+    stored = space.bytes if usage is None else usage.stored
+    usable = sum(min(each.used + each.reserved + each.room, stored) for each in staying)
+    lacking = max(leaving.used - room, space.copies * stored - usable)
     if lacking > 0:
         more = format_size(lacking)
         return f"the other servers have too little free space: add a file server with {more} or more, or remove files"

@@ -78,6 +78,8 @@ def _names_of(answer: Any) -> Iterable[str]:
         return answer.stat.name, answer.stat.target
     if kind is op.Problems:
         return answer.cursor, *[problem.path for problem in answer.problems]
+    if kind is op.Snapshots:
+        return [item.name + item.source for item in answer.items]
     return (answer.text,) if kind is op.Denied else ()
 
 

@@ -16,6 +16,7 @@ from .chunkserver.actor import FileServer
 from .messages import BUCKETS, PAGE_SIZE_MAX, bucket_of, chunk_id, held_digest, inode_of
 from .metaserver.actor import Metadata
 from .metaserver.namespace import Namespace
+from .metaserver.tables import PARTS, SharedFileInode, key_of
 from .operations import Chunk
 
 Actors = Mapping[str, Actor]
@@ -62,7 +63,7 @@ class IsSound:
         problem = None
         if is_changed:
             self._chunks = list(chunks_of(metadata.namespace))
-            problem = room_adds_up(metadata.namespace) or what_is_read_stays(metadata.namespace)
+            problem = _unsound(metadata.namespace)
         if is_changed or held != self._held:
             problem = problem or chunks_are_sealed(self._chunks, servers)
             problem = problem or ids_are_given_once(metadata.namespace, self._new_chunks(held))
@@ -128,7 +129,7 @@ class KeepsCopies:
             return f"inode {next_inode:x} is the next one to be given, and was given before"
         self._index = index
         self._next_inode = next_inode
-        return room_adds_up(namespace) or what_is_read_stays(namespace)
+        return _unsound(namespace)
 
     def _lost_chunk(self, servers: Mapping[str, FileServer]) -> str | None:
         """Return a text about a chunk that no server has, although all servers of that chunk are running."""
@@ -140,6 +141,13 @@ class KeepsCopies:
 
 
 # --- at every moment
+def _unsound(namespace: Namespace) -> str | None:
+    """Check a namespace by itself. Return a text about the first violated invariant, or None."""
+    return (
+        what_is_read_stays(namespace) or content_stays(namespace) or nothing_leaks(namespace) or room_adds_up(namespace)
+    )
+
+
 def chunks_are_sealed(chunks: Iterable[Chunk], servers: Mapping[str, FileServer]) -> str | None:
     """Check that each chunk is sealed on all its running servers, unless a server reports damage or a setback.
 
@@ -187,6 +195,45 @@ def what_is_read_stays(namespace: Namespace) -> str | None:
     return None
 
 
+def content_stays(namespace: Namespace) -> str | None:
+    """Check that content is deleted only when nothing has it: all parts of each needed file exist, with its bytes."""
+    needed = _needed(namespace)
+    for inode, owner in needed.items():
+        if inode not in namespace.tables.leaves:
+            return f"inode {inode:x} is deleted, and inode {owner:x} still has its content"
+    for inode in needed:
+        file = namespace.inodes.file(inode)
+        if isinstance(file, SharedFileInode):
+            size = sum(namespace.inodes.part(part).size for part in namespace.inodes.parts(inode, file))
+            if size != file.size:
+                return f"inode {inode:x} has {file.size} bytes, and its parts have {size}"
+    return None
+
+
+def nothing_leaks(namespace: Namespace) -> str | None:
+    """Check that each stored file has a name or a reader, or is a part of such a file."""
+    leaked = namespace.tables.leaves.keys() - _needed(namespace).keys()
+    return f"inode {min(leaked):x} is still stored, and nothing has it" if leaked else None
+
+
+def _needed(namespace: Namespace) -> dict[int, int]:
+    """Find the files and links that must be stored, without the counts of references. Each maps to its owner."""
+    tables = namespace.tables
+    named = [tables.entries[key] for key in tables.entries.irange(b"", key_of(PARTS, b""))]
+    needed = {inode: inode for inode in (*named, *namespace.pins.counts) if inode not in tables.folders}
+    for inode in namespace.pins.counts:
+        needed |= dict.fromkeys(namespace.lifetimes.retired.get(inode, ()), inode)
+    waiting = list(needed)
+    while waiting:
+        inode = waiting.pop()
+        file = namespace.inodes.file(inode)
+        for part in () if file is None else namespace.inodes.parts(inode, file):
+            if part not in needed:
+                needed[part] = inode
+                waiting.append(part)
+    return needed
+
+
 # --- at rest
 def is_whole(actors: Actors) -> str | None:
     """Check, at rest, that each chunk has `copies` copies in as many zones as possible, and that no garbage is left."""
@@ -198,6 +245,8 @@ def is_whole(actors: Actors) -> str | None:
     servers = _servers(actors)
     if namespace.writes.puts or namespace.pins.counts:
         return f"{len(namespace.writes.puts)} puts are in flight, {len(namespace.pins.counts)} files are being read"
+    if problem := _unfinished_snapshots(namespace):
+        return problem
     zones = len({server.zone for server in servers.values()})
     for chunk in chunks_of(namespace):
         missing = [name for name in chunk.servers if name not in servers]
@@ -210,6 +259,16 @@ def is_whole(actors: Actors) -> str | None:
         if problem is not None:
             return problem
     return _leftovers(namespace, servers)
+
+
+def _unfinished_snapshots(namespace: Namespace) -> str | None:
+    """Return a text if a snapshot is still being taken, or if folders of a removed snapshot are left."""
+    snapshots = namespace.folder_snapshots.listing("").items
+    if not all(each.is_complete for each in snapshots):
+        return "a snapshot is still being taken"
+    folders = sum(each.folders + 1 for each in snapshots) + bool(snapshots)
+    left = len(namespace.tables.read_only) - folders
+    return f"{left} folders of removed snapshots are still stored, and nothing has them" if left else None
 
 
 def _leftovers(namespace: Namespace, servers: dict[str, FileServer]) -> str | None:

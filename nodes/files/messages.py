@@ -49,6 +49,9 @@ COPIES_MAX = 8
 PAGE_SIZE_MAX = 1_000
 """The most names or chunks in a page of a listing, and the most chunks in a request to drop or quarantine."""
 
+JOINED_SIZE_MAX = 16 << 20
+"""The most bytes of a chunk that is joined from other chunks. A file server holds all of them in memory meanwhile."""
+
 BUCKETS = 64
 """The number of groups in which a file server's chunks are compared with the namespace; see `bucket_of`."""
 
@@ -131,7 +134,7 @@ class LeaseExpired(Refused):
 
 
 class TooMany(Refused):
-    """A session has reached its limit of open puts or of pinned files, or a request pins too many chunks at once."""
+    """A limit is reached: of a session's open puts or pinned files, of chunks in an answer, or of snapshots."""
 
 
 class BadCommit(Refused):
@@ -170,6 +173,14 @@ class Replaced(Refused):
     """The file was replaced or removed while it was being read."""
 
 
+class ReadOnly(Refused):
+    """The name belongs to a snapshot, which cannot be changed (EROFS)."""
+
+
+class NotUpgraded(Refused):
+    """The request needs shared content, which not all metadata servers are known to support."""
+
+
 # --- values
 class Piece(msgspec.Struct, frozen=True, array_like=True):
     """A range of a sealed chunk's bytes, with the checksum that each block had when the chunk was sealed."""
@@ -185,6 +196,15 @@ class HeldChunk(msgspec.Struct, frozen=True, array_like=True):
     size: Size
     crc: Checksum
     is_sealed: bool
+
+
+class SourceChunk(msgspec.Struct, frozen=True, array_like=True):
+    """A sealed chunk that a file server is to read: its id, size and checksum, and the servers with a copy."""
+
+    chunk: ChunkId
+    size: Size
+    crc: Checksum
+    servers: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=COPIES_MAX)]
 
 
 class HeldPage(msgspec.Struct, frozen=True, array_like=True):
@@ -293,6 +313,16 @@ class ReadChecksums(Message[bytes], repeated=True):
     chunk: ChunkId
 
 
+class ReadSmall(Message[Piece], repeated=True):
+    """Read several small chunks of together at most `READ_SIZE` bytes.
+
+    The answer has their verified contents one after the other, and no checksums. Raises `MissingChunk`, `BadFrame`,
+    `Corrupt`.
+    """
+
+    chunks: Annotated[tuple[ChunkId, ...], msgspec.Meta(max_length=PAGE_SIZE_MAX)]
+
+
 class CopyChunk(Message[None], repeated=True):
     """Make the receiver fetch a sealed chunk from any of `sources`, and answer when the copy is verified and durable.
 
@@ -322,6 +352,17 @@ class Survey(Message[Inventory], repeated=True):
     lacking: Size | None = None
     index: Size = 0
     since_ns: int = 0
+
+
+class JoinChunks(Message[int], repeated=True):
+    """Make the receiver read the chunks `sources`, and store their bytes in this order as the new chunk `chunk`.
+
+    The answer is the new chunk's checksum, and comes when the chunk is durable. Raises `MissingChunk` or `Corrupt` if a
+    source has no good copy; `NoRoom`, `WrongVolume`, `BadFrame`.
+    """
+
+    chunk: ChunkId
+    sources: Annotated[tuple[SourceChunk, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
 
 
 class ListBucket(Message[HeldPage], repeated=True):

@@ -24,6 +24,9 @@ OPERATIONS_MAX = 1_024
 PARTS_MAX = 10_000
 """The most parts of a composed file, as in S3."""
 
+SNAPSHOTS = "/.snapshots"
+"""The folder in which each snapshot appears under its name. A listing of the root does not show this folder."""
+
 Inode = Annotated[int, msgspec.Meta(ge=1, lt=1 << 47)]
 Mode = Annotated[int, msgspec.Meta(ge=0, le=0o7777)]
 Path = Annotated[str, msgspec.Meta(max_length=4_096)]
@@ -209,9 +212,9 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
 class Compose(Change, frozen=True, tag="compose"):
     """Make a file from the contents of other files, in order, without copying a byte. Outcome: `Stat`.
 
-    The parts lose their names, and a part may be at `path` itself. A single part keeps its inode, and only gets a new
-    name and new attributes. Of several parts, none may be composed itself or be named twice; otherwise `BadCommit`. The
-    fields from `mode` on are as in `Create`.
+    The parts lose their names, and a part may be at `path` itself. A single part with chunks of its own keeps its
+    inode, and only gets a new name and new attributes. Of several parts, none may be named twice, and none may be
+    composed itself unless a part is a copy; otherwise `BadCommit`. The fields from `mode` on are as in `Create`.
     """
 
     path: Path
@@ -246,7 +249,70 @@ class Where(Change, frozen=True, tag="where"):
     """Change nothing, and learn the log's index. Outcome: `At`, an index that covers the client's earlier changes."""
 
 
+# --- changes that share content. All are refused with `NotUpgraded` before `AllowSharing`.
+class CopyFile(Change, frozen=True, tag="copy"):
+    """Make a file with the content of the file `source`, without copying a byte. Outcome: `Stat`.
+
+    `version` is the inode that `source` must have, or None for any. With None as `mode` or `attributes`, the copy gets
+    those of the source. The other fields are as in `Create`.
+    """
+
+    source: Path
+    path: Path
+    version: Inode | None = None
+    mode: Mode | None = None
+    replace: bool = True
+    attributes: Attributes | None = None
+    expected: Inode | None = None
+    below: Path = ""
+    mtime_ns: Time | None = None
+
+
+class Append(Commit, frozen=True, tag="append"):
+    """End a put by adding its bytes to the end of the file at `path`, which gets a new inode. Outcome: `Stat`.
+
+    A missing file is made as by `Commit`. An existing file keeps its mode.
+    """
+
+
+class TakeSnapshot(Change, frozen=True, tag="snapshot"):
+    """Keep the folder `path` as it is at this change, under `name`. Outcome: `Done`.
+
+    The snapshot appears in `SNAPSHOTS` when the leader has copied all names; `GetSnapshots` shows the progress.
+    """
+
+    path: Path
+    name: Path
+
+
+class RemoveSnapshot(Change, frozen=True, tag="unsnapshot"):
+    """Remove a snapshot, complete or not. The leader frees its files afterwards. Outcome: `Done`, or `NotFound`."""
+
+    name: Path
+
+
 # --- changes by the metadata server itself (session 0)
+class AllowSharing(Change, frozen=True, tag="allow"):
+    """Record that all replicas know the changes that share content. Outcome: `Done`."""
+
+
+class ContinueSnapshots(Change, frozen=True, tag="continue"):
+    """Copy the next names of unfinished snapshots, or free the next names of removed snapshots. Outcome: `Done`."""
+
+
+class MergeParts(Change, frozen=True, tag="merge"):
+    """End the put `inode`, whose only chunk has the bytes of `parts`, and let it replace those. Outcome: `Done`.
+
+    `log_id` names a file that was appended to, in all its versions. The file keeps its `Stat`. If the file no longer
+    has these consecutive parts: `StaleVersion`.
+    """
+
+    log_id: Inode
+    parts: Annotated[tuple[Inode, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
+    inode: Inode
+    chunk: SealedChunk
+
+
 class Format(Change, frozen=True, tag="format"):
     """Give a new namespace its `volume`, the random number that identifies the file system. Outcome: `Done`."""
 
@@ -312,6 +378,7 @@ class Relocate(Change, frozen=True, tag="relocate"):
 Operation: TypeAlias = (
     Create | MakeFolder | MakeLink | Remove | Rename | SetMode | SetTime | Begin | Allocate | Rechain | Commit
     | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
+    | CopyFile | Append | TakeSnapshot | RemoveSnapshot | AllowSharing | ContinueSnapshots | MergeParts
     | SetLinkTime
 )  # fmt: skip
 
@@ -356,9 +423,9 @@ class Begun(msgspec.Struct, frozen=True, array_like=True, tag="begun"):
 class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     """The facts about a file, a folder or a symbolic link.
 
-    `name` is the last name of the path. `inode` also is the version of a file, since each put makes a new inode. `size`
-    is in bytes: 0 for a folder, and the size of `target` for a link. `checksum` and `attributes` are set only for a
-    file, and `target` only for a link.
+    `name` is the last name of the path. `inode` also is the version of a file: each put or append makes a new inode.
+    `size` is in bytes: 0 for a folder, and the size of `target` for a link. `checksum` and `attributes` are set only
+    for a file, and `target` only for a link.
     `is_implied` marks a folder that was made only to hold a file, and that disappears with its last entry.
     """
 
@@ -444,13 +511,39 @@ class GetProblems(msgspec.Struct, frozen=True, array_like=True, tag="problems"):
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SIZE_MAX)] = PAGE_SIZE_MAX
 
 
+class GetPinned(msgspec.Struct, frozen=True, array_like=True, tag="pinned"):
+    """Look up a version of a file by its inode, also without a name. Answer: `Content`. Raises `NotFound`."""
+
+    inode: Inode
+
+
+class GetUsage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
+    """Ask how many bytes of content are stored. Answer: `Usage`."""
+
+
+class GetShares(msgspec.Struct, frozen=True, array_like=True, tag="shares"):
+    """Ask which content a file has, or the files in a folder whose names follow `after`. Answer: `Shares`."""
+
+    path: Path
+    after: bytes = b""
+
+
+class GetSnapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"):
+    """List all snapshots, the oldest first, or only the snapshot `name`. Answer: `Snapshots`."""
+
+    name: Path = ""
+
+
 class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
     """Run the encoded query `question`, and also return the log's index of the state that answered. Answer: `Dated`."""
 
     question: bytes
 
 
-Question: TypeAlias = GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetDated
+StateQuestion: TypeAlias = (
+    GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetPinned | GetUsage | GetShares | GetSnapshots
+)
+Question: TypeAlias = StateQuestion | GetDated
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
@@ -482,7 +575,7 @@ class ServerSpace(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Space(msgspec.Struct, frozen=True, array_like=True, tag="space"):
-    """The totals and settings of the whole file system. `bytes` is the size of all files, without their copies."""
+    """The totals and settings of the whole file system. `bytes` is the size of all files outside of snapshots."""
 
     servers: tuple[ServerSpace, ...]
     files: int
@@ -508,7 +601,56 @@ class Problems(msgspec.Struct, frozen=True, array_like=True, tag="problems"):
     cursor: str
 
 
-Answer: TypeAlias = Stat | Content | Page | Space | Problems | Dated
+class Usage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
+    """The bytes of all stored content, and the number of snapshots.
+
+    `stored` counts shared content once, and does not count the copies on further servers. `is_shared`: some file has
+    content of another file, or was appended to.
+    """
+
+    stored: Size
+    snapshots: int = 0
+    is_shared: bool = False
+
+
+class Shares(msgspec.Struct, frozen=True, array_like=True, tag="shares"):
+    """The content of some files. Continue at `cursor`, which is b"" at the end.
+
+    `own` counts the bytes that only these files have. `shared` has the size of all other content, by its inode.
+    """
+
+    own: Size
+    shared: dict[int, int]
+    cursor: bytes
+
+
+class Snapshot(msgspec.Struct, frozen=True, array_like=True):
+    """A snapshot of the folder that had the path `source` at `time_ns`, in nanoseconds since 1970.
+
+    The snapshot can be read once it `is_complete`. Until then, the totals count the names that are copied so far.
+    """
+
+    name: str
+    source: str
+    time_ns: int
+    files: int
+    folders: int
+    bytes: Size
+    is_complete: bool
+
+    @property
+    def path(self) -> str:
+        """The folder that has the snapshot's files."""
+        return f"{SNAPSHOTS}/{self.name}"
+
+
+class Snapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"):
+    """The answer to `GetSnapshots`."""
+
+    items: tuple[Snapshot, ...]
+
+
+Answer: TypeAlias = Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots
 
 decode_operations = decoder(tuple[Operation, ...])
 decode_outcomes = decoder(tuple[Outcome, ...])

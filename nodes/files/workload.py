@@ -35,6 +35,7 @@ from .messages import (
     NotFound,
 )
 from .operations import SetMode
+from .workload_sharing import SharingUser
 
 CLIENTS_MAX = 64
 PUTS_MAX = 900
@@ -93,7 +94,8 @@ class FilesWorkload(Workload):
 
     The user rests up to `rest_ms` between two operations. `rewinds`: operators of this trial restore older states. The
     user then never reads private files, which may be gone, and removes a file that has come back without content, as
-    the manual advises. `slips`: the user also gives wrong commands, and checks that no file is lost.
+    the manual advises. `slips`: the user also gives wrong commands, and checks that no file is lost. `shares`: the user
+    also copies, appends and takes snapshots.
     """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
@@ -101,6 +103,7 @@ class FilesWorkload(Workload):
     rest_ms: int = 100
     rewinds: bool = False
     slips: bool = False
+    shares: bool = False
 
     model = "names"
 
@@ -110,6 +113,7 @@ class FilesWorkload(Workload):
     async def run(self) -> None:
         """Run random operations for ever: mostly puts and gets, and sometimes each of the others."""
         self._files = FilesClient(self, self.metadata)
+        sharing = SharingUser(self, self._files, lambda: content_of(self._size()))
         await self._make_folders()
         if self.rewinds:
             for _ in range(FOR_GOOD):
@@ -120,6 +124,8 @@ class FilesWorkload(Workload):
             name, other = ("a", "b") if self.rng.getrandbits(1) else ("b", "a")
             if self.slips and dice < 24:
                 await self._slip()
+            elif self.shares and not self.rng.getrandbits(2):
+                await (sharing.keep_for_good() if self.rewinds else sharing.do_one())
             elif dice < 76:
                 await self._put(folder, name)
             elif dice < 90:

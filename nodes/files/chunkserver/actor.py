@@ -9,6 +9,7 @@ the metadata server does. `messages.py` has the contract of each request. The ha
     binding.py         which file system the folder belongs to, and which leader may delete chunks
     space.py           the capacity, and full disks
     completeness.py    whether chunks are missing after a lost or older folder
+    joining.py         makes one chunk of several, for files that were appended to
     scrubbing.py       reads all chunks in the background
 
 The handlers interleave, so the state may change at every `await`.
@@ -28,6 +29,7 @@ from ..chunks import content_crc
 from ..messages import (
     BLOCK_SIZE,
     BUCKETS,
+    JOINED_SIZE_MAX,
     PAGE_SIZE_MAX,
     READ_SIZE,
     SMALL_SIZE_MAX,
@@ -37,12 +39,14 @@ from ..messages import (
     HeldChunk,
     HeldPage,
     Inventory,
+    JoinChunks,
     ListBucket,
     MissingChunk,
     NoRoom,
     Piece,
     ReadChecksums,
     ReadChunk,
+    ReadSmall,
     ReopenChunk,
     SealChunk,
     SetAside,
@@ -55,6 +59,7 @@ from .binding import BindingGuard
 from .chain import ChainForwarder
 from .completeness import FolderCompleteness
 from .copying import fetch
+from .joining import join
 from .scrubbing import Scrubber
 from .segments import RECORD_SIZE_MAX, SEGMENT_SIZE_MAX
 from .space import SPARE_PARTS, SpaceGuard
@@ -256,6 +261,29 @@ class FileServer(Actor):
         self.log.info("chunk_copied", chunk=f"{chunk:016x}", bytes=message.size)
         self._tend()
 
+    @on(interleave=True)
+    async def join_chunks(self, message: JoinChunks) -> int:
+        """Store the bytes of several chunks as a new chunk. Return its checksum when the chunk is durable."""
+        self._guard.check_bound()
+        chunk = message.chunk
+        size = sum(source.size for source in message.sources)
+        if not 0 < size <= JOINED_SIZE_MAX:
+            raise BadFrame(f"{self._store.name(chunk)}: {size} bytes; a joined one has 1 to {JOINED_SIZE_MAX}")
+        location = self._store.holdings.get(chunk)
+        if location is not None:
+            await self._store.confirm(chunk, size, location.crc)
+            return location.crc
+        if chunk in self._copying:
+            raise MissingChunk(f"{self._store.name(chunk)} is being joined already")
+        self._space.check(size)
+        self._copying[chunk] = None
+        try:
+            await self._space.written(join(self, self._store, message))
+        finally:
+            del self._copying[chunk]
+        self._tend()
+        return self._store.location(chunk).crc
+
     # --- reading
     @on(interleave=True)
     async def read_chunk(self, message: ReadChunk) -> Piece:
@@ -265,6 +293,17 @@ class FileServer(Actor):
         if message.offset % BLOCK_SIZE or message.offset > size or not 0 < message.size <= READ_SIZE:
             raise BadFrame(f"{message.size} bytes at {message.offset} are not whole blocks of one piece")
         return await self._store.read(message.chunk, message.offset, message.size)
+
+    @on(interleave=True)
+    async def read_small(self, message: ReadSmall) -> Piece:
+        """Return the verified contents of several small chunks, one after the other."""
+        self._guard.check_bound()
+        locations = {chunk: self._store.location(chunk) for chunk in message.chunks}
+        size = sum(locations[chunk].size for chunk in message.chunks)
+        if size > READ_SIZE or not all(location.segment for location in locations.values()):
+            raise BadFrame(f"these chunks are not all in segments, or have more than {READ_SIZE} bytes together")
+        contents = await self._store.segments.contents(locations)
+        return Piece(b"".join([contents[chunk] for chunk in message.chunks]), ())
 
     @on(interleave=True)
     async def read_checksums(self, message: ReadChecksums) -> bytes:

@@ -9,7 +9,7 @@ different pieces may come from different sources.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 
 import msgspec
 
@@ -56,10 +56,21 @@ async def _from_sources(actor: Actor, store: ChunkStore, wanted: CopyChunk, name
         await store.segments.store(wanted.chunk, piece.content, wanted.crc)
         return
     checksums = await _checksums(actor, wanted)
+    await store_whole(actor, store, name, checksums, lambda file: _fetch_pieces(actor, wanted, checksums, file))
+
+
+async def store_whole(
+    actor: Actor,
+    store: ChunkStore,
+    name: SealedName,
+    checksums: tuple[int, ...],
+    write: Callable[[str], Awaitable[None]],
+) -> None:
+    """Store a large chunk durably, whole or not at all. `write` gets the name of a file, and writes the content."""
     file = store.files.copy_file(name)
     try:
-        await _fetch_pieces(actor, wanted, checksums, file)
-        await actor.disk.write(file, wanted.size, write_footer(wanted.chunk, wanted.size, checksums))
+        await write(file)
+        await actor.disk.write(file, name.size, write_footer(name.chunk, name.size, checksums))
         await actor.disk.synced()
     except BaseException:
         actor.disk.remove(file)

@@ -7,7 +7,7 @@ is ever cut off, since good records may follow a torn record.
 A dropped chunk's bytes stay in their segment until a *merge* rewrites consecutive segments as one, under their lowest
 number. A crash must not lose a record in between. So the new file is written, synced and read back, then replaces the
 first segment, and only then are the other segments removed. A record that exists twice does no harm. The less free
-space a server has, the sooner it merges.
+space a server has, the sooner it merges. Once a day it rewrites each segment that still has dropped chunks.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
+from zactor.replication.former_rules import replays_rules_of_0_3
 
 from ..chunks import block_checksums
 from ..messages import READ_SIZE, Piece
@@ -43,6 +44,12 @@ from .segments import (
 
 FREE_TO_MERGE = 1 << 20
 """The bytes that must stay free on the disk beside the file that a merge writes."""
+
+ERASE_EVERY_NS = 24 * 3_600 * 10**9
+"""The interval at which all dropped chunks leave the disk, so that a quiet server keeps no deleted content for ever."""
+
+GAP_MAX = 8 << 10
+"""The most unneeded bytes between two records that are read at once. So many bytes cost less than another read."""
 
 ROOM_PARTS = 16
 """Dropped chunks may take 1/16 of a server's free space before a merge frees their bytes."""
@@ -84,6 +91,8 @@ class SegmentStore:
         self._may_merge = True  # something has changed since `tend` last searched for a merge
         self._is_blocked = False  # by a full disk
         self._spare_max: int | None = None  # bytes of deleted chunks that may stay; None until the free space is known
+        self._erase_ns = 0  # when the segments with dropped chunks are next overdue; 0 before the first survey
+        self._overdue: list[int] = []  # the segments to rewrite, however few of their chunks are dropped
         self.suspects: dict[int, None] = {}  # chunks whose records a merge could not read
 
     # --- the start
@@ -218,6 +227,33 @@ class SegmentStore:
             raise Corrupt(f"its record in {self._file(location.segment)} is not what was written")
         return Piece(content, block_checksums(content))
 
+    async def contents(self, locations: dict[int, ChunkLocation]) -> dict[int, bytes]:
+        """Read and verify several small chunks, those that lie close together at once. Raises `Corrupt`."""
+        spans: list[list[tuple[int, ChunkLocation]]] = []
+        segment = 0
+        end = 0
+        for chunk, location in sorted(locations.items(), key=lambda item: (item[1].segment, item[1].offset)):
+            if location.segment != segment or location.offset > end + GAP_MAX:
+                spans.append([])
+            spans[-1].append((chunk, location))
+            segment = location.segment
+            end = location.offset + OVERHEAD + location.size
+        reads = []
+        for span in spans:  # all reads begin before the first `await`, after which a merge may move the records
+            (_, first), (_, last) = span[0], span[-1]
+            size = last.offset + OVERHEAD + last.size - first.offset
+            reads.append((first.offset, self._disk.read(self._file(first.segment), first.offset, size)))
+        contents = {}
+        for span, (start, read) in zip(spans, reads, strict=True):
+            stored = await read
+            for chunk, location in span:
+                at = location.offset - start
+                content = content_of(stored[at : at + OVERHEAD + location.size], chunk, location.crc)
+                if content is None:
+                    raise Corrupt(f"the record of chunk {chunk:016x} is not what was written")
+                contents[chunk] = content
+        return contents
+
     async def record_of(self, location: ChunkLocation) -> bytes:
         """Return the raw bytes of a chunk's record, without verifying them."""
         return await self._disk.read(self._file(location.segment), location.offset, OVERHEAD + location.size)
@@ -264,6 +300,27 @@ class SegmentStore:
         self._is_blocked = False
         self._may_merge = True
         self._spare_max = max(room // ROOM_PARTS, size // SIZE_PARTS, RECORD_SIZE_MAX)
+        if not replays_rules_of_0_3(self._disk):
+            self._note_overdue(self._actor.now_ns())
+
+    def _note_overdue(self, now_ns: int) -> None:
+        """Queue each segment with dropped chunks for a merge, once in `ERASE_EVERY_NS`."""
+        if now_ns < self._erase_ns:
+            return
+        if self._erase_ns:
+            self._overdue = [number for number, segment in self._usage.segments.items() if segment.spare]
+        self._erase_ns = now_ns + ERASE_EVERY_NS
+
+    def _next_overdue(self) -> int | None:
+        """Return an overdue segment that can be merged, or None. A sealed segment is returned only once."""
+        while self._overdue:
+            number = self._overdue[-1]
+            if self._kinds.get(number) == "open":
+                return number
+            self._overdue.pop()
+            if number in self._kinds and self._usage.are_whole([number]):
+                return number
+        return None
 
     async def tend(self) -> None:
         """Seal all full segments, and merge while merges are worthwhile. After a full disk, wait for `try_again`.
@@ -308,7 +365,7 @@ class SegmentStore:
         run = self._usage.to_merge(sealed, self._segment_size)
         if run or self._spare_max is None:
             return run
-        number = self._usage.most_spare(self._spare_max)
+        number = self._usage.most_spare(self._spare_max) or self._next_overdue()
         if self._open is not None and number == self._open.number:
             self._full.append(self._open)
             self._open = None

@@ -6,6 +6,7 @@ the plans out, one by one. A source that is refused or fails is named on standar
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import stat
@@ -65,8 +66,18 @@ async def put(files: FilesClient, sources: Sequence[str], to: str, options: Copy
     return max(code, await for_each(planner.finish(), store))
 
 
-async def _put_file(files: FilesClient, local: str, path: str, options: CopyOptions) -> None:
-    """Store one local file, pipe or standard input.
+async def append(files: FilesClient, sources: Sequence[str], to: str, options: CopyOptions) -> int:
+    """Run `zactor fs put --append`: add each local file, or standard input, to the file `to` or to a file in `to`."""
+    destination = await Destination.of(files, to, 1)  # unlike copies, several sources may have one target
+
+    async def add(source: str) -> None:
+        await _put_file(files, source, destination.of_local(source, is_folder=False), options, appends=True)
+
+    return await for_each(sources, add)
+
+
+async def _put_file(files: FilesClient, local: str, path: str, options: CopyOptions, *, appends: bool = False) -> None:
+    """Store one local file, pipe or standard input, or add it to the end of the file at `path`.
 
     Raises OSError if the local file was overwritten meanwhile. The stored file, which may be mixed, stays.
     """
@@ -76,9 +87,14 @@ async def _put_file(files: FilesClient, local: str, path: str, options: CopyOpti
         size = status.st_size if is_regular else None
         mode = stat.S_IMODE(status.st_mode) if is_regular else None
         with progress_bar(path, size, quiet=options.quiet) as progress:
-            await files.put(read_pieces(source), path, size=size, mode=mode, progress=progress)
-        if local != "-" and trees.was_written(source, status):
+            store = files.append if appends else files.put
+            await store(read_pieces(source), path, size=size, mode=mode, progress=progress)
+        if local == "-" or not trees.was_written(source, status):
+            return
+        if not appends:
             await trees.check_unmixed(files, Path(local), path)
+        elif os.fstat(source.fileno()).st_size <= status.st_size:  # a file that has grown is taken for a log
+            raise OSError(errno.EBUSY, f"it has changed while it was read, so the end of {path} may be mixed", local)
 
 
 async def get(files: FilesClient, sources: Sequence[str], to: str, options: CopyOptions) -> int:

@@ -4,21 +4,21 @@ As in GFS (section 2.4), the client asks the metadata server only for names and 
 file servers directly. All changes of names go through one session, so each change happens exactly once. The session
 also holds the client's puts and pins: the metadata server frees them when the client is silent for its lease.
 
-Read `FilesClient.put` first. It leads to `small_files` or `upload`, and `Reader.stream` leads to `download`.
+Read `FilesClient.put` first. It leads to `small_files` or `upload`, and `open` leads to `reader` and `download`.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, Self, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.message import Ref
-from zactor.replication.client import Caller
-from zactor.replication.messages import Level
+from zactor.replication.client import Caller, RetryBudget
+from zactor.replication.messages import Level, NotLeader, Unavailable
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums
-from ..messages import READ_SIZE, SMALL_SIZE_MAX, IsAFolder, NotAFolder, NotFound, ReadChecksums, ReadChunk, Replaced
+from ..messages import READ_SIZE, SMALL_SIZE_MAX, NotFound, ReadChecksums, ReadChunk, Replaced
 from ..metaserver.health import Health
 from ..operations import (
     Abandon,
@@ -28,8 +28,11 @@ from ..operations import (
     GetKeys,
     GetPage,
     GetProblems,
+    GetShares,
+    GetSnapshots,
     GetSpace,
     GetStat,
+    GetUsage,
     MakeFolder,
     MakeLink,
     Operation,
@@ -40,15 +43,21 @@ from ..operations import (
     Problem,
     Problems,
     Remove,
+    RemoveSnapshot,
     Rename,
     SetMode,
     SetTime,
+    Shares,
+    Snapshot,
+    Snapshots,
     Space,
     Stat,
-    Unpin,
+    TakeSnapshot,
+    Usage,
 )
-from .download import Download, ReadState, Take
+from .download import ReadState
 from .metadata import MetadataClient, NewFile
+from .reader import Reader as Reader
 from .small_files import SmallFiles
 from .source import Source, SourceReader
 from .upload import WINDOW, Progress, Upload
@@ -58,6 +67,9 @@ Outcomes: TypeAlias = list[Outcome]
 
 CHECKSUMS_TIMEOUT_S = 10.0
 """Seconds that a file server may take for one answer while the copies of a chunk are checked."""
+
+SNAPSHOT_POLL_S = 0.05
+"""The longest pause between two queries for the progress of a snapshot."""
 
 
 class Writable(Protocol):
@@ -147,7 +159,38 @@ class FilesClient:
             OtherVersion: The name has another version than `expected`.
             TypeError: The source is a text or a path.
         """
-        file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
+        return await self._store(
+            source, NewFile(path, replace, mode, attributes, expected, parents, mtime_ns), size, progress
+        )
+
+    async def append(
+        self,
+        source: Source,
+        path: str,
+        *,
+        size: int | None = None,
+        mode: int | None = None,
+        expected: int | None = None,
+        parents: bool | str = False,
+        mtime_ns: int | None = None,
+        progress: Progress | None = None,
+    ) -> Stat:
+        """Add bytes to the end of a file, and return the `Stat` of the new version once they are on the disks.
+
+        The bytes appear in one piece or not at all, also while other clients append. They end at the `size` of the
+        result. A missing file is made, with `mode`. The file loses its attributes, as by any new content. The other
+        arguments and the errors are those of `put`.
+
+        Raises:
+            NotUpgraded: A metadata server runs a version before 0.4.
+        """
+        if not self._metadata.can_share:
+            await self._metadata.check_sharing()
+        file = NewFile(path, True, mode, None, expected, parents, mtime_ns, is_append=True)
+        return await self._store(source, file, size, progress)
+
+    async def _store(self, source: Source, file: NewFile, size: int | None, progress: Progress | None) -> Stat:
+        """Write the bytes of a put or an append to the file servers, and commit them as `file`."""
         reader = SourceReader(source, self._metadata.keep_alive)
         if size is None or size <= SMALL_SIZE_MAX:
             head = await reader.read(SMALL_SIZE_MAX + 1)
@@ -170,6 +213,32 @@ class FilesClient:
         except BaseException:  # the put was cancelled, and cannot await anything
             self._metadata.later(Abandon(inode))
             raise
+
+    async def copy(
+        self,
+        source: str | Part,
+        path: str,
+        *,
+        mode: int | None = None,
+        replace: bool = True,
+        attributes: Mapping[str, bytes] | None = None,
+        expected: int | None = None,
+        parents: bool | str = False,
+        mtime_ns: int | None = None,
+    ) -> Stat:
+        """Make a file that shares the content of the file `source`, in one step, and return its `Stat`.
+
+        No byte is copied. A `Part` also names the source's version. By default the copy has the mode and the attributes
+        of the source. The other arguments are those of `put`.
+
+        Raises:
+            IsAFolder: The source or `path` is a folder.
+            OtherVersion: The source, or `path`, has another version than the expected one.
+            NotUpgraded: A metadata server runs a version before 0.4.
+        """
+        await self._metadata.check_sharing()
+        file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
+        return await self._metadata.change(file.copy_of(source), Stat)
 
     async def compose(
         self,
@@ -382,7 +451,65 @@ class FilesClient:
         """
         return self._metadata.change_all(operations)
 
+    # --- snapshots
+    async def snapshot(self, path: str, name: str) -> Snapshot:
+        """Keep a folder as it is at one moment during this call. The result's `path` is the read-only copy.
+
+        Raises:
+            AlreadyExists: There is a snapshot with this name.
+            NotAFolder: The path is a file.
+            TooMany: The file system has 1,000 snapshots.
+            NotUpgraded: A metadata server runs a version before 0.4.
+        """
+        await self._metadata.check_sharing()
+        await self._metadata.change(TakeSnapshot(path, name), Done)
+        retries = RetryBudget(self._caller, pause_s_max=SNAPSHOT_POLL_S)
+        last = None
+        while found := (await self._metadata.latest(GetSnapshots(name), Snapshots)).items:
+            if found[0].is_complete:
+                if self._metadata.level == "session":  # so that later answers have the snapshot
+                    await self._metadata.change_all(())
+                return found[0]
+            if found != last:
+                last = found
+                retries.progress()
+            await retries.pause(Unavailable(f"the snapshot {name} is begun, and goes on when the log takes changes"))
+        raise NotFound(f"the snapshot {name} was removed before it was complete")
+
+    async def snapshots(self) -> Sequence[Snapshot]:
+        """Return all snapshots, the oldest first. A metadata server before version 0.4 has none."""
+        if await self.usage() is None:
+            return ()
+        return (await self._metadata.query(GetSnapshots(), Snapshots)).items
+
+    async def remove_snapshot(self, name: str) -> None:
+        """Remove a snapshot. Content that nothing else has is freed in the background. Raises `NotFound`."""
+        await self._metadata.check_sharing()
+        await self._metadata.change(RemoveSnapshot(name), Done)
+
     # --- the whole file system
+    async def usage(self) -> Usage | None:
+        """Return the bytes of all stored content, where shared content counts once. None from an older server."""
+        try:
+            return await self._metadata.query(GetUsage(), Usage)
+        except (NotLeader, Unavailable):
+            raise
+        except Refused:
+            return None
+
+    async def shares(self, path: str) -> Shares:
+        """Return which content a file has, or the files directly in a folder: their own bytes, and what they share."""
+        own = 0
+        shared: dict[int, int] = {}
+        cursor = b""
+        while True:
+            found = await self._metadata.query(GetShares(path, cursor), Shares)
+            own += found.own
+            shared |= found.shared
+            cursor = found.cursor
+            if not cursor:
+                return Shares(own, shared, b"")
+
     async def space(self) -> Space:
         """Return the capacity and the free space of each file server, and the numbers of files and folders."""
         # `GetProblems` waits until a new leader has surveyed all servers. `GetSpace` does not wait, since puts use it.
@@ -425,101 +552,3 @@ class FilesClient:
         """End the session. Puts in flight fail, and their space is freed."""
         self._small_files.clear()
         await self._metadata.close()
-
-
-class Reader:
-    """Reads one version of a file, even if the file is replaced or removed. Call `close`, or use `async with`.
-
-    The attribute `stat` describes the version. A *pin* at the metadata server keeps the version's chunks. A client that
-    is silent for its lease loses the pin. Reading then goes on if the name still has this version, or raises
-    `Replaced`.
-    """
-
-    def __init__(
-        self,
-        door: Caller,
-        names: MetadataClient,
-        copies: ReadState,
-        path: str,
-        content: Content,
-        *,
-        is_pinned: bool = True,
-    ) -> None:
-        self.stat = content.stat
-        self.chunks = content.chunks
-        self._caller = door
-        self._metadata = names
-        self._read_state = copies
-        self._path = path
-        self._content = content
-        self._is_pinned = is_pinned
-        self._session = names.session
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, kind: type[BaseException] | None, *_error: object) -> None:
-        if kind is None or issubclass(kind, Exception):
-            await self.close()
-        elif self._is_pinned:  # the block was cancelled, and cannot await anything
-            self._is_pinned = False
-            self._metadata.later(Unpin(self.stat.inode))
-
-    async def read(self, offset: int, size: int) -> bytes:
-        """Return up to `size` verified bytes from `offset` on; b"" behind the end."""
-        parts: list[bytes] = []
-
-        async def take(piece: bytes) -> None:
-            parts.append(piece)
-
-        await self.stream(offset, min(offset + size, self.stat.size), take)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
-
-    async def stream(self, start: int, end: int, take: Take) -> None:
-        """Call `take` with the verified bytes from offset `start` to offset `end`, piece by piece and in order."""
-
-        async def take_and_keep_pin(piece: bytes) -> None:
-            await take(piece)
-            await self._keep_pin()
-
-        await self._keep_pin()
-        if start < end:
-            download = Download(self._caller, self._read_state, self._locate)
-            with self._read_state.window:
-                await download.run(self._content.chunks, start, end, take_and_keep_pin)
-
-    async def close(self) -> None:
-        """Release the version, so that its chunks can be freed."""
-        if self._is_pinned and self._session == self._metadata.session:
-            self._is_pinned = False
-            await self._metadata.change(Unpin(self.stat.inode), Done)
-
-    async def _keep_pin(self) -> None:
-        """Renew the session if that is due. If the session was lost, pin the version again, or raise `Replaced`."""
-        if not self._is_pinned:
-            return
-        await self._metadata.keep_alive()
-        if self._session != self._metadata.session:
-            content = await self._metadata.change(Pin(self._path), Content)
-            self._session = self._metadata.session
-            if content.stat.inode != self.stat.inode:
-                await self._metadata.change(Unpin(content.stat.inode), Done)
-                raise self._replaced()
-
-    async def _locate(self, chunk: Chunk) -> Chunk:
-        """Ask the metadata server where a chunk is now, and return the chunk with those servers.
-
-        If the path has another version by now, a pinned reader gets `chunk` back, and any other raises `Replaced`.
-        """
-        try:
-            content = await self._metadata.content(self._path)
-        except (NotFound, IsAFolder, NotAFolder):
-            content = None
-        if content is not None and content.stat.inode == self.stat.inode:
-            return next(each for each in content.chunks if each.chunk == chunk.chunk)
-        if self._is_pinned:
-            return chunk
-        raise self._replaced()
-
-    def _replaced(self) -> Replaced:
-        return Replaced(f"{self._path} was replaced or removed while it was being read; read it again")

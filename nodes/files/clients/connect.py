@@ -20,7 +20,7 @@ from zactor.home.folders import Home
 from zactor.message import Ref
 from zactor.replication.messages import Level
 
-from ..operations import Chunk, Content, Operation, Outcome, Part, Problem, Space, Stat
+from ..operations import Chunk, Content, Operation, Outcome, Part, Problem, Snapshot, Space, Stat, Usage
 from . import trees
 from .client import FilesClient, Reader, Writable
 from .metadata import RENEW_S
@@ -168,6 +168,26 @@ class Files:
             )
         )  # fmt: skip
 
+    def append(
+        self,
+        source: Source,
+        path: str,
+        *,
+        size: int | None = None,
+        mode: int | None = None,
+        expected: int | None = None,
+        parents: bool | str = False,
+        mtime_ns: int | None = None,
+        progress: Progress | None = None,
+    ) -> Stat:
+        """Add bytes to the end of a file, in one piece or not at all: `FilesClient.append`."""
+        return self.run(
+            lambda files: files.append(
+                source, path, size=size, mode=mode, expected=expected, parents=parents, mtime_ns=mtime_ns,
+                progress=progress,
+            )
+        )  # fmt: skip
+
     def compose(
         self,
         parts: Iterable[str | Part],
@@ -267,7 +287,24 @@ class Files:
 
         return self.run(change)
 
+    # --- snapshots
+    def snapshot(self, path: str, name: str) -> Snapshot:
+        """Keep a folder as it is now. The result's `path` is the read-only copy: `FilesClient.snapshot`."""
+        return self.run(lambda files: files.snapshot(path, name))
+
+    def snapshots(self) -> Sequence[Snapshot]:
+        """Return all snapshots, the oldest first."""
+        return self.run(lambda files: files.snapshots())
+
+    def remove_snapshot(self, name: str) -> None:
+        """Remove a snapshot. Content that nothing else has is freed in the background. Raises `NotFound`."""
+        self.run(lambda files: files.remove_snapshot(name))
+
     # --- the whole file system
+    def usage(self) -> Usage | None:
+        """Return the bytes of all stored content, where shared content counts once. None from an older server."""
+        return self.run(lambda files: files.usage())
+
     def space(self) -> Space:
         """Return the capacity and the free space of each file server, and the numbers of files and folders."""
         return self.run(lambda files: files.space())
@@ -278,7 +315,7 @@ class Files:
 
     # --- folders
     def copy(self, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-        """Copy a file with its mode and attributes, whole or not at all. Raises what `get` and `put` raise."""
+        """Copy a file with its mode and attributes, whole or not at all. The copy shares the content."""
         return self.run(lambda files: trees.copy(files, source, to, progress=progress))
 
     def copy_tree(self, source: str, to: str, *, progress: trees.TreeProgress | None = None) -> trees.TreeReport:

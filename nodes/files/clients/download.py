@@ -187,7 +187,7 @@ class Download:
         if len(piece.content) != request.size:
             raise Corrupt(f"{where}: {len(piece.content)} bytes at {request.offset}; expected {request.size}")
         cached = self._state.checksums(chunk.chunk)
-        if cached is None and not self._replays_0_3():
+        if cached is None and not replays_0_3(self._caller):
             cached = loaded  # other reads may have evicted the checksums while the piece was on its way
         if cached is not None:
             expected = cached[first_block : first_block + block_count(request.size)]
@@ -199,11 +199,6 @@ class Download:
         if wrong is not None:
             raise Corrupt(f"{where}: block {first_block + wrong} is not what was put")
         return piece.content
-
-    def _replays_0_3(self) -> bool:
-        """Return whether the caller is replayed from a release that refused a piece whose checksums were evicted."""
-        cell = getattr(self._caller, "_cell", None)  # only an actor is replayed
-        return cell is not None and replays_rules_of_0_3(Disk(cell))
 
     async def _try_another(self, request: PieceRequest, failures: list[Failure], error: Failure) -> None:
         """Mark the server that failed as a suspect, and ask the next copy for the piece.
@@ -223,6 +218,12 @@ class Download:
             failures.clear()
             request.chunk = located
         self._ask(request, request.copy + 1)
+
+
+def replays_0_3(caller: Caller) -> bool:
+    """Return whether the caller is replayed from a recording of 0.3.0 or before, whose reads had other rules."""
+    cell = getattr(caller, "_cell", None)  # only an actor is replayed
+    return cell is not None and replays_rules_of_0_3(Disk(cell))
 
 
 def _piece_requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRequest]:

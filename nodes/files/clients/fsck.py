@@ -2,6 +2,7 @@
 
 The namespace has the checksum and the servers of each chunk. Normally each server reports the block checksums that it
 stored with its copy. With `verify` the client reads every block of every copy, and computes the checksums itself.
+A chunk that several files share is counted once. It is read again only if it has a problem, so that each file is named.
 """
 
 from __future__ import annotations
@@ -72,38 +73,54 @@ async def examine(files: FilesClient, content: Content, *, verify: bool = False)
 
 
 async def check(files: FilesClient, path: str, *, verify: bool = False) -> AsyncIterator[CheckReport]:
-    """Check all files below a path, and yield a report for every `AT_ONCE` files. `verify` reads every copy."""
+    """Check all files below a path, and yield a report for every `AT_ONCE` files. `verify` reads every copy.
+
+    A check of the root includes the snapshots.
+    """
     space = await files.space()
+    seen: dict[int, bool] = {}
     batch: list[str] = []
-    async for where, stat in walk(files, path):
-        if stat.kind == "file":
-            batch.append(where)
-        if len(batch) == AT_ONCE:
-            yield await _check_files(files, batch, space, verify)
-            batch = []
-    yield await _check_files(files, batch, space, verify)
+    tops = [path, *(each.path for each in await files.snapshots() if each.is_complete)] if path == "/" else [path]
+    for top in tops:
+        try:
+            async for where, stat in walk(files, top):
+                if stat.kind == "file":
+                    batch.append(where)
+                if len(batch) == AT_ONCE:
+                    yield await _check_files(files, batch, space, verify, seen)
+                    batch = []
+        except NotFound:
+            if top == path:  # any other is a snapshot that was removed meanwhile
+                raise
+    yield await _check_files(files, batch, space, verify, seen)
 
 
-async def _check_files(files: FilesClient, paths: list[str], space: Space, verify: bool) -> CheckReport:
+async def _check_files(
+    files: FilesClient, paths: list[str], space: Space, verify: bool, seen: dict[int, bool]
+) -> CheckReport:
     report = CheckReport()
-    for found in await asyncio.gather(*(_check_file(files, path, space, verify) for path in paths)):
+    for found in await asyncio.gather(*(_check_file(files, path, space, verify, seen) for path in paths)):
         report.add(found)
     return report
 
 
-async def _check_file(files: FilesClient, path: str, space: Space, verify: bool) -> CheckReport:
+async def _check_file(files: FilesClient, path: str, space: Space, verify: bool, seen: dict[int, bool]) -> CheckReport:
+    """Check one file. `seen` has each chunk that was checked so far, and whether the chunk was without a problem."""
     report = CheckReport(files=1)
     try:
         content = await files.content(path)
     except GONE:
         return CheckReport()  # the file was removed meanwhile
     lost = {server.server for server in space.servers if not server.is_up}
-    for copies in await examine(files, content, verify=verify):
+    unproven = Content(content.stat, tuple([chunk for chunk in content.chunks if not seen.get(chunk.chunk)]))
+    for copies in await examine(files, unproven, verify=verify):
         chunk = copies.chunk
-        report.chunks += 1
-        report.copies += len(copies.held)
+        if chunk.chunk not in seen:
+            report.chunks += 1
+            report.copies += len(copies.held)
         texts = list(copies.problems(space.copies))
         texts += [f"{server} is lost" for server in chunk.servers if server in lost]
+        seen[chunk.chunk] = not texts
         if texts and await _is_unchanged(files, path, content):
             report.problems += [(path, chunk.chunk, each) for each in texts]
     return report

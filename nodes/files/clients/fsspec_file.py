@@ -26,13 +26,17 @@ from ..messages import AlreadyExists, IsAFolder, NotFound
 from .connect import Files
 from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue, read_pieces
 from .os_errors import as_os_error
+from .source import Source
 
 if TYPE_CHECKING:
     from .fsspec_fs import ZactorFileSystem
 
 
 class ZactorFile(AbstractBufferedFile):
-    """An open file of fsspec. Mode `rb` reads one version; `wb` and `xb` write a new file, which appears on `close`."""
+    """An open file of fsspec. Mode `rb` reads one version; `wb` and `xb` write a new file, which appears on `close`.
+
+    Mode `ab` adds all written bytes to the file on `close`, as one append.
+    """
 
     closed: bool
     blocksize: int
@@ -47,15 +51,16 @@ class ZactorFile(AbstractBufferedFile):
         size: int | None = None,  # from an unpickled file, and ignored: the present version has its own size
         **options: Any,
     ) -> None:
-        if mode not in ("rb", "wb", "xb"):
+        if mode not in ("rb", "wb", "xb", "ab"):
             raise NotImplementedError(
-                f"a file is written once, from its beginning, and not by mode {mode!r}; write it again with 'wb'"
+                f"stored bytes cannot be changed, as by mode {mode!r}; write the file again with 'wb', or add with 'ab'"
             )
         self._reader: Any = None
         self._background_put: _BackgroundPut | None = None
         self._local_content: IO[bytes] | None = None  # all bytes of a closed file that waits for `commit`
         self._is_discarded = False
         self._files, self._stored_path = fs.find_files(path)
+        present_size = 0
         with as_os_error(path):
             if mode == "rb":
                 self._reader = self._files.open(self._stored_path)
@@ -64,8 +69,10 @@ class ZactorFile(AbstractBufferedFile):
             else:
                 fs.make_room(self._files, self._stored_path)
                 if not fs.deferred.removes(path):
-                    _check_writable(self._files, self._stored_path, mode)
+                    present_size = _check_writable(self._files, self._stored_path, mode)
         super().__init__(fs, path, mode, block_size if mode == "rb" else PIECE_SIZE, autocommit, size=size, **options)
+        if mode == "ab":
+            self.loc = present_size  # from this position, a text layer knows not to write a byte order mark
 
     def __exit__(self, kind: object, *_error: object) -> None:
         if kind is not None:
@@ -142,7 +149,7 @@ class ZactorFile(AbstractBufferedFile):
                     size = whole.seek(0, io.SEEK_END)
                     whole.seek(0)
                     source = whole if isinstance(whole, io.BytesIO) else read_pieces(whole)
-                    self._files.put(source, self._stored_path, size=size, replace=self.mode == "wb")
+                    _store(self._files, source, self._stored_path, self.mode, size)
 
     def write(self, data: Any) -> int:
         view = memoryview(data).cast("B")
@@ -163,7 +170,10 @@ class ZactorFile(AbstractBufferedFile):
         """
         if self.mode == "rb":
             return int(super().seek(loc, whence))
-        if self._background_put is None:
+        if self.mode == "ab":
+            if (loc, whence) not in ((self.loc, 0), (0, 1), (0, 2)):
+                raise OSError(errno.ESPIPE, "mode 'a' writes only at the end of the file", self.path)
+        elif self._background_put is None:
             if self.blocksize != sys.maxsize:
                 kept: Any = tempfile.SpooledTemporaryFile(PIECE_SIZE)  # noqa: SIM115 - closed with this file
                 kept.write(self.buffer.getvalue())
@@ -190,7 +200,7 @@ class ZactorFile(AbstractBufferedFile):
             self.buffer = io.BytesIO()
         else:
             if self._background_put is None:
-                self._background_put = _BackgroundPut(self._files, self._stored_path, replace=self.mode == "wb")
+                self._background_put = _BackgroundPut(self._files, self._stored_path, self.mode)
             with as_os_error(self.path):
                 self._background_put.send(self.buffer.getvalue())
         if final and self.autocommit:
@@ -214,11 +224,11 @@ class _Abandoned(Exception):
 class _BackgroundPut:
     """A put that runs in its own thread, and gets its bytes by `send`. The put keeps its lease until `finish`."""
 
-    def __init__(self, files: Files, path: str, *, replace: bool) -> None:
+    def __init__(self, files: Files, path: str, mode: str) -> None:
         self._queue = ThreadQueue(b"")
         self._error: BaseException | None = None
         self._thread = threading.Thread(
-            target=self._put, args=(files, path, replace), name="zactor.filesystem", daemon=True
+            target=self._put, args=(files, path, mode), name="zactor.filesystem", daemon=True
         )
         self._thread.start()
 
@@ -252,23 +262,33 @@ class _BackgroundPut:
         if self._error is not None:
             raise self._error
 
-    def _put(self, files: Files, path: str, replace: bool) -> None:
+    def _put(self, files: Files, path: str, mode: str) -> None:
         try:
-            files.put(self._queue.pieces(), path, replace=replace)
+            _store(files, self._queue.pieces(), path, mode)
         except BaseException as problem:  # `_join` raises it in the writer's thread
             self._error = problem
         finally:
             self._queue.close()
 
 
-def _check_writable(files: Files, path: str, mode: str) -> None:
-    """Refuse a folder, and in mode `xb` an existing file, before any byte is sent."""
+def _store(files: Files, source: Source, path: str, mode: str, size: int | None = None) -> None:
+    """Store the content of a file that was written in the mode `wb`, `xb` or `ab`."""
+    if mode == "ab":
+        files.append(source, path, size=size)
+    else:
+        files.put(source, path, size=size, replace=mode == "wb")
+
+
+def _check_writable(files: Files, path: str, mode: str) -> int:
+    """Refuse a folder, and in mode `xb` an existing file, before any byte is sent. Return the file's present size."""
     with suppress(NotFound):
         found = files.stat(path)
         if found.kind == "folder":
             raise IsAFolder(f"{path} is a folder")
         if mode == "xb":
             raise AlreadyExists(f"{path} is there")
+        return found.size
+    return 0
 
 
 class TextFile(io.TextIOWrapper):

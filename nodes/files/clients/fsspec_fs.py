@@ -19,6 +19,7 @@ import io
 import os
 import re
 import stat
+import sys
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -184,7 +185,7 @@ class ZactorFileSystem(AbstractFileSystem):
     def get_mapper(
         self, root: str = "", check: bool = False, create: bool = False, missing_exceptions: Any = None
     ) -> LiteralMapper:
-        """Return the files below `root` as a dict of bytes. Unlike in fsspec's own mapper, no key is a pattern."""
+        """Return the files below `root` as a dict of bytes. No key is a pattern."""
         return LiteralMapper(root, self, check, create, missing_exceptions)
 
     # --- reading names
@@ -303,6 +304,9 @@ class ZactorFileSystem(AbstractFileSystem):
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         check_depth(maxdepth)
         paths = removed_paths_of(path)
+        if _is_called_by_mapper():
+            _remove_keys(self, [paths] if isinstance(paths, str) else paths, recursive=recursive)
+            return
         self.deferred.run(lambda: transfers.remove(self, paths, recursive=recursive, maxdepth=maxdepth), removes=paths)
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_options: Any) -> None:
@@ -384,6 +388,21 @@ class ZactorFileSystem(AbstractFileSystem):
         if compression is not None:
             inner = CompressedFile(inner, self._name(path), compression)
         return TextFile(inner, **text) if is_text else inner
+
+    def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **options: Any) -> Any:
+        if not _is_called_by_mapper():
+            return super().cat(path, recursive, on_error, **options)
+        if isinstance(path, str):
+            return self.cat_file(path)
+        found: dict[str, bytes | OSError] = {}
+        for each in path:
+            try:
+                found[each] = self.cat_file(each)
+            except OSError as error:
+                if on_error == "raise":
+                    raise
+                found[each] = error
+        return found
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_options: Any) -> bytes:
         with self.locate(path) as (files, stored_path, _):
@@ -470,8 +489,8 @@ class LiteralMapper(FSMap):
     """The files below a folder as a dict of bytes, in which a key is never a pattern.
 
     fsspec's `FSMap` reads by `cat` and deletes by `rm`, and both take a missing name with `*`, `?` or `[` for a
-    pattern. So `del mapper["a*"]` would delete other keys. Only `ZactorFileSystem.get_mapper` returns this class:
-    `fsspec.get_mapper(url)` makes an `FSMap` without asking the file system.
+    pattern. So `del mapper["a*"]` would delete other keys. `ZactorFileSystem.get_mapper` returns this class. But
+    `fsspec.get_mapper(url)` makes an `FSMap` without asking the file system: see `_is_called_by_mapper`.
     """
 
     def __getitem__(self, key: str, default: bytes | None = None) -> Any:
@@ -503,14 +522,7 @@ class LiteralMapper(FSMap):
 
     def delitems(self, keys: Iterable[str]) -> None:
         """Delete several keys. Raises `FileNotFoundError` for a missing key, before anything is deleted."""
-        paths = list(dict.fromkeys(map(self._key_to_str, keys)))
-        like_patterns = [path for path in paths if MAGIC.search(path)]
-        for path in like_patterns:
-            if not self.fs.isfile(path):
-                raise missing(path)
-        self.fs.rm([path for path in paths if not MAGIC.search(path)])
-        for path in like_patterns:
-            self.fs.rm_file(path)  # not `rm`: if another client deletes the key first, `rm` would see a pattern
+        _remove_keys(self.fs, list(map(self._key_to_str, keys)), recursive=False)
 
     def clear(self) -> None:
         """Delete all keys. A missing root has no keys, even if its name would match other folders."""
@@ -519,6 +531,29 @@ class LiteralMapper(FSMap):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.root, self.fs, False, False, self.missing_exceptions)
+
+
+def _is_called_by_mapper() -> bool:
+    """Return whether fsspec's `FSMap` has called the present method, whose paths then are keys, and never patterns.
+
+    `FSMap` passes plain texts to `cat` and `rm`, so only the caller tells a key from a pattern.
+    """
+    return sys._getframe(2).f_globals.get("__name__") == "fsspec.mapping"
+
+
+def _remove_keys(fs: ZactorFileSystem, paths: list[str], *, recursive: bool) -> None:
+    """Remove the files of a mapper's keys, or its root. Raises `FileNotFoundError` before anything is removed."""
+    paths = list(dict.fromkeys(paths))
+    if recursive:
+        fs.rm([path for path in paths if not is_pattern(fs, path)], recursive=True)
+        return
+    like_patterns = [path for path in paths if MAGIC.search(path)]
+    for path in like_patterns:
+        if not fs.isfile(path):
+            raise missing(path)
+    fs.rm([path for path in paths if not MAGIC.search(path)])
+    for path in like_patterns:
+        fs.rm_file(path)  # not `rm`: if another client deletes the key first, `rm` would see a pattern
 
 
 def _write_into(outfile: Any, files: Files, path: str, callback: Any) -> None:

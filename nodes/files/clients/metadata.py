@@ -13,18 +13,20 @@ from typing import Any, TypeVar
 import msgspec
 
 from zactor.errors import Failure, Refused
-from zactor.message import Ref, encode
+from zactor.message import Ref, decoder, encode
 from zactor.replication.client import Caller, RetryBudget, SessionClient, forget
 from zactor.replication.messages import Level, NotLeader, Unavailable
 
 from ..escaping import spelled, unspell, unspelled
-from ..messages import LeaseExpired, NoRoom
+from ..messages import LeaseExpired, NoRoom, NotUpgraded
 from ..metaserver.health import ASK_HEALTH, Health, decode_health
+from ..metaserver.upgrading import ASK_SHARING
 from ..operations import (
     OPERATIONS_MAX,
     Abandon,
     Allocate,
     Answer,
+    Append,
     At,
     Attributes,
     Begin,
@@ -32,6 +34,7 @@ from ..operations import (
     Commit,
     Compose,
     Content,
+    CopyFile,
     Create,
     Dated,
     Denied,
@@ -62,6 +65,14 @@ RENEW_S = 2.0
 LATER_MAX = 64
 """The most postponed changes that one request takes along."""
 
+UPGRADE_WAIT_S = 3.0
+"""Seconds to wait for a new file system to allow shared content, which takes one answer from each replica."""
+
+UPGRADE_ASK_AGAIN_NS = 5 * 10**9
+"""How long a client remembers that shared content is not allowed, so that many copies do not each wait."""
+
+_decode_text = decoder(str)
+
 
 class NewFile(msgspec.Struct, frozen=True):
     """The name and the options of a file that is being made. The fields are arguments of `FilesClient.put`.
@@ -76,6 +87,7 @@ class NewFile(msgspec.Struct, frozen=True):
     expected: int | None = None
     parents: bool | str = False
     mtime_ns: int | None = None
+    is_append: bool = False
 
     def create(self) -> Create:
         """Return the change that makes this file, with no content."""
@@ -84,12 +96,22 @@ class NewFile(msgspec.Struct, frozen=True):
     def commit(self, inode: int, checksum: int, chunks: tuple[SealedChunk, ...]) -> Commit:
         """Return the change that makes this file from the sealed chunks of the put `inode`."""
         size = sum(chunk.size for chunk in chunks)
-        return Commit(inode, self.path, size, checksum, chunks, self.mode, self.replace, *self._common_fields())
+        kind = Append if self.is_append else Commit
+        return kind(inode, self.path, size, checksum, chunks, self.mode, self.replace, *self._common_fields())
 
     def compose(self, parts: Iterable[str | Part]) -> Compose:
         """Return the change that makes this file by joining existing files."""
         joined = tuple([Part(part) if isinstance(part, str) else part for part in parts])
         return Compose(self.path, joined, self.mode, self.replace, *self._common_fields())
+
+    def copy_of(self, source: str | Part) -> CopyFile:
+        """Return the change that makes this file with the content of an existing file."""
+        original = Part(source) if isinstance(source, str) else source
+        attributes, expected, below, mtime_ns = self._common_fields()
+        given = None if self.attributes is None else attributes
+        return CopyFile(
+            original.path, self.path, original.expected, self.mode, self.replace, given, expected, below, mtime_ns
+        )
 
     def _common_fields(self) -> tuple[Attributes, int | None, str, int | None]:
         """Return the fields that end `Create`, `Commit` and `Compose`: attributes, inode to replace, base folder, time.
@@ -123,6 +145,9 @@ class MetadataClient:
         self._caller = caller
         self._session = SessionClient(caller, metadata)
         self._postponed: list[Abandon | Unpin] = []
+        self.can_share = False
+        """Whether the metadata server is known to allow shared content. If not, call `check_sharing`."""
+        self._not_shared: tuple[int, str] | None = None  # until when the last refusal holds, and its text
 
     @property
     def session(self) -> int:
@@ -179,6 +204,39 @@ class MetadataClient:
             raise
         except Refused:
             return None
+
+    async def latest(self, query: Question, kind: type[AnswerT]) -> AnswerT:
+        """Send a query at the level `linearizable`, whatever the client's level is, and return its answer."""
+        answer = unspelled(decode_answer(await self._session.query(encode(spelled(query)))))
+        assert isinstance(answer, kind), f"{query} was answered by {answer}"
+        return answer
+
+    async def check_sharing(self) -> None:
+        """Raise `NotUpgraded` unless all metadata servers know copies that share content, appends and snapshots."""
+        if self.can_share:
+            return
+        if self._not_shared is not None and self._caller.now_ns() < self._not_shared[0]:
+            raise NotUpgraded(self._not_shared[1])
+        try:
+            await self._wait_for_sharing()
+        except NotUpgraded as error:
+            self._not_shared = (self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS, str(error))
+            raise
+        self.can_share = True
+
+    async def _wait_for_sharing(self) -> None:
+        retries = RetryBudget(self._caller, UPGRADE_WAIT_S)
+        need = "appends and snapshots need zactor 0.4 or later on all metadata servers"
+        while True:
+            try:
+                obstacle = _decode_text(await self._session.query(ASK_SHARING))
+            except (NotLeader, Unavailable):
+                raise
+            except Refused:
+                raise NotUpgraded(f"{need}: the leader runs an older version, so upgrade it") from None
+            if not obstacle:
+                return
+            await retries.pause(NotUpgraded(f"{need}: {obstacle}"))
 
     # --- the session
     def follow(self, metadata: Sequence[Ref[Any]]) -> None:

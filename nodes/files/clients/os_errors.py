@@ -8,7 +8,19 @@ from contextlib import contextmanager
 
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, DiskFull, Failure
 
-from ..messages import AlreadyExists, BadPath, FileTooLarge, IsAFolder, Loop, NoRoom, NotAFolder, NotEmpty, NotFound
+from ..messages import (
+    AlreadyExists,
+    BadPath,
+    FileTooLarge,
+    IsAFolder,
+    Loop,
+    NoRoom,
+    NotAFolder,
+    NotEmpty,
+    NotFound,
+    NotUpgraded,
+    ReadOnly,
+)
 
 _ERRNO: dict[type[Failure], int] = {
     NotFound: errno.ENOENT,
@@ -18,6 +30,8 @@ _ERRNO: dict[type[Failure], int] = {
     NotEmpty: errno.ENOTEMPTY,
     BadPath: errno.EINVAL,
     Loop: errno.ELOOP,
+    ReadOnly: errno.EROFS,
+    NotUpgraded: errno.ENOTSUP,
     NoRoom: errno.ENOSPC,
     DiskFull: errno.ENOSPC,
     FileTooLarge: errno.EFBIG,

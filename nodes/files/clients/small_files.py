@@ -17,8 +17,8 @@ import msgspec
 from zactor.replication.client import Caller, RetryBudget
 
 from ..chunks import block_checksums, file_checksum, seal_crc
-from ..messages import SMALL_SIZE_MAX, LeaseExpired, StoreSmall, chunk_id
-from ..operations import Abandon, Begin, Begun, Commit, Placed, Rechain, SealedChunk, Stat
+from ..messages import SMALL_SIZE_MAX, LeaseExpired, NotFound, StoreSmall, chunk_id
+from ..operations import Abandon, Begin, Begun, Commit, GetStat, Placed, Rechain, SealedChunk, Stat
 from .asks import ask_each
 from .metadata import MetadataClient, NewFile, refusal
 
@@ -53,8 +53,10 @@ class SmallFiles:
 
     async def put(self, content: bytes, file: NewFile) -> Stat:
         """Store `content` on the file servers, commit it as `file`, and return the new `Stat`."""
-        if not content:
+        if not content and not file.is_append:
             return await self._metadata.change(file.create(), Stat)
+        if not content:
+            return await self._append_nothing(file)
         self._was_used = True
         while True:
             was_stashed = bool(self._stash)
@@ -73,6 +75,22 @@ class SmallFiles:
             except BaseException:  # the put was cancelled, and cannot await anything
                 self._metadata.later(Abandon(put.inode))
                 raise
+
+    async def _append_nothing(self, file: NewFile) -> Stat:
+        """Make a missing file, as `>>` of a shell does. An existing file keeps its version."""
+        try:
+            found = await self._metadata.latest(GetStat(file.path), Stat)
+        except NotFound:
+            pass
+        else:
+            if found.kind == "file" and file.expected in (None, found.inode):
+                return found
+        (inode,) = (await self._metadata.begin((0,))).inodes
+        try:
+            return await self._metadata.change(file.commit(inode, 0, ()), Stat)
+        except Exception as error:
+            await self._metadata.abandon(inode, error)
+            raise
 
     def clear(self) -> None:
         """Forget the puts that were opened in advance, without a request.

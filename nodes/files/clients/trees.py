@@ -23,8 +23,8 @@ import msgspec
 from zactor.errors import Failure, Refused
 from zactor.storage.atomic import is_no_file
 
-from ..chunks import block_checksums, file_checksum, seal_crc
-from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound
+from ..chunks import block_checksums, seal_crc
+from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound, NotUpgraded
 from ..operations import Content, Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
@@ -101,7 +101,20 @@ async def remove_tree(files: FilesClient, path: str) -> int:
 
 
 async def copy(files: FilesClient, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-    """Copy one file with its mode and attributes, through the client. The copy appears whole or not at all."""
+    """Copy one file with its mode and attributes. The copy appears whole or not at all, and shares the content.
+
+    While a metadata server is too old for that, the bytes are copied through the client.
+    """
+    try:
+        stat = await files.copy(source, to)
+    except NotUpgraded:
+        return await _copy_bytes(files, source, to, progress)
+    if progress is not None:
+        progress(stat.size)
+    return stat
+
+
+async def _copy_bytes(files: FilesClient, source: str, to: str, progress: Progress | None) -> Stat:
     async with await files.open(source) as reader:
 
         async def pieces() -> AsyncIterator[bytes]:
@@ -448,7 +461,7 @@ def _has_content(local: Path, content: Content) -> bool:
         crcs = list(_local_crcs(local, content))
     except OSError:
         return False
-    return crcs == [chunk.crc for chunk in content.chunks] and file_checksum(crcs) == content.stat.checksum
+    return crcs == [chunk.crc for chunk in content.chunks]
 
 
 def _matching_size(part: Path, content: Content) -> int:

@@ -27,19 +27,33 @@ from typing import Any, ClassVar, cast
 from nodes.raft.actor import RaftPeer
 from zactor.actor import Down, LinkChanged, Need, NodeConfig, Up, link, on
 from zactor.context import Later
-from zactor.errors import Failure, UserError
+from zactor.errors import Failure, Refused, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
 from zactor.replication.messages import Query, Unavailable
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
-from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, COPIES_MAX, CopyChunk, DropChunks, ListBucket, SetAside, Survey
+from ..messages import (
+    BLOCK_SIZE,
+    CHUNK_SIZE_MAX,
+    COPIES_MAX,
+    CopyChunk,
+    DropChunks,
+    JoinChunks,
+    ListBucket,
+    SetAside,
+    Survey,
+)
 from ..operations import Change, Configure, Format, GetProblems, Lead, decode_question
 from .actions import RepairSettings
 from .health import ASK_HEALTH
 from .leadership import Act, MetadataLeadership, Work
+from .merging import JoinParts, LookForMerges
 from .migrate import bring_over
 from .namespace import Namespace
+from .snapshots import FORMAT
+from .superblock import Sharing
+from .upgrading import ASK_SHARING, AskReplicas
 
 SECOND_NS = 10**9
 BALANCE_RATE = 32 << 20
@@ -50,9 +64,15 @@ LEASE_LEAST_NS = 2 * SECOND_NS
 SURVEY_LEAST_NS = 10**7
 """The shortest useful `survey_every`. A survey of a few servers takes about a millisecond of each interval."""
 
+MARK_AGAIN_S = 5.0
+
 
 class SurveyAll(Message[None]):
     """The metadata server's timer message: ask all file servers for their inventories."""
+
+
+class MarkFolder(Message[None]):
+    """The metadata server's message to itself: write a snapshot, since shared content is used for the first time."""
 
 
 class Metadata(RaftPeer):
@@ -64,7 +84,9 @@ class Metadata(RaftPeer):
     to emptier servers; 0B for none. The other settings are those of a Raft peer.
     """
 
-    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
+    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk | JoinChunks] = link(
+        overflow="drop", follow=True
+    )
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # a setting of a Raft peer, but fixed here
     takes_in_all: ClassVar[bool] = True
     chunk_size: ByteSize = CHUNK_SIZE_MAX
@@ -80,6 +102,7 @@ class Metadata(RaftPeer):
     _ended: set[str]
     _leadership: MetadataLeadership | None
     _is_claiming: bool  # this replica's `Lead` is proposed, and not applied yet
+    _is_marked: bool  # `MarkFolder` was sent
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
@@ -121,6 +144,7 @@ class Metadata(RaftPeer):
         self._stores = {server.name: server for server in self.servers}
         self._leadership = None
         self._is_claiming = False
+        self._is_marked = False
         self._ended = set()
         await bring_over(self.disk, self.machine, self.ref.name, self.rng, self.log)
         await super().on_start()
@@ -237,6 +261,21 @@ class Metadata(RaftPeer):
         """Have the leader delete the chunks that the namespace has freed, and handle the outcomes of its proposals."""
         if self._leadership is not None:
             self._leadership.on_events(events)
+        if not self._is_marked and self.namespace.superblock.sharing is Sharing.USED:
+            self._is_marked = True
+            if self.namespace.restored_format < FORMAT:
+                self.after(0.0, MarkFolder())
+
+    @on(interleave=True)
+    async def mark_folder(self, message: MarkFolder) -> None:
+        """Write a snapshot, whose format makes an older version refuse this folder.
+
+        From the journal alone, an older version would skip the changes that it does not know, and delete their chunks.
+        """
+        try:
+            await self._member_parts.snapshotter.take_now()
+        except Refused:  # an earlier snapshot is being written, or the disk is full
+            self.after(MARK_AGAIN_S, message)
 
     # --- file servers
     @on
@@ -245,16 +284,30 @@ class Metadata(RaftPeer):
 
         A new leader refuses queries about problems or health until its first surveys have ended.
         """
+        if message.body == ASK_SHARING:
+            return self._answer_now(encode(self._why_not_sharing(is_from_peer=message.level == "eventual")))
         is_early = self._leadership is None or not self._leadership.knows_servers
         is_health = message.body == ASK_HEALTH
         if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
             self.leading()  # raises on a follower
             raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
         if is_health and self._leadership is not None:
-            later: Later[bytes] = self.later()
-            later.reply(encode(self._leadership.health()))
-            return later
+            return self._answer_now(encode(self._leadership.health()))
         return super().query(message)
+
+    def _answer_now(self, answer: bytes) -> Later[bytes]:
+        later: Later[bytes] = self.later()
+        later.reply(answer)
+        return later
+
+    def _why_not_sharing(self, *, is_from_peer: bool) -> str:
+        """Return why shared content cannot be used yet, or "". To a peer, any answer shows this version."""
+        if is_from_peer or self.namespace.superblock.sharing is not Sharing.UNKNOWN:
+            return ""
+        if self._leadership is None:
+            self.leading()  # raises on a follower
+            raise Unavailable(f"{self.ref.name} has just begun to lead")
+        return self._leadership.upgrade.obstacle
 
     @on
     def down(self, message: Down) -> None:
@@ -272,6 +325,8 @@ class Metadata(RaftPeer):
         self._ended.discard(message.ref.name)
         if self._leadership is not None and message.ref.name in self._stores:
             self._leadership.survey(message.ref.name)
+        elif self._leadership is not None:
+            self._leadership.upgrade.ask()
 
     @on
     def link_changed(self, change: LinkChanged) -> None:
@@ -345,6 +400,25 @@ class Metadata(RaftPeer):
         """Send a request to a file server and await the answer, unless the request's leadership has ended."""
         if self._leadership is not None and self._leadership.fence == message.fence:
             await self._leadership.act(message.number)
+
+    # --- shared content
+    @on(interleave=True)
+    async def ask_replicas(self, message: AskReplicas) -> None:
+        """Ask the other replicas whether they know shared content, unless the leadership has ended."""
+        if self._leadership is not None and self._leadership.fence == message.fence:
+            await self._leadership.upgrade.ask_now()
+
+    @on
+    def look_for_merges(self, message: LookForMerges) -> None:
+        """Begin the next merge of a file's parts that is due, unless the leadership has ended."""
+        if self._leadership is not None and self._leadership.fence == message.fence:
+            self._leadership.merger.look()
+
+    @on(interleave=True)
+    async def join_parts(self, message: JoinParts) -> None:
+        """Let the file servers write the chunk of the present merge, unless the leadership has ended."""
+        if self._leadership is not None and self._leadership.fence == message.fence:
+            await self._leadership.merger.join()
 
 
 _CHECKED = ("chunk_size", "copies", "lease", "survey_every", "repairs")

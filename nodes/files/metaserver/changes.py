@@ -27,7 +27,19 @@ from ..messages import (
     chunk_id,
 )
 from .open_files import FreedChunk
-from .tables import COMPOSED, ROOT, FileInode, FileInodeWithAttributes, Packed, chunks_of, pack_chunks
+from .tables import (
+    COMPOSED,
+    ROOT,
+    FileInode,
+    FileInodeWithAttributes,
+    Packed,
+    SharedFileInode,
+    attributes_of,
+    chunks_of,
+    content_parts,
+    pack_chunks,
+    unpack_parts,
+)
 from .tree import ResolvedPath
 
 if TYPE_CHECKING:
@@ -37,32 +49,24 @@ FILE_MODE = 0o644
 FOLDER_MODE = 0o755
 
 _NewFile: TypeAlias = op.Create | op.Commit | op.Compose
-"""The changes that give a path a new file. All three have the fields `path`, `replace`, `mode` and so on."""
+"""The changes that give a path a new file. All have the fields `path`, `replace`, `mode` and so on."""
 
 
 class NameChanges:
     """Makes, removes and renames folders, links and the names of files. No method here creates content."""
 
     def __init__(self, namespace: Namespace) -> None:
-        self._superblock = namespace.superblock
         self._tree = namespace.tree
         self._lifetimes = namespace.lifetimes
 
     def make_folder(self, change: op.MakeFolder, entry: Entry) -> None:
-        """Make a folder, and with `parents` the missing folders above. A refused change uses up no inode."""
-        inode = self._superblock.next_inode
-        if change.parents:
-            self._superblock.next_inode = self._tree.make_folders(
-                change.path, inode, change.mode, entry.time_ns, is_implied=change.is_implied
-            )
-        else:
-            self._tree.make_folder(change.path, inode, change.mode, entry.time_ns, is_implied=change.is_implied)
-            self._superblock.next_inode += 1
+        """Make a folder, and with `parents` the missing folders above."""
+        make = self._tree.make_folders if change.parents else self._tree.make_folder
+        make(change.path, change.mode, entry.time_ns, is_implied=change.is_implied)
 
     def make_link(self, change: op.MakeLink, entry: Entry) -> None:
-        """Make a symbolic link. A refused change uses up no inode."""
-        self._tree.make_link(change.path, change.target, self._superblock.next_inode, entry.time_ns)
-        self._superblock.next_inode += 1
+        """Make a symbolic link."""
+        self._tree.make_link(change.path, change.target, entry.time_ns)
 
     def remove(self, change: op.Remove, entry: Entry) -> None:
         """Remove a name, and free the file, link or empty folder that had the name."""
@@ -74,7 +78,8 @@ class NameChanges:
 
         Raises `NotFound` if the key names a folder and the path has a file, or the reverse.
         """
-        _, inode = self._tree.inode(change.path, follow=False)
+        resolved, inode = self._tree.inode(change.path, follow=False)
+        self._tree.check_writable(resolved, change.path)
         is_folder = inode in self._tree.tables.folders
         if inode == ROOT or is_folder != change.is_folder:
             raise NotFound(f"{change.path} is not the key of a {'folder' if change.is_folder else 'file'}")
@@ -122,12 +127,12 @@ class ContentChanges:
     def commit(self, change: op.Commit, entry: Entry) -> op.Stat:
         """Turn a put into a file with a name. Copies on servers that have left a chunk's chain become garbage."""
         chunks = self._writes.check(entry.session, change)
-        resolved = self._prepare_path(change, entry.time_ns)
+        resolved = self.prepare_path(change, entry.time_ns)
         self._lifetimes.end_put(change.inode, chunks)
         self._servers.expect(change.inode, chunks, 1)
         self._servers.committed(chunks)
         file = self._record(change, resolved, entry.time_ns, change.size, change.checksum, pack_chunks(chunks))
-        return self._link(resolved, change.inode, file, entry.time_ns)
+        return self.link(resolved, change.inode, file, entry.time_ns)
 
     def abandon(self, change: op.Abandon, entry: Entry) -> None:
         """End a put of the entry's session without a file. Any other inode is ignored."""
@@ -138,9 +143,9 @@ class ContentChanges:
     # --- files that need no put
     def create(self, change: op.Create, entry: Entry) -> op.Stat:
         """Make an empty file, which has no chunks."""
-        resolved = self._prepare_path(change, entry.time_ns)
+        resolved = self.prepare_path(change, entry.time_ns)
         file = self._record(change, resolved, entry.time_ns, size=0, checksum=0, chunks=b"")
-        return self._link(resolved, self._superblock.new_inode(), file, entry.time_ns)
+        return self.link(resolved, self._superblock.new_inode(), file, entry.time_ns)
 
     def compose(self, change: op.Compose, entry: Entry) -> op.Stat:
         """Make a file of other files. The parts lose their names, but keep their inodes and so their chunks' ids."""
@@ -148,7 +153,11 @@ class ContentChanges:
         crcs = [stored.crc for inode, part in parts.items() for _, _, stored in self._inodes.pieces(inode, part.file)]
         if len(crcs) > CHUNKS_MAX:
             raise FileTooLarge(f"the parts have {len(crcs)} chunks; a file has at most {CHUNKS_MAX}")
-        resolved = self._prepare_path(change, entry.time_ns)
+        resolved = self.prepare_path(change, entry.time_ns)
+        for part in parts.values():
+            self._tables.will_change(part.resolved.parent, part.resolved.name)
+        if any(isinstance(part.file, SharedFileInode) for part in parts.values()):
+            return self._compose_shared(change, resolved, parts, file_checksum(crcs), entry.time_ns)
         if len(parts) == 1:
             (inode,) = parts
             chunks = parts[inode].file.chunks
@@ -163,8 +172,24 @@ class ContentChanges:
         if resolved.inode in parts:  # that part hands its name over, and must not be freed as a replaced file
             del parts[resolved.inode]
             resolved = ResolvedPath(resolved.parent, resolved.name, None)
-        stat = self._link(resolved, inode, file, entry.time_ns)
+        stat = self.link(resolved, inode, file, entry.time_ns)
         self._tree.unlink_files([part.resolved for part in parts.values()], entry.time_ns)
+        return stat
+
+    def _compose_shared(
+        self, change: op.Compose, resolved: ResolvedPath, parts: dict[int, _Part], checksum: int, time_ns: int
+    ) -> op.Stat:
+        """Make a file of parts of which some have no chunks of their own. The new file shares the content of all."""
+        size = sum(part.file.size for part in parts.values())
+        file = self._record(change, resolved, time_ns, size, checksum, b"")
+        packed = b"".join([content_parts(inode, part.file) for inode, part in parts.items()])
+        self._lifetimes.refer(unpack_parts(packed))
+        shared = SharedFileInode(file.mode, file.mtime_ns, size, checksum, b"", attributes_of(file), packed)
+        stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns)
+        others = {inode: part.resolved for inode, part in parts.items() if inode != resolved.inode}
+        self._tree.unlink_files(list(others.values()), time_ns)
+        for inode in others:
+            self._lifetimes.unlinked(inode)
         return stat
 
     def _find_parts(self, change: op.Compose) -> dict[int, _Part]:
@@ -172,16 +197,19 @@ class ContentChanges:
         parts = {}
         for wanted in change.parts:
             resolved, inode, file = self._inodes.file_at(wanted.path)
-            _check_expected(wanted, inode)
+            self._tree.check_writable(resolved, wanted.path)
+            check_expected(wanted, inode)
             parts[inode] = _Part(resolved, file)
         if len(parts) != len(change.parts):
             raise BadCommit("a file is named twice among the parts; copy it first")
-        if len(parts) > 1 and any(part.file.chunks == COMPOSED for part in parts.values()):
+        files = [part.file for part in parts.values()]
+        is_shared = any(isinstance(file, SharedFileInode) for file in files)
+        if len(files) > 1 and not is_shared and any(file.chunks == COMPOSED for file in files):
             raise BadCommit("a part is composed itself; copy it first")
         return parts
 
     # --- the three steps by which every new file gets its name
-    def _prepare_path(self, change: _NewFile, time_ns: int) -> ResolvedPath:
+    def prepare_path(self, change: _NewFile, time_ns: int) -> ResolvedPath:
         """Check a new file's path, expected version and size of attributes, and return the resolved path.
 
         With `below`, missing folders above the file are made. So the caller must refuse nothing afterwards.
@@ -197,12 +225,10 @@ class ContentChanges:
                 raise
             self._tree.inode(change.below)  # raises unless that folder exists
             folder = change.path.rpartition("/")[0] or "/"
-            self._superblock.next_inode = self._tree.make_folders(
-                folder, self._superblock.next_inode, FOLDER_MODE, time_ns, is_implied=True
-            )
+            self._tree.make_folders(folder, FOLDER_MODE, time_ns, is_implied=True)
             return self._tree.resolve_new_file(change.path, replace=change.replace)
         if change.expected is not None:
-            _check_expected(change, resolved.inode)
+            check_expected(change, resolved.inode)
         return resolved
 
     def _record(
@@ -218,7 +244,7 @@ class ContentChanges:
             return FileInodeWithAttributes(mode, mtime_ns, size, checksum, chunks, change.attributes)
         return FileInode(mode, mtime_ns, size, checksum, chunks)
 
-    def _link(self, resolved: ResolvedPath, inode: int, file: FileInode, time_ns: int) -> op.Stat:
+    def link(self, resolved: ResolvedPath, inode: int, file: FileInode, time_ns: int) -> op.Stat:
         """Store a file's record, point the name to the file, and free the file that had the name before."""
         self._tables.set_leaf(inode, file)
         self._tables.link(resolved.parent, resolved.name, inode, time_ns)
@@ -254,7 +280,7 @@ class ContentChanges:
             self._lifetimes.freed.append(FreedChunk(chunk_id(change.inode, change.index), self._servers.names(removed)))
 
 
-def _check_expected(change: _NewFile | op.Part, inode: int | None) -> None:
+def check_expected(change: _NewFile | op.Part, inode: int | None) -> None:
     """Raise `OtherVersion` or `NotFound` if a change expects another version at its path than `inode`."""
     if change.expected in (None, inode):
         return

@@ -47,8 +47,8 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
         return ResizeVerdict("yes")
 
     rooms = [each.used + each.reserved + each.room for each in usable]
-    if not fits(rooms, namespace.lifetimes.byte_count, copies):
-        needed = f"{copies} copies of {format_size(namespace.lifetimes.byte_count)}"
+    if not fits(rooms, namespace.servers.stored, copies):
+        needed = f"{copies} copies of {format_size(namespace.servers.stored)}"
         return ResizeVerdict(
             "no",
             f"without {who} the file servers have {format_size(sum(rooms))}, too little for {needed}: "

@@ -7,16 +7,16 @@ judge of whether a chunk on a file server is garbage.
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import msgspec
 
 from .. import operations as op
-from ..messages import BUCKETS, IsAFolder, chunk_id, index_of, inode_of
+from ..messages import BUCKETS, IsAFolder, NotFound, chunk_id, index_of, inode_of
 from .open_files import Writes
 from .servers import ServerTable
 from .superblock import Superblock
-from .tables import COMPOSED, PARTS, FileInode, StoredChunk, chunks_of, key_of
+from .tables import COMPOSED, PARTS, FileInode, SharedFileInode, StoredChunk, chunks_of, key_of, unpack_parts
 from .tree import NameTree, ResolvedPath, last_name
 
 
@@ -75,22 +75,41 @@ class Inodes:
         return op.Content(self._tree.stat(last_name(path), inode), tuple(chunks))
 
     # --- by inode
+    def version(self, inode: int) -> op.Content:
+        """Return the `Stat`, without a name, and all chunks of the file with this inode. Raises `NotFound`."""
+        file = self.file(inode)
+        if file is None:
+            raise NotFound(f"version {inode} of a file is gone")
+        chunks = [self.chunk(*piece) for piece in self.pieces(inode, file)]
+        return op.Content(self._tree.stat(b"", inode), tuple(chunks))
+
     def file(self, inode: int) -> FileInode | None:
         """Return the record of the file with this inode, or None if there is no such file."""
         record = self._tables.leaf(inode) if inode in self._tables.leaves else None
         return record if isinstance(record, FileInode) else None
 
     def chunks(self, inode: int) -> tuple[StoredChunk, ...]:
-        """Return the chunks whose ids have this inode. A composed file has none: its parts have the chunks."""
+        """Return the chunks whose ids have this inode. A composed or shared file has none: its parts have them."""
         file = self.file(inode)
         return chunks_of(file) if file is not None else ()
 
     def pieces(self, inode: int, file: FileInode) -> list[tuple[int, int, StoredChunk]]:
-        """Return `(inode, index, chunk)` for each chunk of a file, in order; a composed file has its parts' inodes."""
-        if file.chunks != COMPOSED:
+        """Return `(inode, index, chunk)` for each chunk of a file, in order. The inode is that in the chunk's id."""
+        if file.__class__ is not SharedFileInode and file.chunks != COMPOSED:
             return [(inode, index, stored) for index, stored in enumerate(chunks_of(file))]
-        parts = self._tables.parts_of(inode)
-        return [(part, index, stored) for part in parts for index, stored in enumerate(self.chunks(part))]
+        return [piece for part in self.parts(inode, file) for piece in self.pieces(part, self.part(part))]
+
+    def parts(self, inode: int, file: FileInode) -> Sequence[int]:
+        """Return the inodes of the parts of a composed or shared file, in order. Any other file has none."""
+        if isinstance(file, SharedFileInode):
+            return unpack_parts(file.parts)
+        return self._tables.parts_of(inode) if file.chunks == COMPOSED else ()
+
+    def part(self, inode: int) -> FileInode:
+        """Return the record of a file that is a part of another file."""
+        record = self._tables.leaf(inode)
+        assert isinstance(record, FileInode), "only files are parts"
+        return record
 
     def chunk(self, inode: int, index: int, stored: StoredChunk) -> op.Chunk:
         """Return a stored chunk in the form for clients: with its id, and with the names of its servers."""
@@ -137,8 +156,8 @@ class Inodes:
     ) -> Slice:
         """Return the stored chunks of the names after `cursor`. To stay short, stop at `limit` names or chunks.
 
-        Each part of a composed file counts as a name, after all real names. With `by_path` the parts are found under
-        the composed file's name instead, so that every key has a path.
+        Each part without a name counts as a name, after all real names. With `by_path` the parts are found under the
+        names of the files that have them instead, so that every key has a path.
         """
         end = key_of(PARTS, b"") if by_path else None
         keys = self._tables.keys_after(cursor, limit, end)

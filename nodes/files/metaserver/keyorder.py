@@ -73,6 +73,8 @@ def _keys(tables: Tables, top: int, start: bytes, is_complete: bool) -> Iterator
             key = above + name
             if not is_complete and (len(key) > KEY_SIZE_MAX or _SPELLED.search(name)):
                 continue
+            if inode in tables.read_only and top not in tables.read_only:  # the root does not show the snapshots
+                continue
             folder = tables.folders.get(inode) if len(key) <= PATH_SIZE_MAX else None
             if key >= start and (folder is None or not folder.is_implied):
                 yield key, inode

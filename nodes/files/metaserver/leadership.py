@@ -3,6 +3,8 @@
 A leadership begins when the leader's first change, a `Lead`, is applied, and ends when the replica stops leading. Each
 request to a file server runs in its own handler (`Metadata.act`), so a slow server holds up no other work. An answer
 that arrives after the end of the leadership is ignored: the next leader learns the facts from its own surveys.
+
+The leader also drives the work on shared content: `upgrading.py`, `merging.py`, and the steps of snapshots of folders.
 """
 
 from __future__ import annotations
@@ -18,12 +20,14 @@ from zactor.replication.messages import NotLeader
 from zactor.replication.resizing import ResizeVerdict
 
 from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
-from ..operations import Drain, Report, decode_outcomes
+from ..operations import ContinueSnapshots, Drain, Report, decode_outcomes
 from . import draining
 from .actions import Action, Copy, Drop, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
 from .health import Health
+from .merging import PartMerger
 from .open_files import FreedChunk
 from .repair import RepairPlanner
+from .upgrading import SharingUpgrade
 
 if TYPE_CHECKING:
     from .actor import Metadata
@@ -71,6 +75,8 @@ class MetadataLeadership:
         superblock = actor.namespace.superblock
         self.planner = RepairPlanner(actor.namespace, list(stores), settings, actor.now_ns())
         self.fence = superblock.fence
+        self.upgrade = SharingUpgrade(actor, self.fence)
+        self.merger = PartMerger(actor, self.fence, self._ref)
         self.has_surveyed = False
         """Whether puts can begin: `copies` servers are up, or the first survey of each server has ended."""
         self._volume = superblock.volume
@@ -86,6 +92,9 @@ class MetadataLeadership:
         self._unreported: set[str] = set()  # servers whose first report is not committed yet
         self._is_over = False
         self._is_working = False  # the timer `Work` is set
+        self._namespace = actor.namespace
+        self._is_continuing = False  # a `ContinueSnapshots` is proposed, or has failed since the last survey
+        self._has_failed_step = False
         self._since_ns = actor.now_ns()
         self._ticked_ns = self._since_ns  # the time for `health`, since `Metadata.status` must not read the clock
         self.knowing_more: set[str] = set()
@@ -106,6 +115,7 @@ class MetadataLeadership:
     def end(self) -> None:
         """End the leadership, so that late answers are ignored. Another replica may lead by now."""
         self._is_over = True
+        self.merger.end()
 
     def health(self) -> Health:
         """Return the state of the file servers, and the numbers of chunks that lack copies."""
@@ -168,6 +178,21 @@ class MetadataLeadership:
         for action, answer in outcomes:
             outcome = decode_outcomes(answer)[0]
             self.do(self.planner.on_outcome(action, outcome, now_ns))
+        if self._namespace.lifetimes.unmerged:
+            self.merger.wake()
+        if self._namespace.folder_snapshots.is_busy:
+            self._continue_snapshots()
+
+    def _continue_snapshots(self) -> None:
+        """Propose the next step of the snapshots of folders. One step at a time lets other requests in between."""
+
+        def tell(answer: bytes | Failure) -> None:
+            self._has_failed_step = isinstance(answer, Failure)
+            self._is_continuing = self._has_failed_step
+
+        if not self._is_continuing:
+            self._is_continuing = True
+            self._actor.propose(encode((ContinueSnapshots(),)), tell)
 
     def on_down(self, name: str, reason: str) -> None:
         """Tell the planner that a file server has ended, or cannot be reached."""
@@ -178,6 +203,13 @@ class MetadataLeadership:
         for name in self._stores:
             self.survey(name)
         self.tick()
+        self.upgrade.ask()
+        self.merger.wake()
+        if self._has_failed_step:
+            self._has_failed_step = False
+            self._is_continuing = False
+        if self._namespace.folder_snapshots.is_busy:
+            self._continue_snapshots()
 
     def survey(self, name: str) -> None:
         """Ask a server for its inventory, unless a survey of that server is in flight."""

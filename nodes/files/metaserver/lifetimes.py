@@ -3,16 +3,22 @@
 A file may lose its name while a client reads the file, and the reader must still get all bytes. So, as in POSIX, a file
 lives while it has a name or a pin. A file that has only pins is an *orphan*, and is freed with its last pin.
 
+Content may belong to several files. A copy, a file of a snapshot and the result of an append have no chunks, but list
+other files as their *parts* (`SharedFileInode`). Each such listing is a *reference*, and a file also lives while it has
+a reference. No snapshot stores the counts of references: they follow from the records.
+
 This module deletes no bytes. Each chunk that is no longer needed becomes a `FreedChunk`, and the leader's repair
 planner tells the file servers. If that message is lost, a later comparison finds the garbage (`comparing.py`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from ..messages import chunk_id
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
-from .tables import COMPOSED, FileInode, StoredChunk, Tables, chunks_of, decode_record
+from .tables import COMPOSED, FileInode, SharedFileInode, StoredChunk, Tables, chunks_of, decode_record, unpack_parts
 
 
 class FileLifetimes:
@@ -23,25 +29,75 @@ class FileLifetimes:
         self._servers = servers
         self._writes = writes
         self._pins = pins
-        self.file_count = 0  # of the files that have a name
+        self.file_count = 0  # of the files that have a name, outside of snapshots
         self.byte_count = 0  # the sum of those files' sizes
         self.orphans: dict[int, None] = {}
         self.freed: list[FreedChunk] = []  # since the last `Namespace.events`
+        self.references: dict[int, int] = {}  # how often each inode is a part of shared files, or is in `retired`
+        self.retired: dict[int, tuple[int, ...]] = {}
+        """By pinned file: the parts that merges have replaced. Readers may still read them, until the last `unpin`."""
+        self.logs: dict[int, int] = {}  # the present inode of each named file that was appended to, by `log_id`
+        self.unmerged: dict[int, None] = {}
+        """The `log_id`s of files that may need a merge. This is only a hint, and the leader removes items."""
 
     def unlinked(self, inode: int) -> None:
-        """Free a file, folder or link that has just lost its name. A pinned file becomes an orphan instead."""
+        """Free a file, folder or link that has just lost its name. A file with a pin or a reference stays."""
         if inode in self._tables.folders:
             self._tables.remove_folder(inode)
             return
         record = self._tables.leaf(inode)
         if isinstance(record, FileInode):
-            self.file_count -= 1
-            self.byte_count -= record.size
+            self.uncount(inode, record)
         self._free(inode)
 
+    def uncount(self, inode: int, file: FileInode) -> None:
+        """Take a file that has lost its name out of the totals, and out of `logs`."""
+        if file.__class__ is SharedFileInode:
+            if file.is_in_snapshot:
+                return
+            if self.logs.get(file.log_id) == inode:
+                del self.logs[file.log_id]
+                self.unmerged.pop(file.log_id, None)
+        self.file_count -= 1
+        self.byte_count -= file.size
+
+    def appended(self, log_id: int, inode: int) -> None:
+        """Note the present version of a file that was appended to."""
+        self.logs[log_id] = inode
+        self.unmerged[log_id] = None
+
+    # --- shared content
+    def refer(self, parts: Iterable[int]) -> None:
+        """Add a reference to each of these files."""
+        references = self.references
+        for part in parts:
+            references[part] = references.get(part, 0) + 1
+
+    def release(self, parts: Iterable[int]) -> None:
+        """Remove a reference from each of these files. Free those that have neither a reference nor a name any more."""
+        references = self.references
+        for part in parts:
+            references[part] -= 1
+            if references[part]:
+                continue
+            del references[part]
+            if self._tables.is_kept(part):
+                self._tables.let_go(part)
+                self._free(part)
+
+    def retire(self, inode: int, parts: tuple[int, ...]) -> None:
+        """Release the parts that a merge has replaced in the file `inode`, as soon as that file has no readers."""
+        if inode not in self._pins.counts:
+            self.release(parts)
+            return
+        self.retired[inode] = self.retired.get(inode, ()) + parts
+
+    # --- readers, puts and sessions
     def unpin(self, session: int, inode: int, times: int = 1) -> None:
         """Release a session's pins on a file. Free the file if it is an orphan, and no pin is left."""
         was_last = self._pins.remove(session, inode, times)
+        if was_last and inode in self.retired:
+            self.release(self.retired.pop(inode))
         if was_last and inode in self.orphans:
             del self.orphans[inode]
             self._free(inode)
@@ -58,7 +114,10 @@ class FileLifetimes:
             self.unpin(session, inode, times)
 
     def _free(self, inode: int) -> None:
-        """Remove a file or link that has no name and is no part of another file, and free the file's chunks."""
+        """Remove a file or link that has no name and is no part of a composed file, unless it is still needed."""
+        if inode in self.references:
+            self._tables.keep(inode)
+            return
         if inode in self._pins.counts:
             self.orphans[inode] = None
             return
@@ -71,18 +130,29 @@ class FileLifetimes:
             if record.chunks == COMPOSED:
                 for part in self._tables.take_apart(inode):
                     self._free(part)
+            elif record.__class__ is SharedFileInode:
+                self.release(unpack_parts(record.parts))
         self._tables.remove_leaf(inode)
 
     def count_restored_files(self) -> None:
-        """Compute the values that no snapshot stores: the totals of files, and the chunks that each server should have.
+        """Compute the values that no snapshot stores: totals, references, and the chunks that each server should have.
 
         Call this once, after a snapshot was loaded into new parts.
         """
         nameless = self._tables.all_parts() | self.orphans.keys()
         for inode, packed in self._tables.leaves.items():
             record = decode_record(packed)
-            if isinstance(record, FileInode):
-                self._servers.expect(inode, chunks_of(record), 1)
-                if inode not in nameless:
-                    self.file_count += 1
-                    self.byte_count += record.size
+            if not isinstance(record, FileInode):
+                continue
+            self._servers.expect(inode, chunks_of(record), 1)
+            if record.__class__ is SharedFileInode:
+                self.refer(unpack_parts(record.parts))
+                if record.is_in_snapshot:
+                    continue
+                if record.log_id and inode not in nameless:
+                    self.appended(record.log_id, inode)
+            if inode not in nameless:
+                self.file_count += 1
+                self.byte_count += record.size
+        for parts in self.retired.values():
+            self.refer(parts)

@@ -14,10 +14,11 @@ may delete bytes that a file still needs. Three rules ensure that:
     tree.py          paths, folders and links, on the packed records of `tables.py`
     open_files.py    open puts with their chains, and the pins of readers
     servers.py       the file servers, their free space, and the chunks that each should have
-    lifetimes.py     when a file without a name becomes garbage
+    lifetimes.py     when a file without a name becomes garbage; the references to shared content
     inodes.py        the chunks of each file, for readers and for the repair planner
 
-`changes.py` has the changes that touch several parts, `queries.py` the queries, and `snapshots.py` the stored form.
+`changes.py` has the changes that touch several parts, `sharing.py` copies and appends, `folder_snapshots.py` the
+snapshots of folders, and `queries.py` the queries. `snapshots.py` has the stored form of the whole state.
 """
 
 from __future__ import annotations
@@ -32,21 +33,34 @@ from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
-from ..messages import CHUNKS_MAX, TooMany
+from ..messages import CHUNKS_MAX, NotUpgraded, TooMany
 from . import queries, snapshots
 from .changes import ContentChanges, NameChanges
+from .folder_snapshots import FolderSnapshots
 from .inodes import Inodes
 from .lifetimes import FileLifetimes
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
-from .superblock import Superblock
+from .sharing import SharingChanges
+from .superblock import Sharing, Superblock
 from .tables import Tables
 from .tree import NameTree
 
 DONE = op.Done()
 
-_OWN_CHANGES = frozenset({op.Format, op.Configure, op.Lead, op.Report, op.Lost, op.Relocate})
+_OWN_CHANGES = frozenset({
+    op.Format, op.Configure, op.Lead, op.Report, op.Lost, op.Relocate, op.AllowSharing, op.ContinueSnapshots,
+    op.MergeParts,
+})  # fmt: skip
 """The changes that only the metadata server may make, in session 0."""
+
+_SHARING_CHANGES = frozenset(
+    {op.CopyFile, op.Append, op.MergeParts, op.TakeSnapshot, op.RemoveSnapshot, op.ContinueSnapshots}
+)
+"""The changes after which version 0.3 must not open the state."""
+
+_NEW_CHANGES = _SHARING_CHANGES | {op.SetLinkTime}
+"""The changes that version 0.3 does not know, and that need `AllowSharing` first."""
 
 _Handler: TypeAlias = Callable[[Any, Entry], op.Outcome | None]
 """A function that makes a change of a log entry, and returns the outcome, or None for `Done`. Raises `Refused`."""
@@ -58,6 +72,7 @@ class Namespace:
     def __init__(self) -> None:
         self._index = 0  # of the last entry
         self._pinned_chunks = 0  # how many chunks the outcomes of the present entry list so far
+        self.restored_format = 0  # of the snapshot that was restored last; no part of the state
         self._set_up(Superblock(), ServerTable())
 
     def _set_up(self, superblock: Superblock, servers: ServerTable) -> None:
@@ -65,17 +80,19 @@ class Namespace:
         self.superblock = superblock
         self.servers = servers
         self.tables = Tables()
-        self.tree = NameTree(self.tables)
+        self.tree = NameTree(self.tables, superblock.new_inode)
         self.writes = Writes(servers)
         self.pins = Pins()
         self.inodes = Inodes(superblock, self.tree, servers, self.writes)
         self.lifetimes = FileLifetimes(self.tables, servers, self.writes, self.pins)
+        self.folder_snapshots = FolderSnapshots(superblock, self.tree, self.inodes, self.lifetimes)
         self._handlers = self._handlers_by_class()
 
     def _handlers_by_class(self) -> dict[type, _Handler]:
         """Return the function that makes each kind of change."""
         names = NameChanges(self)
         contents = ContentChanges(self)
+        sharing = SharingChanges(self, contents)
         return {
             # Names.
             op.MakeFolder: names.make_folder,
@@ -95,6 +112,14 @@ class Namespace:
             # Files that need no put.
             op.Create: contents.create,
             op.Compose: contents.compose,
+            # Shared content.
+            op.AllowSharing: lambda *_: self.superblock.allow_sharing(),
+            op.CopyFile: sharing.copy,
+            op.Append: sharing.append,
+            op.MergeParts: sharing.merge,
+            op.TakeSnapshot: lambda change, entry: self.folder_snapshots.take(change, entry.time_ns),
+            op.RemoveSnapshot: lambda change, entry: self.folder_snapshots.remove(change.name, entry.time_ns),
+            op.ContinueSnapshots: lambda *_: self.folder_snapshots.proceed(),
             # Readers.
             op.Pin: self._pin,
             op.Unpin: lambda change, entry: self.lifetimes.unpin(entry.session, change.inode),
@@ -122,6 +147,11 @@ class Namespace:
             return encode((op.Denied(Refused.wire, f"these are no changes of a namespace: {error}"),))
         if len(changes) > op.OPERATIONS_MAX:
             return encode((op.Denied(Refused.wire, f"{len(changes)} changes; one body has {op.OPERATIONS_MAX}"),))
+        if self.superblock.sharing is not Sharing.USED and not _NEW_CHANGES.isdisjoint(map(type, changes)):
+            if self.superblock.sharing is Sharing.UNKNOWN:  # an older replica cannot decode any change of this body
+                return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.4 or later"),))
+            if not _SHARING_CHANGES.isdisjoint(map(type, changes)):
+                self.superblock.sharing = Sharing.USED
         self._index = entry.index
         self._pinned_chunks = 0
         return encode([self._change(change, entry) for change in changes])
@@ -196,8 +226,9 @@ class Namespace:
         """Replace the state by that of a snapshot. Raises `Corrupt`, after which the namespace is unusable."""
         remaining = iter(parts)
         head = snapshots.decode_head(next(remaining, b""))
-        superblock = Superblock(head.volume, head.fence, head.copies, head.chunk_size, head.next_inode)
+        superblock = Superblock(head.volume, head.fence, head.copies, head.chunk_size, head.next_inode, head.sharing)
         self._index = head.index
+        self.restored_format = head.format
         self._set_up(superblock, ServerTable(head.servers))
         snapshots.load(self, head, remaining)
 

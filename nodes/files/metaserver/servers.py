@@ -55,6 +55,8 @@ class ServerTable:
         """How many chunks were committed with two copies in a zone while another zone got none. Not in snapshots."""
         self.placements: dict[tuple[int, ...], int] = {}
         """The number of chunks on each combination of servers. Like `loads`, this follows from the files."""
+        self.stored = 0
+        """The bytes of all chunks, without their further copies. This also follows from the files."""
         self.loads = [ServerLoad(0, 0, [0] * BUCKETS) for _ in self.table]
         self.numbers = {server.name: number for number, server in enumerate(self.table)}
 
@@ -188,6 +190,7 @@ class ServerTable:
         for stored in chunks:
             digest = held_digest(chunk, stored.size, stored.crc)
             chunk += 1
+            self.stored += sign * stored.size
             count = self.placements.pop(stored.servers, 0) + sign
             if count:
                 self.placements[stored.servers] = count

@@ -1,7 +1,8 @@
 """The stored form of a namespace. A snapshot is a head, the state of sessions, and then blocks of entries.
 
-The head and the state of sessions (puts, pins, orphans) are small, and are encoded when the snapshot begins. The blocks
-(`tables.Block`) are read later from a frozen view. No part is large, unless a single put or file in the part is large.
+The head, the state of sessions (puts, pins, orphans) and the list of the snapshots of folders are small, and are
+encoded when the snapshot begins. The blocks (`tables.Block`) are read later from a frozen view. No part is large,
+unless a single put or file in the part is large.
 Totals, reserved space and the digests of servers are not stored: `load` computes them again.
 """
 
@@ -16,15 +17,20 @@ from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder, encode
 from zactor.replication.parts import decoded, in_parts
 
+from .folder_snapshots import SnapshotCatalog
 from .open_files import OpenPut, Pins, Writes
 from .servers import ServerRecord
-from .tables import ROOT, Block, FolderInode, Tables
+from .superblock import Sharing
+from .tables import PART_SIZE, ROOT, Block, FolderInode, Tables
 
 if TYPE_CHECKING:
     from .namespace import Namespace
 
-FORMAT = 2
-"""The format that this version writes; higher formats are refused. Format 1 only had shorter records of folders."""
+FORMAT = 3
+"""The highest format that this version reads. Format 3 adds shared content."""
+
+FORMAT_WITHOUT_SHARING = 2
+"""The format until shared content is used, which version 0.3 reads. Format 1 only had shorter records of folders."""
 
 PLACE_SIZE = 48
 """The approximate bytes of an encoded `ChunkPlace`, by which the puts are divided into parts."""
@@ -46,6 +52,7 @@ class NamespaceHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
     orphan_count: int
     fence: int = 0
     index: int = 0
+    sharing: Sharing = Sharing.UNKNOWN
 
 
 class PutsPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -66,21 +73,35 @@ class OrphansPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     orphans: list[tuple[int, bytes]]
 
 
-Part: TypeAlias = NamespaceHead | PutsPart | PinsPart | OrphansPart | Block
+class SharingState(msgspec.Struct, frozen=True, array_like=True):
+    """The state of shared content beside the records: `FileLifetimes.retired`, and the snapshots of folders."""
 
-_decode = decoder(NamespaceHead | PutsPart | PinsPart | OrphansPart | Block)
+    retired: list[tuple[int, tuple[int, ...]]]
+    catalog: SnapshotCatalog
+
+
+class SharingPart(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """A part of the namespace's snapshot with the next bytes of the encoded `SharingState`."""
+
+    content: bytes
+
+
+Part: TypeAlias = NamespaceHead | PutsPart | PinsPart | OrphansPart | SharingPart | Block
+
+_decode = decoder(Part)
+_decode_sharing = decoder(SharingState)
 
 
 # --- writing
 def first_parts(namespace: Namespace, index: int) -> list[bytes]:
-    """Return the encoded parts of a snapshot that precede the files and folders: head, open puts, pins, orphans.
+    """Return the encoded parts of a snapshot that precede the files and folders: head, sessions, shared content.
 
     The head gets `index` as the last entry.
     """
     superblock = namespace.superblock
     entry_count, put_count, pin_count, orphan_count = _counts(namespace)
     head = NamespaceHead(
-        format=FORMAT,
+        format=FORMAT if superblock.sharing is Sharing.USED else FORMAT_WITHOUT_SHARING,
         volume=superblock.volume,
         copies=superblock.copies,
         chunk_size=superblock.chunk_size,
@@ -93,9 +114,24 @@ def first_parts(namespace: Namespace, index: int) -> list[bytes]:
         orphan_count=orphan_count,
         fence=superblock.fence,
         index=index,
+        sharing=superblock.sharing,
     )
     held = held_parts(namespace.writes, namespace.pins, namespace.lifetimes.orphans, namespace.tables)
-    return [encode(head), *held]
+    return [_encode_head(head), *held, *_sharing_parts(namespace)]
+
+
+def _encode_head(head: NamespaceHead) -> bytes:
+    """Encode a head. Before `AllowSharing` the last field is left out, so that recordings of 0.3 replay exactly."""
+    if head.sharing is Sharing.UNKNOWN:
+        return encode((head.__struct_config__.tag, *msgspec.structs.astuple(head)[:-1]))
+    return encode(head)
+
+
+def _sharing_parts(namespace: Namespace) -> list[bytes]:
+    if namespace.superblock.sharing is not Sharing.USED:
+        return []
+    state = encode(SharingState(sorted(namespace.lifetimes.retired.items()), namespace.folder_snapshots.catalog))
+    return [encode(SharingPart(state[start : start + PART_SIZE])) for start in range(0, len(state), PART_SIZE)]
 
 
 def held_parts(writes: Writes, pins: Pins, orphans: Iterable[int], tables: Tables) -> Iterator[bytes]:
@@ -122,7 +158,12 @@ def _counts(namespace: Namespace) -> tuple[int, int, int, int]:
 def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> None:
     """Fill a namespace that has only the head's superblock and servers with the remaining parts. Raises `Corrupt`."""
     try:
-        namespace.tables.load(_load_sessions(namespace, parts))
+        sharing = bytearray()
+        namespace.tables.load(_load_sessions(namespace, parts, sharing))
+        if head.sharing is Sharing.USED:
+            state: SharingState = _decode_sharing(bytes(sharing))
+            namespace.lifetimes.retired = dict(state.retired)
+            namespace.folder_snapshots.restore(state.catalog)
         namespace.tables.folders[ROOT] = head.root
         namespace.writes.reserve_all()
         namespace.lifetimes.count_restored_files()
@@ -134,8 +175,11 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
         raise Corrupt(f"a snapshot has {found} entries, puts, pins and orphans; its head has {expected}")
 
 
-def _load_sessions(namespace: Namespace, parts: Iterable[bytes]) -> Iterator[Block]:
-    """Load the open puts, pins and pinned removed files of a snapshot. Yield its `Block`s of files and folders."""
+def _load_sessions(namespace: Namespace, parts: Iterable[bytes], sharing: bytearray) -> Iterator[Block]:
+    """Load the open puts, pins and pinned removed files of a snapshot. Yield its `Block`s of files and folders.
+
+    `sharing` gets the bytes of the `SharingState`.
+    """
     for part in map(decode_part, parts):
         match part:
             case Block():
@@ -150,6 +194,8 @@ def _load_sessions(namespace: Namespace, parts: Iterable[bytes]) -> Iterator[Blo
                 for inode, record in orphans:
                     namespace.lifetimes.orphans[inode] = None
                     namespace.tables.leaves[inode] = record
+            case SharingPart(content):
+                sharing += content
             case NamespaceHead():
                 raise Corrupt("a snapshot has two heads")
 

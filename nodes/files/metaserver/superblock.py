@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
 
 from zactor.errors import Refused
@@ -21,6 +23,17 @@ After `recover` and `restore` the index counts microseconds since 1970, which is
 """
 
 
+class Sharing(enum.IntEnum):
+    """How far a file system has come with shared content, which versions before 0.4 do not know."""
+
+    UNKNOWN = 0
+    """Some replica may be older. All replicas refuse the changes that share content, as an older replica does."""
+    ALLOWED = 1
+    """All replicas know those changes. An older version can still open the state."""
+    USED = 2
+    """Such a change was in the log. An older version must refuse the state."""
+
+
 class Superblock(msgspec.Struct):
     """The namespace's values that concern the whole file system. The head of a snapshot stores each of them."""
 
@@ -29,6 +42,7 @@ class Superblock(msgspec.Struct):
     copies: int = 2
     chunk_size: int = CHUNK_SIZE_MAX
     next_inode: int = ROOT + 1
+    sharing: Sharing = Sharing.UNKNOWN
 
     def new_inode(self) -> int:
         """Return an inode that was never used before."""
@@ -50,6 +64,10 @@ class Superblock(msgspec.Struct):
             )
         self.copies = change.copies
         self.chunk_size = change.chunk_size
+
+    def allow_sharing(self) -> None:
+        """Accept the changes that share content from now on."""
+        self.sharing = max(self.sharing, Sharing.ALLOWED)
 
     def lead(self, index: int) -> None:
         """Take the index of a new leader's `Lead` as the fence, and skip the inodes that a lost log may have used.

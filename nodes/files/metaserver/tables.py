@@ -16,7 +16,8 @@ weights. So the digest needs no walk. A folder changes often and in place, and i
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+import struct
+from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice, tee
 from operator import mul
 from typing import Annotated, TypeAlias
@@ -43,6 +44,15 @@ PARTS = 1 << 63
 
 So the parts are entries after all real entries, and every walk over the entries finds the parts, too.
 """
+
+KEPT = PARTS
+"""The parent of the records that are needed without a name: content that other files have, and hidden snapshots.
+
+The name of such an entry is its inode. No composed file has this parent, since no file has the inode 0.
+"""
+
+PART_ID_SIZE = 8
+"""The bytes of each inode in `SharedFileInode.parts`."""
 
 BLOCK_ENTRIES = 1_024
 """The most entries in a `Block` of a snapshot: about 100 KiB."""
@@ -76,6 +86,18 @@ class FileInodeWithAttributes(FileInode, frozen=True, array_like=True, tag=3):
     attributes: Attributes
 
 
+class SharedFileInode(FileInodeWithAttributes, frozen=True, array_like=True, tag=5):
+    """The stored record of a file without chunks of its own: a copy, a file of a snapshot, or the result of an append.
+
+    The content is that of the files `parts`, in order (`pack_parts`). No part is a `SharedFileInode` itself.
+    """
+
+    parts: bytes
+    is_in_snapshot: bool = False
+    log_id: int = 0  # after an append: a number that all later versions of the file keep, by which merges find the file
+    chunk_count: int = 0  # of all parts; only with a `log_id`
+
+
 class SymlinkInode(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The stored record of a symbolic link."""
 
@@ -97,7 +119,12 @@ class FolderInode(msgspec.Struct, array_like=True, tag=2, gc=False):
     is_implied: bool = False
 
 
-Record: TypeAlias = FileInode | FileInodeWithAttributes | SymlinkInode | FolderInode
+class ReadOnlyFolderInode(FolderInode, array_like=True, tag=6, gc=False):
+    """The stored record of a folder of a snapshot, or of the folder that has all snapshots."""
+
+
+Leaf: TypeAlias = FileInode | FileInodeWithAttributes | SharedFileInode | SymlinkInode
+Record: TypeAlias = Leaf | FolderInode | ReadOnlyFolderInode
 
 
 class StoredChunk(msgspec.Struct, frozen=True, array_like=True):
@@ -117,11 +144,11 @@ class Block(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 decode_record = decoder(Record)
-_decode_leaf = decoder(FileInode | FileInodeWithAttributes | SymlinkInode)
+_decode_leaf = decoder(Leaf)
 _decode_chunks = decoder(tuple[StoredChunk, ...])
 
 
-_FOLDER_TAG = encode(FolderInode(0, 0, 0, b""))[1]
+_FOLDER_TAGS = frozenset(encode(kind(0, 0, 0, b""))[1] for kind in (FolderInode, ReadOnlyFolderInode))
 """The second byte of a folder's packed record, after the array's length. `load` finds the folders by this byte."""
 
 
@@ -143,6 +170,23 @@ def chunks_of(file: FileInode) -> tuple[StoredChunk, ...]:
         return (StoredChunk(file.size, crc=packed[0], servers=packed[1:]),) if packed else ()
     chunks: tuple[StoredChunk, ...] = _decode_chunks(packed) if packed else ()
     return chunks
+
+
+def pack_parts(*inodes: int) -> bytes:
+    """Return inodes in the form of `SharedFileInode.parts`. An append extends these bytes without decoding them."""
+    return struct.pack(f">{len(inodes)}Q", *inodes)
+
+
+def unpack_parts(parts: bytes) -> tuple[int, ...]:
+    """Return the inodes that `pack_parts` has packed."""
+    return struct.unpack(f">{len(parts) // PART_ID_SIZE}Q", parts)
+
+
+def content_parts(inode: int, file: FileInode) -> bytes:
+    """Return the packed parts for another file that is to have the content of this file."""
+    if isinstance(file, SharedFileInode):
+        return file.parts
+    return pack_parts(inode) if file.size else b""
 
 
 def attributes_of(file: FileInode) -> Attributes:
@@ -193,6 +237,9 @@ class Tables:
         self.entries: SortedDict[bytes, int] = SortedDict()
         self.folders: dict[int, FolderInode] = {ROOT: FolderInode(0o755, 0, ROOT, b"")}
         self.leaves: dict[int, bytes] = {}
+        self.read_only: set[int] = set()  # the folders whose records are `ReadOnlyFolderInode`s
+        self.before_change: Callable[[int, bytes], None] | None = None
+        """While snapshots of folders are being copied: gets a folder and a name, before that entry changes."""
         self._frozen: _Frozen | None = None
         self._weight = 0  # of everything but the folders in `_unweighed`
         self._unweighed = {ROOT}  # the root, and the folders that have changed since they were weighed
@@ -222,8 +269,12 @@ class Tables:
         return self.entries.irange(first, end, inclusive=(False, False))
 
     def all_parts(self) -> set[int]:
-        """Return the inodes of the parts of all composed files."""
+        """Return the inodes of the parts of all composed files, and all `KEPT` inodes."""
         return {self.entries[key] for key in self.entries.irange(key_of(PARTS, b""))}
+
+    def is_kept(self, inode: int) -> bool:
+        """Return whether an inode has an entry in `KEPT`."""
+        return key_of(KEPT, pack_parts(inode)) in self.entries
 
     def names_in(self, folder: int, after: bytes, limit: int) -> list[bytes]:
         """Return up to `limit` keys of a folder's entries whose names follow `after`, in order."""
@@ -234,6 +285,8 @@ class Tables:
     # --- changing
     def link(self, parent: int, name: bytes, inode: int, time_ns: int) -> None:
         """Point a name in the folder `parent` to an inode, replacing any entry there, and set the folder's time."""
+        if self.before_change is not None:
+            self.before_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
@@ -248,6 +301,8 @@ class Tables:
 
     def unlink(self, parent: int, name: bytes, time_ns: int) -> None:
         """Remove a name from the folder `parent`, and set the folder's time. The inode's record stays."""
+        if self.before_change is not None:
+            self.before_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
@@ -256,6 +311,26 @@ class Tables:
         folder.count -= 1
         self._weight -= _weight_of(key, self.entries[key])
         del self.entries[key]
+
+    def will_change(self, parent: int, name: bytes) -> None:
+        """Announce that the record which has this name in the folder `parent` is about to change in place."""
+        if self.before_change is not None:
+            self.before_change(parent, name)
+
+    def keep(self, inode: int) -> None:
+        """Give a record without a name an entry in `KEPT`, so that repairs and stored snapshots find the record."""
+        key = key_of(KEPT, pack_parts(inode))
+        if self._frozen is not None:
+            self._keep_entry(key)
+        self._weight += _weight_of(key, inode)
+        self.entries[key] = inode
+
+    def let_go(self, inode: int) -> None:
+        """Remove the entry that `keep` has made. The record stays."""
+        key = key_of(KEPT, pack_parts(inode))
+        if self._frozen is not None:
+            self._keep_entry(key)
+        self._weight -= _weight_of(key, self.entries.pop(key))
 
     def compose(self, inode: int, parts: Iterable[int]) -> None:
         """Enter the files `parts`, in order, as the parts of the composed file `inode`."""
@@ -297,6 +372,8 @@ class Tables:
         """Store the record of a new folder. The caller then gives the folder its entry, with `link`."""
         self.folders[inode] = folder
         self._unweighed.add(inode)
+        if folder.__class__ is ReadOnlyFolderInode:
+            self.read_only.add(inode)
 
     def changing(self, inode: int) -> FolderInode:
         """Return a folder's record for the caller to change in place.
@@ -315,6 +392,7 @@ class Tables:
         """Remove the record of a folder."""
         self.changing(inode)
         self._unweighed.remove(inode)
+        self.read_only.discard(inode)
         del self.folders[inode]
 
     # --- the digest
@@ -393,8 +471,8 @@ class Tables:
             entries.update(zip(block.keys, block.inodes, strict=True))
             self.leaves.update(zip(block.inodes, block.records, strict=True))
         self.entries = SortedDict(entries)
-        for inode in [inode for inode, record in self.leaves.items() if record[1] == _FOLDER_TAG]:
-            self.folders[inode] = decode_record(self.leaves.pop(inode))
+        for inode in [inode for inode, record in self.leaves.items() if record[1] in _FOLDER_TAGS]:
+            self.add_folder(inode, decode_record(self.leaves.pop(inode)))
         self._weight = _sum_of_weights(entries, entries.values()) + _sum_of_weights(self.leaves.values(), self.leaves)
         self._unweighed = set(self.folders)
         self._weigh()

@@ -6,16 +6,18 @@ inode that had the name, and decides when to free that inode (`lifetimes.py`).
 A cache maps the paths of folders to their inodes, so that not every request walks from the root. Replicas have
 different caches, since queries fill the cache, too. So the cache must never change an answer, and is cleared whenever a
 folder or a link loses its name.
+
+Every change here refuses the names of snapshots, which only `folder_snapshots.py` makes and removes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
-from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound
-from ..operations import Page, Stat
+from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound, ReadOnly
+from ..operations import SNAPSHOTS, Page, Stat
 from ..paths import PATH_SIZE_MAX, plain_name, split, split_target
 from .tables import NAME_AT, ROOT, FileInode, FolderInode, SymlinkInode, Tables, attributes_of
 
@@ -42,10 +44,14 @@ class ResolvedPath(msgspec.Struct, frozen=True):
 
 
 class NameTree:
-    """Resolves paths to inodes, lists folders, and makes, removes and renames names, all within `tables`."""
+    """Resolves paths to inodes, lists folders, and makes, removes and renames names, all within `tables`.
 
-    def __init__(self, tables: Tables) -> None:
+    `new_inode` returns an unused inode. A refused change uses up none.
+    """
+
+    def __init__(self, tables: Tables, new_inode: Callable[[], int]) -> None:
         self.tables = tables
+        self._new_inode = new_inode
         self._cached_folders: dict[str, int] = {}  # inodes by path, with '/' at the end
 
     # --- resolving paths
@@ -169,8 +175,12 @@ class NameTree:
         if inode not in self.tables.folders:
             name = last_name(path)
             return Page((self.stat(name, inode),) if after.encode() < name else (), more=False)
-        keys = self.tables.names_in(inode, after.encode(), limit + 1)
         entries = self.tables.entries
+        if inode == ROOT and self.tables.read_only:  # so that no walk over all files meets the snapshots
+            keys = self.tables.names_in(inode, after.encode(), limit + 2)
+            keys = [key for key in keys if entries[key] not in self.tables.read_only]
+        else:
+            keys = self.tables.names_in(inode, after.encode(), limit + 1)
         return Page(tuple(self.stat(key[NAME_AT:], entries[key]) for key in keys[:limit]), more=len(keys) > limit)
 
     def path_of(self, key: bytes) -> str:
@@ -184,6 +194,15 @@ class NameTree:
         return "/" + b"/".join(reversed(names)).decode()
 
     # --- changing names
+    def check_writable(self, resolved: ResolvedPath, path: str) -> None:
+        """Raise `ReadOnly` if a name is in a snapshot, or is a snapshot, or is the folder of all snapshots."""
+        read_only = self.tables.read_only
+        if resolved.parent in read_only or resolved.inode in read_only:
+            raise ReadOnly(
+                f"{path} is read-only, since {SNAPSHOTS} has the snapshots; "
+                "copy files out with zactor fs cp, or remove a snapshot with: zactor fs snapshot --remove NAME"
+            )
+
     def resolve_new_file(self, path: str, *, replace: bool) -> ResolvedPath:
         """Resolve the path for a new file. Raises `IsAFolder`, and without `replace` also `AlreadyExists`.
 
@@ -191,6 +210,8 @@ class NameTree:
         the link itself counts as existing, as with O_EXCL.
         """
         resolved = self.resolve(path, follow=replace)
+        if self.tables.read_only:
+            self.check_writable(resolved, path)
         if resolved.inode is not None:
             if not replace:
                 raise AlreadyExists(f"there is a {path} already")
@@ -198,30 +219,33 @@ class NameTree:
                 raise IsAFolder(f"{path} is a folder")
         return resolved
 
-    def make_folder(self, path: str, inode: int, mode: int, time_ns: int, *, is_implied: bool = False) -> None:
-        """Make an empty folder with this inode, or make an implied folder there permanent. Raises `AlreadyExists`."""
+    def make_folder(self, path: str, mode: int, time_ns: int, *, is_implied: bool = False) -> None:
+        """Make an empty folder, or make an implied folder there permanent. Raises `AlreadyExists`, `ReadOnly`."""
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
             if is_implied or not self._make_permanent(resolved.inode, mode):
                 raise AlreadyExists(f"there is a {path} already")
+            self._new_inode()  # stays unused; stored logs count on that
             return
-        self._add_folder(resolved.parent, resolved.name, inode, mode, time_ns, is_implied=is_implied)
+        self.check_writable(resolved, path)
+        self._add_folder(resolved.parent, resolved.name, mode, time_ns, is_implied=is_implied)
 
     def _make_permanent(self, inode: int, mode: int) -> bool:
         """Make an implied folder permanent. Return whether the folder was implied."""
         folder = self.tables.folders.get(inode)
-        if folder is None or not folder.is_implied:
+        if folder is None or not folder.is_implied or inode in self.tables.read_only:
             return False
+        self.tables.will_change(folder.parent, folder.name)
         folder = self.tables.changing(inode)
         folder.is_implied = False
         folder.mode = mode
         return True
 
-    def make_folders(self, path: str, inode: int, mode: int, time_ns: int, *, is_implied: bool = False) -> int:
-        """Make a folder and all missing folders above, with inodes from `inode` on. Return the next unused inode.
+    def make_folders(self, path: str, mode: int, time_ns: int, *, is_implied: bool = False) -> None:
+        """Make a folder and all missing folders above.
 
         Unless `is_implied`, the implied folders on the way become permanent. Raises `NotAFolder` for a file on the way,
-        `AlreadyExists` for a file at the end, and `NotFound` for a link that leads nowhere.
+        `AlreadyExists` for a file at the end, `NotFound` for a link that leads nowhere, and `ReadOnly`.
         """
         names = split(path)
         above = [ROOT]  # the folders of the path that exist
@@ -236,28 +260,30 @@ class NameTree:
                     raise AlreadyExists(f"there is a {path} already, and it is not a folder")
                 raise NotAFolder(f"{name.decode()!r} in the path {path} is not a folder")
             above.append(resolved.inode)
+        missing = names[len(above) - 1 :]
+        if missing:
+            self.check_writable(ResolvedPath(above[-1], missing[0], None), path)
         if not is_implied:
             for existing in above:
                 self._make_permanent(existing, mode)
         parent = above[-1]
-        for name in names[len(above) - 1 :]:
-            self._add_folder(parent, name, inode, mode, time_ns, is_implied=is_implied)
-            parent = inode
-            inode += 1
-        return inode
+        for name in missing:
+            parent = self._add_folder(parent, name, mode, time_ns, is_implied=is_implied)
 
-    def _add_folder(
-        self, parent: int, name: bytes, inode: int, mode: int, time_ns: int, *, is_implied: bool = False
-    ) -> None:
+    def _add_folder(self, parent: int, name: bytes, mode: int, time_ns: int, *, is_implied: bool) -> int:
+        inode = self._new_inode()
         self.tables.add_folder(inode, FolderInode(mode, time_ns, parent, name, 0, is_implied))
         self.tables.link(parent, name, inode, time_ns)
+        return inode
 
-    def make_link(self, path: str, target: str, inode: int, time_ns: int) -> None:
-        """Make a symbolic link with this inode. Raises `AlreadyExists`, and `BadPath` for an invalid target."""
+    def make_link(self, path: str, target: str, time_ns: int) -> None:
+        """Make a symbolic link. Raises `AlreadyExists`, `ReadOnly`, and `BadPath` for an invalid target."""
         split_target(target)  # raises for an invalid target
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
             raise AlreadyExists(f"there is a {path} already")
+        self.check_writable(resolved, path)
+        inode = self._new_inode()
         self.tables.set_leaf(inode, SymlinkInode(time_ns, target))
         self.tables.link(resolved.parent, resolved.name, inode, time_ns)
 
@@ -269,6 +295,7 @@ class NameTree:
         resolved, inode = self.inode(path, follow=False)
         if inode == ROOT:
             raise BadPath("the root cannot be removed")
+        self.check_writable(resolved, path)
         folder = self.tables.folders.get(inode)
         if folder is not None and folder.count:
             raise NotEmpty(f"the folder {path} is not empty: {folder.count} names are in it")
@@ -279,6 +306,8 @@ class NameTree:
 
     def imply(self, inode: int, time_ns: int) -> None:
         """Make a folder implied: the folder disappears with its last entry, or at once if empty."""
+        folder = self.tables.folders[inode]
+        self.tables.will_change(folder.parent, folder.name)
         self.tables.changing(inode).is_implied = True
         self._prune(inode, time_ns)
 
@@ -298,6 +327,9 @@ class NameTree:
             raise NotFound(f"there is no file or folder {path}")
         if ROOT in (inode, goal.inode):
             raise BadPath("the root cannot be renamed or replaced")
+        if self.tables.read_only:
+            self.check_writable(resolved, path)
+            self.check_writable(goal, to)
         if goal.inode == inode:
             return None
         folder = self.tables.folders.get(inode)
@@ -337,6 +369,10 @@ class NameTree:
         if folder is not None and folder.count:
             raise NotEmpty(f"the folder {path} is not empty: {folder.count} names are in it")
 
+    def forget_paths(self) -> None:
+        """Clear the cache of paths, since a folder has lost its name."""
+        self._cached_folders.clear()
+
     def _invalidate_cache(self, inode: int) -> None:
         """Clear the cache if a folder or a link has lost its name, since cached paths may lead through that name."""
         if inode in self.tables.folders or isinstance(self.tables.leaf(inode), SymlinkInode):
@@ -354,7 +390,9 @@ class NameTree:
 
     def set(self, path: str, **fields: int) -> None:
         """Set `mode` or `mtime_ns` of a file or folder. A link at the end of the path is followed."""
-        _, inode = self.inode(path)
+        resolved, inode = self.inode(path)
+        self.check_writable(resolved, path)
+        self.tables.will_change(resolved.parent, resolved.name)
         if inode in self.tables.folders:
             folder = self.tables.changing(inode)
             for name, value in fields.items():
@@ -366,10 +404,12 @@ class NameTree:
 
     def set_link_time(self, path: str, mtime_ns: int) -> None:
         """Set the time of a symbolic link, and not of its target. Raises `NotFound` if the path is no link."""
-        _, inode = self.inode(path, follow=False)
+        resolved, inode = self.inode(path, follow=False)
         record = None if inode in self.tables.folders else self.tables.leaf(inode)
         if not isinstance(record, SymlinkInode):
             raise NotFound(f"{path} is no symbolic link")
+        self.check_writable(resolved, path)
+        self.tables.will_change(resolved.parent, resolved.name)
         self.tables.set_leaf(inode, msgspec.structs.replace(record, mtime_ns=mtime_ns))
 
 

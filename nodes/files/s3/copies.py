@@ -1,4 +1,7 @@
-"""The S3 call `CopyObject`, and the parts of it that `UploadPartCopy` shares. The bytes flow through the gateway."""
+"""The S3 call `CopyObject`, and the parts of it that `UploadPartCopy` shares.
+
+A copied object shares the content of its source. The bytes of a copied part flow through the gateway.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from ..clients.client import Reader
-from ..messages import READ_SIZE, NotFound, OtherVersion
+from ..messages import READ_SIZE, NotFound, NotUpgraded, OtherVersion
 from ..operations import Part, Stat
 from . import checksums
 from .documents import fields, moment
@@ -117,12 +120,36 @@ async def copy_object(request: S3Request) -> None:
             stat = await _replace_attributes(request, reader, attributes, wanted)
         else:
             await _refuse_same_file(request, path, found)
-            also = wanted or checksums_of(found)
-            options = await conditions(request)
-            stat = await store_copy(request, reader, (0, found.size), path, attributes, also, **options)
+            stat = await _copy(request, found, reader, attributes, wanted)
     await request.report(
         "CopyObjectResult", copy_result(stat), fields(ChecksumType=checksums.type_of(checksums_of(stat)))
     )
+
+
+async def _copy(
+    request: S3Request, found: Stat, reader: Reader | None, attributes: dict[str, bytes], wanted: list[str]
+) -> Stat:
+    """Make the request's key a copy of the open source, which shares the source's content if possible."""
+    path = path_of(request.head.bucket, request.head.key)
+    options = await conditions(request)
+    if reader is not None:
+        original = Part(path_of(*_source_of(request)), found.inode)
+        attributes_of_copy = attributes | await _attributes_of_content(reader, wanted)
+        # The source may have been replaced since it was opened. Then only the reader still has the bytes.
+        with contextlib.suppress(NotUpgraded, OtherVersion, NotFound):
+            return await request.files.copy(original, path, attributes=attributes_of_copy, **options)
+    also = wanted or checksums_of(found)
+    return await store_copy(request, reader, (0, found.size), path, attributes, also, **options)
+
+
+async def _attributes_of_content(reader: Reader, wanted: list[str]) -> dict[str, bytes]:
+    """Return the ETag and the checksums that an object with the same content gets. `wanted` replaces the checksums."""
+    stored = checksums_of(reader.stat)
+    is_known = all(name in stored and "-" not in stored[name] for name in wanted)  # '-' marks a checksum of parts
+    if not is_known:
+        stored = await compute_checksums(reader, wanted)
+    own = {name: value for name, value in reader.stat.attributes if name in ("etag", "upload")}
+    return own | {name: stored[name].encode("latin-1") for name in wanted or stored}
 
 
 async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
@@ -149,9 +176,7 @@ async def _replace_attributes(
     stat = reader.stat
     path = path_of(request.head.bucket, request.head.key)
     options = await conditions(request)
-    new_checksums = await compute_checksums(reader, wanted) if wanted else checksums_of(stat)
-    own = {name: value for name, value in stat.attributes if name in ("etag", "upload")}
-    own |= {name: value.encode("latin-1") for name, value in new_checksums.items()}
+    own = await _attributes_of_content(reader, wanted)
     try:
         return await request.files.compose([Part(path, stat.inode)], path, attributes=attributes | own, **options)
     except (OtherVersion, NotFound):

@@ -38,6 +38,7 @@ _REFUSALS: dict[type[Failure], str] = {
     files.NotEmpty: "BucketNotEmpty",
     files.NotFound: "NoSuchBucket",
     files.NoRoom: "InsufficientStorage",
+    files.ReadOnly: "AccessDenied",
     files.TooMany: "SlowDown",
     NoSpace: "InsufficientStorage",
     Corrupt: "InternalError",

@@ -105,12 +105,14 @@ def _range_of_part(
 ) -> tuple[int, int] | None:
     """Return the start and end of the part `partNumber`, or None for an empty object. Add the count to `headers`.
 
-    Each part of a composed file keeps its own inode, which the ids of its chunks contain.
+    Each part of a composed file keeps its own inode, which the ids of its chunks contain. A file without an ETag of
+    S3 is a single part, since merges may change its chunks between two requests.
     """
     number = part_number(request.head.query["partNumber"])
     if "range" in request.head.headers:
         raise S3Error("InvalidRequest", "a read has Range or partNumber, not both")
-    parts = itertools.groupby(chunks, lambda chunk: inode_of(chunk.chunk))
+    has_parts = "etag" in dict(stat.attributes)
+    parts = itertools.groupby(chunks, lambda chunk: inode_of(chunk.chunk) if has_parts else 0)
     ends = list(itertools.accumulate((sum(chunk.size for chunk in own) for _, own in parts), initial=0))
     count = max(1, len(ends) - 1)
     if number > count:

@@ -34,6 +34,11 @@ class DoPut(Message[Stat]):
     mode: int | None = None
 
 
+class DoAppend(Message[Stat]):
+    path: str
+    content: bytes
+
+
 class DoGet(Message[bytes]):
     path: str
     offset: int = 0
@@ -103,6 +108,10 @@ class User(Actor):
             replace=message.replace,
             progress=self._show,
         )
+
+    @on(interleave=True)
+    async def append(self, message: DoAppend) -> Stat:
+        return await self._files.append(message.content, message.path, size=len(message.content))
 
     @on(interleave=True)
     async def get(self, message: DoGet) -> bytes:
@@ -206,6 +215,11 @@ class System:
 
     def put(self, path: str, content: bytes, **how: Any) -> Stat:
         stat = self.ask(DoPut(path=path, content=content, **how))
+        assert isinstance(stat, Stat)
+        return stat
+
+    def append(self, path: str, content: bytes) -> Stat:
+        stat = self.ask(DoAppend(path=path, content=content))
         assert isinstance(stat, Stat)
         return stat
 

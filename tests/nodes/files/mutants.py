@@ -17,6 +17,7 @@ NAMESPACE, SUPERBLOCK, LIFETIMES = (
     f"nodes/files/metaserver/{stem}.py" for stem in ("namespace", "superblock", "lifetimes")
 )
 INODES, SERVERS, PLACEMENT = (f"nodes/files/metaserver/{stem}.py" for stem in ("inodes", "servers", "placement"))
+MERGING, STORED = (f"nodes/files/metaserver/{stem}.py" for stem in ("merging", "snapshots"))
 UPLOAD, SMALL = (f"nodes/files/clients/{stem}.py" for stem in ("upload", "small_files"))
 SESSIONS, REPLICA, CLIENT = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
 READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("reads", "service"))
@@ -30,7 +31,48 @@ LEFT_BEHIND = Mutant(
 )
 """Found without faults, too, by a client that lives long."""
 
+DELETED_TOO_SOON = Mutant(
+    "after a restart, content that several files have counts as that of one",
+    LIFETIMES,
+    "                self.refer(unpack_parts(record.parts))\n",
+    "                self.references.update(dict.fromkeys(unpack_parts(record.parts), 1))\n",
+)
+"""Found by `content_stays`."""
+
+NEVER_DELETED = Mutant(
+    "after a restart, the content of a snapshot counts twice",
+    LIFETIMES,
+    "                if record.is_in_snapshot:\n",
+    "                if record.is_in_snapshot:\n                    self.refer(unpack_parts(record.parts))\n",
+)
+"""Found by `nothing_leaks`."""
+
 MUTANTS = (
+    # --- shared content
+    DELETED_TOO_SOON,
+    NEVER_DELETED,
+    Mutant(
+        "a restart forgets the merged parts that readers still have",
+        STORED,
+        "            namespace.lifetimes.retired = dict(state.retired)\n",
+        "",
+        may_survive=True,
+    ),
+    Mutant(
+        "the put of a merge that has failed stays open",
+        MERGING,
+        "        if left_open:\n",
+        "        if False:\n",
+    ),
+    Mutant(
+        "a merged chunk whose copy has failed counts as copied",
+        MERGING,
+        "                await self._actor.ask(server, copy, JOIN_TIMEOUT_S)\n",
+        "                try:\n"
+        "                    await self._actor.ask(server, copy, JOIN_TIMEOUT_S)\n"
+        "                except Failure:\n"
+        "                    pass\n",
+    ),
     # --- what a disk does
     Mutant(
         "what a journal reads is taken to be on the disk, too (fsyncgate)",

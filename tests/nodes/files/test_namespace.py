@@ -576,6 +576,7 @@ def test_a_time_can_be_set_at_the_commit_and_later(machine: Machine) -> None:
     with pytest.raises(NotFound):
         machine.do(op.SetTime("/none", 1))
 
+    machine.do(op.AllowSharing(), 0)
     machine.do(op.SetLinkTime("/l", 9))
 
     assert [stat(machine, "/l", follow=follow).mtime_ns for follow in (False, True)] == [9, 1 << 60]

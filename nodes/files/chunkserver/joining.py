@@ -1,0 +1,97 @@
+"""Makes one chunk from the bytes of several, for the merge of a file that was appended to (`metaserver/merging.py`).
+
+Most sources have only a few bytes, so they are read in batches. The server verifies each source against the checksum
+from the metadata server. Large sources, and those of a batch that has failed, are read as a client reads them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from zactor.actor import Actor
+from zactor.errors import Failure
+from zactor.message import Ref
+
+from ..chunks import SealedName, block_checksums, content_crc, seal_crc
+from ..clients.download import READ_TIMEOUT_S, Download, ReadState
+from ..messages import READ_SIZE, SMALL_SIZE_MAX, JoinChunks, ReadSmall, SourceChunk
+from ..operations import Chunk
+from .copying import store_whole
+from .store import ChunkStore
+
+
+async def join(actor: Actor, store: ChunkStore, wanted: JoinChunks) -> None:
+    """Store the joined chunk durably. Raises `MissingChunk` or `Corrupt` if a source has no good copy; `DiskFull`."""
+    contents = await _read_small(actor, wanted.sources)
+    state = ReadState()
+    for source in wanted.sources:
+        if source.chunk not in contents:
+            contents[source.chunk] = await _read_one(actor, state, source)
+    content = b"".join([contents[source.chunk] for source in wanted.sources])
+    checksums = block_checksums(content)
+    name = SealedName(wanted.chunk, len(content), seal_crc(checksums))
+    if name.size <= SMALL_SIZE_MAX:
+        await store.segments.store(name.chunk, content, name.crc)
+        return
+
+    async def write(file: str) -> None:
+        for start in range(0, name.size, READ_SIZE):
+            await actor.disk.write(file, start, content[start : start + READ_SIZE])
+
+    await store_whole(actor, store, name, checksums, write)
+
+
+async def _read_small(actor: Actor, sources: Sequence[SourceChunk]) -> dict[int, bytes]:
+    """Return the contents of the small sources that came with the right checksums, by the ids of the chunks."""
+    contents = {}
+    failed = set()
+    for server, batch in _batches(sources, actor.ref.name):
+        if server in failed:
+            continue
+        failed.add(server)
+        with suppress(Failure):  # `_read_one` tries the other copies, and raises if all fail
+            message = ReadSmall(chunks=tuple([source.chunk for source in batch]))
+            piece = await actor.ask(Ref(server), message, READ_TIMEOUT_S)
+            failed.remove(server)
+            start = 0
+            for source in batch:
+                content = piece.content[start : start + source.size]
+                start += source.size
+                if len(content) == source.size and content_crc(content) == source.crc:
+                    contents[source.chunk] = content
+    return contents
+
+
+def _batches(sources: Sequence[SourceChunk], own_name: str) -> Iterator[tuple[str, list[SourceChunk]]]:
+    """Yield a server and small sources that it has, of up to `READ_SIZE` bytes. The asking server is preferred."""
+    by_server: dict[str, list[SourceChunk]] = {}
+    for source in sources:
+        if source.size <= SMALL_SIZE_MAX:
+            by_server.setdefault(own_name if own_name in source.servers else source.servers[0], []).append(source)
+    for server, held in by_server.items():
+        batch: list[SourceChunk] = []
+        size = 0
+        for source in held:
+            if size + source.size > READ_SIZE:
+                yield server, batch
+                batch = []
+                size = 0
+            batch.append(source)
+            size += source.size
+        yield server, batch
+
+
+async def _read_one(actor: Actor, state: ReadState, source: SourceChunk) -> bytes:
+    """Return the verified content of a source, from any of its servers."""
+    pieces: list[bytes] = []
+
+    async def take(piece: bytes) -> None:
+        pieces.append(piece)
+
+    async def locate(chunk: Chunk) -> Chunk:
+        return chunk
+
+    chunk = Chunk(source.chunk, source.size, source.crc, source.servers)
+    await Download(actor, state, locate).run((chunk,), 0, source.size, take)
+    return b"".join(pieces)

@@ -1,0 +1,135 @@
+"""`Reader`, an open file of a `FilesClient`: one version, whose chunks may move or be merged while it is read."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Self
+
+from zactor.errors import Refused
+from zactor.replication.client import Caller
+
+from ..messages import IsAFolder, NotAFolder, NotFound, Replaced
+from ..operations import Chunk, Content, Done, GetPinned, Pin, Unpin
+from .download import Download, ReadState, Take, replays_0_3
+from .metadata import MetadataClient
+
+
+class _Merged(Exception):
+    """Ends a download whose chunks were merged. The version has the same bytes in other chunks now."""
+
+
+class Reader:
+    """Reads one version of a file, even if the file is replaced or removed. Call `close`, or use `async with`.
+
+    The attribute `stat` describes the version. A *pin* at the metadata server keeps the version's chunks. A client that
+    is silent for its lease loses the pin. Reading then goes on if the name still has this version, or raises
+    `Replaced`.
+    """
+
+    def __init__(
+        self,
+        door: Caller,
+        names: MetadataClient,
+        copies: ReadState,
+        path: str,
+        content: Content,
+        *,
+        is_pinned: bool = True,
+    ) -> None:
+        self.stat = content.stat
+        self.chunks = content.chunks
+        self._caller = door
+        self._metadata = names
+        self._read_state = copies
+        self._path = path
+        self._content = content
+        self._is_pinned = is_pinned
+        self._session = names.session
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_error: object) -> None:
+        if kind is None or issubclass(kind, Exception):
+            await self.close()
+        elif self._is_pinned:  # the block was cancelled, and cannot await anything
+            self._is_pinned = False
+            self._metadata.later(Unpin(self.stat.inode))
+
+    async def read(self, offset: int, size: int) -> bytes:
+        """Return up to `size` verified bytes from `offset` on; b"" behind the end."""
+        parts: list[bytes] = []
+
+        async def take(piece: bytes) -> None:
+            parts.append(piece)
+
+        await self.stream(offset, min(offset + size, self.stat.size), take)
+        return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    async def stream(self, start: int, end: int, take: Take) -> None:
+        """Call `take` with the verified bytes from offset `start` to offset `end`, piece by piece and in order."""
+
+        async def take_and_keep_pin(piece: bytes) -> None:
+            nonlocal start
+            await take(piece)
+            start += len(piece)
+            await self._keep_pin()
+
+        await self._keep_pin()
+        while start < end:
+            download = Download(self._caller, self._read_state, self._locate)
+            try:
+                with self._read_state.window:
+                    await download.run(self._content.chunks, start, end, take_and_keep_pin)
+            except _Merged:
+                continue
+            return
+
+    async def close(self) -> None:
+        """Release the version, so that its chunks can be freed."""
+        if self._is_pinned and self._session == self._metadata.session:
+            self._is_pinned = False
+            await self._metadata.change(Unpin(self.stat.inode), Done)
+
+    async def _keep_pin(self) -> None:
+        """Renew the session if that is due. If the session was lost, pin the version again, or raise `Replaced`."""
+        if not self._is_pinned:
+            return
+        await self._metadata.keep_alive()
+        if self._session != self._metadata.session:
+            content = await self._metadata.change(Pin(self._path), Content)
+            self._session = self._metadata.session
+            if content.stat.inode != self.stat.inode:
+                await self._metadata.change(Unpin(content.stat.inode), Done)
+                raise self._replaced()
+
+    async def _locate(self, chunk: Chunk) -> Chunk:
+        """Ask the metadata server where a chunk is now, and return the chunk with those servers.
+
+        If the version is gone, a pinned reader gets `chunk` back, and any other raises `Replaced`.
+        """
+        try:
+            content = await self._metadata.content(self._path)
+        except (NotFound, IsAFolder, NotAFolder):
+            content = None
+        if content is None or content.stat.inode != self.stat.inode:
+            content = await self._without_name()
+        if content is not None:
+            for each in content.chunks:
+                if each.chunk == chunk.chunk:
+                    return each
+            self._content = content
+            raise _Merged
+        if self._is_pinned:
+            return chunk
+        raise self._replaced()
+
+    async def _without_name(self) -> Content | None:
+        """Return the chunks of the pinned version, which has lost its name. None if the metadata server cannot tell."""
+        if self._is_pinned and not replays_0_3(self._caller):
+            with suppress(Refused):  # an older server does not know the query, and the pin may be lost
+                return await self._metadata.query(GetPinned(self.stat.inode), Content)
+        return None
+
+    def _replaced(self) -> Replaced:
+        return Replaced(f"{self._path} was replaced or removed while it was being read; read it again")

@@ -1,0 +1,138 @@
+"""The changes by which files share content: copy, append, and the merge of appended parts.
+
+Content never changes. So a new file can simply list other files as its *parts* (`SharedFileInode`), and `lifetimes.py`
+frees a part when nothing has it any more. A copy lists the parts of its source. An append makes a new version, which
+lists the parts of the old version and then the new put. As in `changes.py`, each method first does all that can refuse.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from zactor.replication.statemachine import Entry
+
+from .. import operations as op
+from ..chunks import file_checksum
+from ..messages import CHUNKS_MAX, FileTooLarge, StaleVersion
+from .changes import FILE_MODE, ContentChanges, check_expected
+from .tables import (
+    PART_ID_SIZE,
+    FileInode,
+    SharedFileInode,
+    StoredChunk,
+    attributes_of,
+    content_parts,
+    pack_chunks,
+    pack_parts,
+    unpack_parts,
+)
+from .tree import ResolvedPath
+
+if TYPE_CHECKING:
+    from .namespace import Namespace
+
+
+class SharingChanges:
+    """Makes files whose content is that of other files."""
+
+    def __init__(self, namespace: Namespace, contents: ContentChanges) -> None:
+        self._contents = contents
+        self._superblock = namespace.superblock
+        self._tables = namespace.tables
+        self._servers = namespace.servers
+        self._writes = namespace.writes
+        self._pins = namespace.pins
+        self._inodes = namespace.inodes
+        self._lifetimes = namespace.lifetimes
+
+    def copy(self, change: op.CopyFile, entry: Entry) -> op.Stat:
+        """Make a file with the content of another file."""
+        _, inode, source = self._inodes.file_at(change.source)
+        check_expected(op.Part(change.source, change.version), inode)
+        attributes = attributes_of(source) if change.attributes is None else change.attributes
+        target = op.Create(change.path, change.replace, None, attributes, change.expected, change.below)
+        resolved = self._contents.prepare_path(target, entry.time_ns)
+
+        mode = source.mode if change.mode is None else change.mode
+        mtime_ns = entry.time_ns if change.mtime_ns is None else change.mtime_ns
+        parts = content_parts(inode, source)
+        self._lifetimes.refer(unpack_parts(parts))  # before the link, which may replace the source itself
+        file = SharedFileInode(mode, mtime_ns, source.size, source.checksum, b"", attributes, parts)
+        return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns)
+
+    def append(self, change: op.Append, entry: Entry) -> op.Stat:
+        """Make a new version of a file, which has the old content and then that of a put."""
+        chunks = self._writes.check(entry.session, change)
+        resolved = self._contents.prepare_path(change, entry.time_ns)
+        if resolved.inode is None:
+            return self._contents.commit(change, entry)
+        old = self._inodes.part(resolved.inode)
+        if isinstance(old, SharedFileInode) and old.log_id:
+            log_id = old.log_id
+            chunk_count = old.chunk_count + len(chunks)
+        else:
+            log_id = change.inode
+            chunk_count = len(self._inodes.pieces(resolved.inode, old)) + len(chunks)
+        if chunk_count > CHUNKS_MAX:
+            raise FileTooLarge(f"{change.path} would have more than {CHUNKS_MAX} chunks; append to another file")
+
+        old_parts = content_parts(resolved.inode, old)
+        file = SharedFileInode(
+            mode=old.mode,
+            mtime_ns=entry.time_ns if change.mtime_ns is None else change.mtime_ns,
+            size=old.size + change.size,
+            checksum=file_checksum([stored.crc for stored in chunks], old.checksum),
+            chunks=b"",
+            attributes=change.attributes,
+            parts=old_parts + self._keep_put(change.inode, chunks, change.size),
+            log_id=log_id,
+            chunk_count=chunk_count,
+        )
+        inode = self._superblock.new_inode()
+        self._lifetimes.appended(log_id, inode)
+        if isinstance(old, SharedFileInode) and resolved.inode not in self._pins.counts:
+            # The new version takes the references over. So the cost of an append does not grow with the parts.
+            stat = self._contents.link(ResolvedPath(resolved.parent, resolved.name, None), inode, file, entry.time_ns)
+            self._lifetimes.uncount(resolved.inode, old)
+            self._tables.remove_leaf(resolved.inode)
+            return stat
+        self._lifetimes.refer(unpack_parts(old_parts))
+        return self._contents.link(resolved, inode, file, entry.time_ns)
+
+    def merge(self, change: op.MergeParts, entry: Entry) -> None:
+        """Replace consecutive parts of a file by a put with the same bytes. The file keeps its version."""
+        size = change.chunk.size
+        chunks = self._writes.check(entry.session, op.Commit(change.inode, "", size, 0, (change.chunk,)))
+        inode = self._lifetimes.logs.get(change.log_id)
+        file = None if inode is None else self._tables.leaf(inode)
+        replaced = pack_parts(*change.parts)
+        start = _find(replaced, file.parts) if isinstance(file, SharedFileInode) else -1
+        if inode is None or not isinstance(file, SharedFileInode) or start < 0:
+            raise StaleVersion("the file has gone, or no longer has these parts")
+
+        parts = file.parts[:start] + self._keep_put(change.inode, chunks, size) + file.parts[start + len(replaced) :]
+        chunk_count = file.chunk_count - len(change.parts) + 1  # only parts with a single chunk are merged
+        self._tables.set_leaf(inode, msgspec.structs.replace(file, parts=parts, chunk_count=chunk_count))
+        self._lifetimes.retire(inode, change.parts)
+
+    def _keep_put(self, inode: int, chunks: tuple[StoredChunk, ...], size: int) -> bytes:
+        """End a put, and keep its chunks as a file without a name. Return the packed part, which has one reference."""
+        self._lifetimes.end_put(inode, chunks)
+        if not chunks:
+            return b""
+        self._servers.expect(inode, chunks, 1)
+        self._servers.committed(chunks)
+        self._tables.set_leaf(inode, FileInode(FILE_MODE, 0, size, 0, pack_chunks(chunks)))
+        self._tables.keep(inode)
+        self._lifetimes.refer((inode,))
+        return pack_parts(inode)
+
+
+def _find(wanted: bytes, parts: bytes) -> int:
+    """Return the offset in the packed `parts` at which the packed parts `wanted` begin, or -1."""
+    start = parts.find(wanted)
+    while start > 0 and start % PART_ID_SIZE:
+        start = parts.find(wanted, start + 1)
+    return start

@@ -1,0 +1,196 @@
+"""Appends and snapshots in a whole file system: concurrent writers, merges in the background, and lost servers."""
+
+from __future__ import annotations
+
+import pytest
+
+from nodes.files import operations as op
+from nodes.files.invariants import is_whole
+from nodes.files.messages import IsAFolder, NoRoom, NotUpgraded
+from nodes.files.metaserver import merging
+from nodes.files.metaserver.actor import Metadata
+from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
+
+
+def line(number: int) -> bytes:
+    return f"{number:09d}\n".encode() * 20
+
+
+def log_of(system: System, count: int) -> bytes:
+    for number in range(count):
+        system.append("/log", line(number))
+    return b"".join(map(line, range(count)))
+
+
+def leader_of(system: System) -> str:
+    (name,) = [name for name, actor in system.actors().items() if isinstance(actor, Metadata) and actor.is_serving]
+    return name
+
+
+def assert_whole(system: System) -> None:
+    for user in system.users:
+        system.ask(DoClose(), user)
+    system.run(5)
+    assert is_whole(system.actors()) is None
+
+
+def test_concurrent_appends_all_arrive_each_in_one_piece_and_are_merged() -> None:
+    system = System(users=2)
+    contents = [*map(line, range(24)), bytes(70_000)]
+
+    waits = [
+        system.begin(DoAppend(path="/log", content=each), system.users[at % 2]) for at, each in enumerate(contents)
+    ]
+    ends = [system.virtual.result(wait).size for wait in waits]
+    stat = system.content("/log").stat
+    system.run(2)
+
+    whole = system.get("/log")
+    assert [whole[end - len(each) : end] for end, each in zip(ends, contents, strict=True)] == contents
+    assert len(whole) == sum(map(len, contents))
+    assert system.content("/log").stat == stat
+    assert len(system.content("/log").chunks) <= 5
+    system.check_copies("/log")
+    assert_whole(system)
+
+
+def test_a_file_is_merged_while_appends_go_on(monkeypatch) -> None:
+    monkeypatch.setattr(merging, "BUSY_PARTS", 5)
+    system = System()
+    for number in range(7):
+        system.append("/log", line(number))
+        system.run(0.3)
+
+    assert len(system.content("/log").chunks) == 3
+
+
+def test_an_append_of_nothing_makes_a_file_and_changes_none(system) -> None:
+    made = system.append("/log", b"")
+
+    assert (made.size, system.append("/log", b"")) == (0, made)
+    with pytest.raises(IsAFolder):
+        system.append("/", b"")
+
+
+@pytest.mark.parametrize("size", [60_000, 300_000])
+def test_an_append_that_does_not_fit_leaves_the_file_as_it_was(size) -> None:
+    system = System(servers=2, capacity=256 << 10)
+    stat = system.put("/log", bytes(200_000))
+
+    with pytest.raises(NoRoom):
+        system.append("/log", bytes(size))
+
+    assert (system.content("/log").stat, system.get("/log")) == (stat, bytes(200_000))
+
+
+def test_a_reader_keeps_its_version_through_appends_merges_and_moves() -> None:
+    system = System(servers=4)
+    content = log_of(system, 5)
+    servers = system.content("/log").chunks[0].servers
+
+    reading = system.begin(DoRead(path="/log", after_s=8))
+    system.run(2)
+    system.append("/log", b"more")
+    system.change(op.Remove("/log"), *map(op.Drain, servers))
+
+    assert system.virtual.result(reading) == content
+    assert system.events("parts_merged")
+    assert {each.chunks for each in system.space().servers if each.server in servers} == {0}
+
+
+def test_a_read_without_a_pin_goes_on_when_its_parts_are_merged() -> None:
+    system = System(level="eventual")
+    content = log_of(system, 5)
+
+    assert system.ask(DoRead(path="/log", after_s=3)) == content
+    assert len(system.content("/log").chunks) == 1
+
+
+@pytest.mark.parametrize("lost", ["store/0", "store/1", "store/2"])
+def test_a_merge_survives_the_loss_of_any_file_server(lost) -> None:
+    system = System(repair_after=10**9)
+    content = b"".join(bytes([size % 256]) * size for size in (65_000, 30_000, 20_000, 10_000))
+    for start, end in ((0, 65_000), (65_000, 95_000), (95_000, 115_000), (115_000, 125_000)):
+        system.append("/log", content[start:end])
+    system.run(1.0)  # the merge is not due yet
+
+    system.kill(lost)
+    system.run(20)
+
+    assert (system.ask(DoGet(path="/log")), len(system.content("/log").chunks)) == (content, 1)
+
+
+def test_a_merge_that_fails_is_abandoned_and_tried_again() -> None:
+    system = System(servers=2)
+    content = log_of(system, 4)
+    full = system.actors()["store/1"]
+    full.capacity = 0  # the metadata server learns that only by the next survey
+    system.run(1.7)
+    full.capacity = system.capacity
+    assert "is full" in system.events("parts_not_merged")[0]["because"]
+    assert not system.actors()["metadata"].namespace.writes.of_session(0)
+
+    system.run(16)
+
+    assert (system.get("/log"), len(system.content("/log").chunks)) == (content, 1)
+    assert len(system.events("parts_not_merged")) == 1
+    assert_whole(system)
+
+
+def test_the_next_leader_finishes_snapshots_and_merges(monkeypatch) -> None:
+    system = System(servers=2, replicas=3)
+    content = log_of(system, 4)
+    leader = leader_of(system)
+    monkeypatch.setattr(system.actors()[leader]._leadership, "_continue_snapshots", lambda: None)
+    system.change(op.TakeSnapshot("/", "s"))
+
+    system.kill(leader)
+    system.run(4)
+
+    assert (system.get("/.snapshots/s/log"), len(system.content("/log").chunks)) == (content, 1)
+
+
+def test_the_content_of_a_snapshot_is_repaired_and_freed() -> None:
+    system = System(repair_after=10**9)
+    system.put("/a", b"kept")
+    system.change(op.TakeSnapshot("/", "s"), op.Remove("/a"))
+    system.run(0.1)
+
+    system.kill(system.content("/.snapshots/s/a").chunks[0].servers[0])
+    system.run(6)
+
+    system.check_copies("/.snapshots/s/a")
+    system.change(op.RemoveSnapshot("s"))
+    system.run(3)
+    assert {each.used for each in system.space().servers if each.is_up} == {0}
+
+
+def test_the_first_use_writes_a_snapshot_that_older_versions_refuse(system) -> None:
+    system.put("/a", b"a")
+    assert not system.events("snapshot_taken")
+
+    log_of(system, 2)
+    system.run(1)
+    system.kill("metadata")
+    system.restart("metadata")
+    system.run(2)
+
+    assert (len(system.events("snapshot_taken")), system.actors()["metadata"].namespace.restored_format) == (1, 3)
+
+
+def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> None:
+    with monkeypatch.context() as older:
+        older.setattr("nodes.files.metaserver.upgrading.ASK_SHARING", b"unknown")  # refused, as by version 0.3
+        system = System(servers=2, replicas=3)
+        away = next(name for name in system.metadata if name != leader_of(system))
+        with pytest.raises(NotUpgraded, match=f"{away} runs a version before 0.4"):
+            system.append("/log", b"a")
+        system.kill(away)
+    system.run(6)
+    with pytest.raises(NotUpgraded, match=f"{away} must run once"):
+        system.append("/log", b"a")
+
+    system.restart(away)
+    system.run(6)
+
+    assert system.append("/log", b"a").size == 1
