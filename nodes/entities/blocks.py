@@ -21,12 +21,12 @@ from operator import add
 from typing import TypeAlias
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE
 from zactor.stateful.entities.rows import key_in
 from zactor.stateful.entities.store import ENTITY
+from zactor.system.checksum import crc32c
 
 from .patches import RowSpan
 

@@ -22,9 +22,9 @@ import struct
 from collections.abc import Sequence
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import Corrupt
+from zactor.system.checksum import crc32c
 
 from .messages import BLOCK_SIZE, CHUNK_SIZE_MAX
 

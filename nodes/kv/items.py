@@ -13,11 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
 
-from crc32c import crc32c
 from sortedcontainers import SortedList
 
 from zactor.message import encode
 from zactor.replication.frozen import Frozen
+from zactor.system.checksum import crc32c
 
 from .operations import Item
 

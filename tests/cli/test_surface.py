@@ -114,3 +114,10 @@ def facts(parameter: Any) -> str:
     if parameter.envvar:
         said += f" [{parameter.envvar}]"
     return said
+
+
+@pytest.mark.parametrize("command", ["ps", "ask", "kv"])
+def test_a_frequent_command_imports_no_library_that_it_may_not_need(tmp_path: Path, command: str) -> None:
+    _, modules = run_and_list_modules([command, "--help"], tmp_path)
+
+    assert not modules & {"zmq", "ruamel.yaml", "importlib.metadata", "structlog", "zactor.live.disk"}

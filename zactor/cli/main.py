@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import errno
 import functools
+import gc
 import importlib
 import inspect
 import io
@@ -24,6 +25,7 @@ from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
+from zactor.live.collector import uncollected
 from zactor.live.exit import end_after
 from zactor.plugins import unimported
 from zactor.seams.seam import missing_platform
@@ -63,10 +65,20 @@ COMPLETE = "ZACTOR_COMPLETE"
 class _LazyGroup(TyperGroup):
     """The root group. It imports a command's module when the command is looked up."""
 
+    owns_process = False
+    """Whether this process only runs one command, and then ends."""
+
     def list_commands(self, _context: Any) -> list[str]:
         return _in_order([*_MODULES, *_of_plugins()])
 
     def get_command(self, _context: Any, name: str) -> Any:
+        with uncollected():
+            found = self._load(name)
+            if _LazyGroup.owns_process:
+                gc.freeze()  # else the next collection would search all that was imported
+        return found
+
+    def _load(self, name: str) -> Any:
         if name in _MODULES:
             app = _command_of(importlib.import_module(f"zactor.cli.commands.{_MODULES[name]}").app)
             return getattr(app, "commands", {}).get(name, app)  # an app with one command is that command
@@ -168,6 +180,7 @@ def zactor(
 
 def command() -> NoReturn:
     """Run `main`, and end the process. This is the entry point of the `zactor` script."""
+    _LazyGroup.owns_process = True
     end_after(main)
 
 

@@ -15,10 +15,10 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import ActorStopped, Failure, Refused, UserError
 from zactor.message import BUILT_IN, KEY_SIZE_MAX, NAME_LENGTH_MAX, Message, check_key
+from zactor.system.checksum import crc32c
 
 SLOTS = 64
 

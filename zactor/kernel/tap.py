@@ -14,10 +14,9 @@ import re
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-import crc32c
-
 from zactor.kernel.cell import Cell, Mail
 from zactor.message import encode
+from zactor.system.checksum import crc32c
 from zactor.values.secret import blanked
 from zactor.world import Operation
 
@@ -77,6 +76,6 @@ class Tap(Protocol):
 def digest_of(values: object) -> int:
     """Return the CRC32C of an output's encoded form, as a tap sees it."""
     try:
-        return crc32c.crc32c(blanked(encode(values)))
+        return crc32c(blanked(encode(values)))
     except Exception:  # a value that cannot be encoded is represented by its text, without addresses
-        return crc32c.crc32c(re.sub(" at 0x[0-9a-f]+", "", repr(values)).encode())
+        return crc32c(re.sub(" at 0x[0-9a-f]+", "", repr(values)).encode())

@@ -7,8 +7,9 @@ collector keeps Python's pace, and runs less often only while the kernel makes t
 
 from __future__ import annotations
 
+import contextlib
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 COLLECT_AFTER = 50_000
 """The most new objects between two collections of the young generation. Python's default is 700."""
@@ -59,3 +60,15 @@ class Collector:
         if thresholds != self._present and gc.get_threshold() == self._present:
             gc.set_threshold(*thresholds)
             self._present = gc.get_threshold()
+
+
+@contextlib.contextmanager
+def uncollected() -> Iterator[None]:
+    """Disable the garbage collector within the block. Imports leave little garbage, and collecting slows them."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

@@ -17,6 +17,8 @@ from typing import Any
 
 import msgspec
 
+import zactor.live.disk
+import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs them; here all forks share them
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED

@@ -7,7 +7,6 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.live.disk import LiveFolder
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import (
@@ -84,6 +83,8 @@ def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:
     Call this before anything else is written there.
     """
     make_folders(folder)
+    from zactor.live.disk import LiveFolder  # only now: each command imports this module
+
     files = LiveFolder(folder, lambda: None)
     try:
         carry_out(noting(node, note_for(node, kind, cluster)), files.perform)

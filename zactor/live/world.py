@@ -11,7 +11,7 @@ import time
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.clocks import hlc
 from zactor.kernel.actors.timing import time_handlers
@@ -25,16 +25,18 @@ from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
 from zactor.live.book_server import BookServer
 from zactor.live.calls import SHARED_THREADS, LibraryCalls
-from zactor.live.disk import LiveDisk
-from zactor.live.faults import ProcessFault, ProcessFaults
 from zactor.live.logs import Lines
 from zactor.live.net.sockets import Sockets
-from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.system.machine import steady_clock_id
 from zactor.values.event_names import BY_USER
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
+
+if TYPE_CHECKING:  # a client needs none of these. For a process, `process.py` imports them before the fork.
+    from zactor.live.disk import LiveDisk
+    from zactor.live.faults import ProcessFault, ProcessFaults
+    from zactor.live.ports import Ports
 
 LEAVE_S = 0.5
 
@@ -118,7 +120,11 @@ class LiveWorld:
         )
         self._calls.on_thread_freed = self.kernel.waits.on_thread_freed
         self.boot = 0 if state is None else _boot()
-        self.disk = None if state is None else LiveDisk(state, self._disk_done, prepare, image_lost)
+        self.disk: LiveDisk | None = None
+        if state is not None:
+            from zactor.live.disk import LiveDisk
+
+            self.disk = LiveDisk(state, self._disk_done, prepare, image_lost)
         self.sockets: Sockets = Sockets(
             process,
             incarnation,
@@ -134,7 +140,7 @@ class LiveWorld:
         self._book_server = BookServer(self)
         self.hooks.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
-        self._ports = Ports(self._port_done, self._waits_for_readers)
+        self._ports: Ports | None = None
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
         self._faults: ProcessFaults | None = None
         if log is not None:
@@ -172,14 +178,29 @@ class LiveWorld:
         }
         self.kernel.peers.on_book(book.nodes, entries, book.links)
         self.sockets.admit(book.programs)
-        self._ports.use_keys(book.curve or book.gateway_curve, book.programs)
+        self._give_keys_to_ports()
         self._book_server.use(book)
         for reader in self.book_readers:
             reader.set()
 
+    def _give_keys_to_ports(self) -> None:
+        if self._ports is not None and self.book is not None:
+            self._ports.use_keys(self.book.curve or self.book.gateway_curve, self.book.programs)
+
+    def _open_ports(self) -> Ports:
+        """Return the ports of this process's actors, which are made when the first one is needed."""
+        if self._ports is None:
+            from zactor.live.ports import Ports
+
+            self._ports = Ports(self._port_done, self._waits_for_readers)
+            self._give_keys_to_ports()
+        return self._ports
+
     def use_faults(self, faults: tuple[ProcessFault, ...], because: str) -> None:
         """Replace the faults that `zactor fault` has put on this process."""
         if self._faults is None:
+            from zactor.live.faults import ProcessFaults
+
             self._faults = ProcessFaults(self)
         self._ring()  # so that the log has the present time, and not that of the last turn
         self._faults.use(faults, because)
@@ -208,7 +229,8 @@ class LiveWorld:
         if self._timer is not None:
             self._timer.cancel()
         self._calls.close()
-        self._ports.close()
+        if self._ports is not None:
+            self._ports.close()
         self.sockets.close()
         if self.disk is not None:
             self.disk.close()
@@ -267,7 +289,7 @@ class LiveWorld:
         if isinstance(operation, Call | InThread):
             self._calls.begin(token, operation, stdout.context_of(self))
         elif isinstance(operation, PortOperation):
-            self._ports.begin(token, operation)
+            self._open_ports().begin(token, operation)
         else:
             assert self.disk is not None, "a client has no disk"
             self._operations.add(token)
@@ -305,7 +327,8 @@ class LiveWorld:
 
     def cancel(self, token: int) -> None:
         self._operations.discard(token)
-        self._ports.cancel(token)
+        if self._ports is not None:
+            self._ports.cancel(token)
         self._calls.cancel(token)
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:

@@ -13,9 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from crc32c import crc32c
-
 from zactor.plugins.searches import absolute_folders, listed, missed
+from zactor.system.checksum import crc32c
 
 _OWN_FOLDER = Path(__file__).parents[1]
 _SHIPPED_FOLDER = _OWN_FOLDER.with_name("nodes")

@@ -17,7 +17,6 @@ import ast
 import contextlib
 import functools
 import importlib
-import importlib.metadata
 import importlib.util
 import os
 import pkgutil
@@ -28,7 +27,7 @@ from collections.abc import Callable, Iterable, Sequence
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType
-from typing import Annotated, Any, NamedTuple, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
@@ -40,6 +39,9 @@ from zactor.plugins.nearest import missing_file, missing_module
 from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
 from zactor.values.text import did_you_mean as did_you_mean
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 T = TypeVar("T")
 
@@ -262,14 +264,16 @@ def _announced(table: str, group: str) -> dict[str, str]:
     return found
 
 
-def _entry_points(group: str) -> tuple[importlib.metadata.EntryPoint, ...]:
+def _entry_points(group: str) -> tuple[EntryPoint, ...]:
     """Return the entry points of other distributions. They are cached until a package is installed or removed."""
     return _announced_in(group, tuple([(folder, _changed_ns(folder)) for folder in sys.path]))
 
 
 @functools.cache
-def _announced_in(group: str, _folders: tuple[tuple[str, int], ...]) -> tuple[importlib.metadata.EntryPoint, ...]:
-    return tuple(importlib.metadata.entry_points(group=group))
+def _announced_in(group: str, _folders: tuple[tuple[str, int], ...]) -> tuple[EntryPoint, ...]:
+    from importlib.metadata import entry_points  # slow to import, and not needed for a shipped kind
+
+    return tuple(entry_points(group=group))
 
 
 def _changed_ns(folder: str) -> int:

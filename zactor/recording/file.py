@@ -29,13 +29,13 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-import crc32c
 import msgspec
 
 from zactor.errors import DiskFull, UserError
 from zactor.message import encode
 from zactor.recording.tape import END, HEADER, new_tape
 from zactor.recording.values import Payload, decode_entries
+from zactor.system.checksum import crc32c
 from zactor.system.files import allocate, populate, populates_once
 from zactor.values.secret import blanked, has_secret
 
@@ -99,7 +99,7 @@ _START = struct.Struct("<8sQQI")
 _RECORD = re.compile(rb"(?=.{8}[\x91-\x9f\xdc])", re.DOTALL)
 """Matches where a record may begin: 8 bytes of header, and the first byte of a msgpack array."""
 
-_checksum = crc32c.crc32c
+_checksum = crc32c
 
 _SOMETHING = re.compile(rb"[^\0]")
 

@@ -18,7 +18,6 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
-import crc32c
 import msgspec
 
 from zactor.errors import UserError
@@ -30,6 +29,7 @@ from zactor.recording.file import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIV
 from zactor.recording.handlers import Code
 from zactor.recording.machines import MachineShapes
 from zactor.recording.tape import HEADER, load
+from zactor.system.checksum import crc32c
 
 # The flags of a row, as `_scan.c` has them.
 ASK = 1
@@ -326,7 +326,7 @@ def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[b
                 break
             at += HEADER.size + size
             payload = content[at - size : at] if at <= end else b""
-            yield payload if crc32c.crc32c(payload, ordinal) == checksum else b""
+            yield payload if crc32c(payload, ordinal) == checksum else b""
 
 
 def _pop_until(queue: deque[MessageRow | None], number: int) -> MessageRow | None:

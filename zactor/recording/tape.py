@@ -14,9 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol
 
-import crc32c
-
 from zactor.recording.compile import compiled_path
+from zactor.system.checksum import crc32c
 from zactor.values.secret import has_secret
 
 HEADER = struct.Struct("@II")  # native byte order, so that a single store writes each field
@@ -24,7 +23,7 @@ END = bytes(HEADER.size)
 """The end mark after the last record. Bytes beyond the mark are from an earlier lap of the ring."""
 
 _pack_header = HEADER.pack_into
-_checksum = crc32c.crc32c
+_checksum = crc32c
 
 
 class Tape(Protocol):

@@ -16,7 +16,6 @@ from collections import Counter, OrderedDict, deque, namedtuple
 from collections.abc import Callable, Collection
 from typing import Any
 
-import crc32c
 import msgspec
 
 from zactor.errors import Failure
@@ -26,6 +25,7 @@ from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes
 from zactor.recording.objects import find_class as find_class
 from zactor.seams.seam import Seam
+from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored
 from zactor.values.shapes import is_model, is_struct, names_of
 from zactor.values.times import has_text
@@ -97,7 +97,7 @@ def operation_digest(number: int, operation: Any) -> int:
     kind = operation.__class__
     try:
         if kind is Append and len(operation.data) <= PIECE_BYTES:  # the usual operation, digested without encoding
-            return crc32c.crc32c(operation.data, _seed_of(operation.file)) ^ number & 0xFFFFFFFF
+            return crc32c(operation.data, _seed_of(operation.file)) ^ number & 0xFFFFFFFF
         if kind in FUNCTIONS:
             function = operation.function
             name = getattr(function, "__qualname__", type(function).__qualname__)  # `functools.partial` has none
@@ -115,7 +115,7 @@ def operation_digest(number: int, operation: Any) -> int:
 @functools.lru_cache(1024)
 def _seed_of(file: str) -> int:
     """The start value for the checksum of data that is appended to a file: so the file's name counts, too."""
-    return crc32c.crc32c(file.encode("utf-8", "surrogatepass"))
+    return crc32c(file.encode("utf-8", "surrogatepass"))
 
 
 RECENT = 16
@@ -129,7 +129,7 @@ def checksum_of(value: bytes) -> int:
     found = _recent.get(id(value))
     if found is not None:  # the cache holds the bytes, so no other object can have their id
         return found[1]
-    checksum = value.checksum if isinstance(value, ElidedBytes) else crc32c.crc32c(value)
+    checksum = value.checksum if isinstance(value, ElidedBytes) else crc32c(value)
     if len(_recent) >= RECENT:
         del _recent[next(iter(_recent))]
     _recent[id(value)] = value, checksum

@@ -24,12 +24,12 @@ import struct
 from collections.abc import Awaitable
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import Corrupt, TooLarge
 from zactor.message import UNDECODABLE
 from zactor.storage.disk import Disk
 from zactor.storage.length import describe_loss
+from zactor.system.checksum import crc32c
 from zactor.version import VERSION
 
 HEADER = struct.Struct("<III")

@@ -17,10 +17,10 @@ from enum import IntEnum
 from typing import TypeAlias
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import DiskFull
 from zactor.storage.disk import Disk
+from zactor.system.checksum import crc32c
 
 LENGTH = "length"
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from zactor.errors import UserError
 from zactor.plugins import clashes, registry
 from zactor.plugins.clashes import UsersFile
 from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.model import Instance, Process
-from zactor.topology.source import SourceTree
+
+if TYPE_CHECKING:  # its YAML parser would slow down `zactor ask`
+    from zactor.topology.source import SourceTree
 
 _FIX = "rename one of the two, or import it by its folder, as in `from south import rates`"
 

@@ -20,8 +20,7 @@ from collections.abc import Collection, Iterator
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Protocol, TypeAlias
 
-from crc32c import crc32c
-
+from zactor.system.checksum import crc32c
 from zactor.values.classes import (
     attributes_in,
     base_of,

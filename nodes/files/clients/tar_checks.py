@@ -15,7 +15,7 @@ import re
 import tarfile
 from collections.abc import Iterable, Iterator
 
-from crc32c import crc32c
+from zactor.system.checksum import crc32c
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import BLOCK_SIZE

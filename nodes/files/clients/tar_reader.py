@@ -16,7 +16,7 @@ import tarfile
 from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias, cast
 
-from crc32c import crc32c
+from zactor.system.checksum import crc32c
 
 from ..messages import READ_SIZE
 from .source import Readable

@@ -23,13 +23,13 @@ from operator import mul
 from typing import Annotated, TypeAlias
 
 import msgspec
-from crc32c import crc32c
 from sortedcontainers import SortedDict
 
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
 from zactor.replication.frozen import Frozen
 from zactor.replication.parts import in_parts
+from zactor.system.checksum import crc32c
 
 from ..operations import Attributes
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import shutil
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -57,6 +55,7 @@ from zactor.home.folders import (
     command_name,
     file_of,
 )
+from zactor.live.collector import uncollected
 from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
@@ -133,7 +132,7 @@ def up(
 
         run_launcher(file)
         return
-    with _uncollected():
+    with uncollected():
         from zactor.cli.launch import part, run_up
         from zactor.cli.prometheus import bound
         from zactor.launchers.forkserver import ForkServer
@@ -154,7 +153,7 @@ def up(
         raise typer.Exit(apart)
     # The fork server does its imports while this process reads the topology.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
-    with contextlib.nullcontext() if inline else _uncollected():
+    with contextlib.nullcontext() if inline else uncollected():
         topology = loaded(given_file(file, set_ or (), http), inline=inline, limit_s=limit_s)
     if topology.hosts and not inline and not dry_run:
         require_hosts()
@@ -225,18 +224,6 @@ def _check_before_up(
         from zactor.upgrades.state_checks import state_checks
 
         state_checks().check_stored(home, topology, consent, say, may_erase=may_erase)
-
-
-@contextlib.contextmanager
-def _uncollected() -> Iterator[None]:
-    """Disable the garbage collector within the block. Imports leave little garbage, and collecting slows them."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 @app.command()
@@ -358,7 +345,7 @@ def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
 
     A program that has launched the topology keeps running, so only its lock is awaited.
     """
-    with _uncollected():
+    with uncollected():
         from zactor.launchers.control import ask_down
 
     deadline_s = time.monotonic() + patience_s

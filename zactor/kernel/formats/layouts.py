@@ -21,11 +21,11 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
-import crc32c
 import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.message import UNSIGNED, Message, is_repeated
+from zactor.system.checksum import crc32c
 from zactor.values.classes import defaults_of
 from zactor.values.codec import Pack, encode, packer
 from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
@@ -99,7 +99,7 @@ def layout_of(kind: Any) -> Layout:
     node = _node(kind, ())
     if is_repeated(kind):
         node = [*node, _REPEATED]
-    return Layout(f"{MARK}{crc32c.crc32c(encode(_bare(node))):08x}", encode(node))
+    return Layout(f"{MARK}{crc32c(encode(_bare(node))):08x}", encode(node))
 
 
 @functools.lru_cache(maxsize=4096)
@@ -111,7 +111,7 @@ def answer_layout(kind: type[Message[object]]) -> Layout | None:
 def unreadable_layout(because: str) -> Layout:
     """Return a layout that each reader refuses with this reason, for a stored value that cannot be read."""
     text = encode([_UNREADABLE, because])
-    return Layout(f"{MARK}{crc32c.crc32c(text):08x}", text)
+    return Layout(f"{MARK}{crc32c(text):08x}", text)
 
 
 def signed(kind: type[Message[object]], wire: str = "") -> str:

@@ -19,7 +19,6 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Self
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import UserError
 from zactor.home.folders import UNFINISHED, Home, make_folder
@@ -27,6 +26,7 @@ from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.live.statenote import read_note
 from zactor.storage.atomic import sync
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
+from zactor.system.checksum import crc32c
 from zactor.system.files import FINDER_FILE, sync_file, sync_tree
 from zactor.topology.model import Topology
 from zactor.units import format_size

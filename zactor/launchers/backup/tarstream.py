@@ -17,8 +17,6 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from crc32c import crc32c
-
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import (
     ABOUT,
@@ -33,6 +31,7 @@ from zactor.launchers.backup.archive import (
 )
 from zactor.live.cow_snapshot import PIECE_SIZE, SizedPieces
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.system.checksum import crc32c
 
 END = bytes(2 * tarfile.BLOCKSIZE)
 

@@ -9,15 +9,17 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import BULK, ConnectionRoute
 from zactor.live.net import addresses
-from zactor.live.net.curve import KeyPair
 from zactor.live.net.ipc import Ipc
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY, count, raise_limit
-from zactor.live.net.tcp import Tcp
 from zactor.live.net.transport import LINGER_MS, PARTS_MAX, Outlet, OwnOutlet, Receive, Transport
+
+if TYPE_CHECKING:
+    from zactor.live.net.tcp import Tcp
 
 BESIDE = "|"
 """The separator between the two addresses of an endpoint."""
@@ -53,7 +55,7 @@ class Sockets:
         curve: str = "",
         server: str = "",
     ) -> None:
-        self._keys = KeyPair.of(curve) if curve else None
+        self._curve = curve
         self._server = server
         self._files_max = raise_limit()
         self._process = process
@@ -79,11 +81,18 @@ class Sockets:
     def _transport(self, address: str) -> Transport:
         """Return the transport for an address, which is created at its first use."""
         if address.startswith(addresses.SCHEME):
-            is_client = self._process[:1] == "@"
-            self._tcp = self._tcp or Tcp(self, self._silence_ms, self._keys, self._server, is_client=is_client)
+            self._tcp = self._tcp or self._new_tcp()
             return self._tcp
         self._ipc = self._ipc or Ipc(self)
         return self._ipc
+
+    def _new_tcp(self) -> Tcp:
+        # Only now: a command that uses socket files starts sooner without libzmq.
+        from zactor.live.net.curve import KeyPair
+        from zactor.live.net.tcp import Tcp
+
+        keys = KeyPair.of(self._curve) if self._curve else None
+        return Tcp(self, self._silence_ms, keys, self._server, is_client=self._process[:1] == "@")
 
     def bind(self, endpoint: str) -> str:
         """Bind the inbox. Return the endpoint to connect to: an address for small messages, and an address for bulk.

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
@@ -19,6 +18,7 @@ from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, LAYOUT, NUM
 from zactor.stateful.durable.messages import PutCopy
 from zactor.stateful.durable.opening import rows_by_table
 from zactor.stateful.durable.timers import Timer
+from zactor.system.checksum import crc32c
 from zactor.values.exact import ExactForm
 from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION

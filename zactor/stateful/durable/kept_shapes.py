@@ -16,11 +16,11 @@ import functools
 from typing import Any, Literal, NamedTuple
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.kernel.formats.layouts import Layout, answer_layout, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.error_changes import migrated_error, migrated_wire
+from zactor.system.checksum import crc32c
 from zactor.values.changes import Migration, Shapes, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses
 from zactor.values.codec import check_readable, encode, encoded, packed

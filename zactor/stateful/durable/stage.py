@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from crc32c import crc32c
-
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import Message, Ref
 from zactor.stateful.durable.idempotency import IdempotencyKey
 from zactor.stateful.durable.session import NumberedAsk, NumberedAsks, calls_with_key
+from zactor.system.checksum import crc32c
 from zactor.testing.probe import PROBE_ASKS
 
 if TYPE_CHECKING:

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from crc32c import crc32c
-
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
 from zactor.kernel.cell import Cell, Wait
@@ -28,6 +26,7 @@ from zactor.stateful.durable.strikes import CRASH_MARKER
 from zactor.storage.journal import LostEnd
 from zactor.storage.length import choices_when_alone
 from zactor.storage.statefolder import durable_folder
+from zactor.system.checksum import crc32c
 from zactor.world import Map
 
 SNAPSHOT_BYTES_MIN = 1 << 10

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, Protocol, TypeAlias
 
-from crc32c import crc32c
+from zactor.system.checksum import crc32c
 
 CRASH_MARKER = struct.Struct("<IIQB")
 """The checksums of the names of actor and source, the number of the message, and its strikes if the process dies now.

@@ -14,14 +14,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from crc32c import crc32c
-
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import UserError
 from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES
 from zactor.stateful.feeds.feed import HANDLER, RESET, Feed
 from zactor.stateful.feeds.fitting import fit_items
+from zactor.system.checksum import crc32c
 
 if TYPE_CHECKING:
     from zactor.stateful.durable.context import DurableContext

@@ -17,8 +17,7 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import Any, Literal, NamedTuple
 
-from crc32c import crc32c
-
+from zactor.system.checksum import crc32c
 from zactor.values.plain import PLAIN
 
 _LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT", "RETURN_CONST")

@@ -21,7 +21,6 @@ from types import FunctionType
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
-from crc32c import crc32c
 
 from zactor.moved.main_names import MAIN, with_module
 from zactor.stateful.introspection.step_functions import LAMBDA, RealCall, RealFunction
@@ -40,6 +39,7 @@ from zactor.stateful.workflows.history import (
 from zactor.stateful.workflows.python_marks import PythonMarks, portable_path
 from zactor.stateful.workflows.result_types import ResultType, answer_type_of, plain_result_type, result_type_of
 from zactor.stateful.workflows.surroundings import RunSurroundings
+from zactor.system.checksum import crc32c
 from zactor.values.fingerprints import digest_of_argument, has_digest
 from zactor.values.plain import PLAIN, encode
 from zactor.values.renames import aliases_of

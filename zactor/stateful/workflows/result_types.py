@@ -12,9 +12,8 @@ import functools
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from crc32c import crc32c
-
 from zactor.message import Message
+from zactor.system.checksum import crc32c
 from zactor.values.hints import known_type, written_annotations
 from zactor.values.shapes import bare, type_text
 from zactor.values.typed_dicts import key_misfit, keys_in, may_fit
