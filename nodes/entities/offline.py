@@ -79,12 +79,11 @@ def read_rows(
     return itertools.chain(*shard_rows) if own_first else heapq.merge(*shard_rows)
 
 
-def read_own_rows(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[Row]:
-    """Yield only the rows of each shard itself, without reading its entities. Raises `Corrupt`."""
+def read_own_rows(folders: Sequence[Path], shards: int, *, is_keyed: bool, sort: bytes = OWN) -> Iterator[Row]:
+    """Yield only the rows of each shard itself, or of another `sort`, but no entities. Raises `Corrupt`."""
     for shard in range(shards):
         machine = machine_name(shard, shards, is_keyed=is_keyed)
-        found = _rows_of([_folder_of(each, shard) for each in folders], shard, machine, own_first=True)
-        yield from itertools.takewhile(_is_own, found)
+        yield from _rows_of([_folder_of(each, shard) for each in folders], shard, machine, only=sort)
 
 
 def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
@@ -185,7 +184,13 @@ class _StoredCopy(NamedTuple):
 
 
 def _rows_of(
-    folders: list[Path], shard: int, machine: str, *, own_first: bool = False, damage: list[str] | None = None
+    folders: list[Path],
+    shard: int,
+    machine: str,
+    *,
+    own_first: bool = False,
+    damage: list[str] | None = None,
+    only: bytes = b"",
 ) -> Iterator[Row]:
     """Yield the rows of the copy with the most up-to-date log (Raft 5.4.1), with all of that log.
 
@@ -202,7 +207,7 @@ def _rows_of(
         for folder in (each for each in folders if (each / FIRST_ROWS).exists()):  # the node was not founded yet
             storage = ShardStorage(_ReadOnlyDisk(folder), machine)
             _run(storage.use_first_rows())
-            return _rows_in(folder, storage.table, own_first=own_first)
+            return _rows_in(folder, storage.table, own_first=own_first, only=only)
     best = max(copies, key=lambda copy: copy.progress, default=None)
     voters = () if best is None else best.log.members.voters
     if best is None or 2 * sum(copy.lineage == best.lineage for copy in copies) <= len(voters):
@@ -211,7 +216,7 @@ def _rows_of(
     _apply(best, best.log.last_index)
     others = [copy for copy in copies if copy is not best and copy.lineage == best.lineage]
     helpers = cache(lambda: [copy for copy in others if _catch_up(copy, best)])
-    return _rows_in(best.folder, best.table, own_first=own_first, helpers=helpers, damage=damage)
+    return _rows_in(best.folder, best.table, own_first=own_first, helpers=helpers, damage=damage, only=only)
 
 
 def _apply(copy: _StoredCopy, last_index: int) -> None:
@@ -274,6 +279,7 @@ def _rows_in(
     own_first: bool = False,
     helpers: Callable[[], list[_StoredCopy]] = list,
     damage: list[str] | None = None,
+    only: bytes = b"",
 ) -> Iterator[Row]:
     gaps: list[DamagedRows] = []
 
@@ -290,6 +296,10 @@ def _rows_in(
 
         rows = partial(table.rows, read, on_gap=on_gap, on_damage=lambda block: _patch(table, block, helpers()))
         try:
+            if only:
+                begun = itertools.dropwhile(lambda row: row[0] < only, rows(only))
+                yield from itertools.takewhile(lambda row: row[0].startswith(only), begun)
+                return
             if own_first:
                 yield from (row for row in rows(OWN) if _is_own(row))
             rest = (row for row in rows() if not _is_own(row)) if own_first else rows()

@@ -121,7 +121,7 @@ WORDS = {
     "fs put": "topology.yaml /",
     "fs cp": "/a /b",
     "fs mv": "/a /b",
-    **dict.fromkeys(("runs prune", "kv load", "paxos resign"), ""),
+    **dict.fromkeys(("runs prune", "kv load", "paxos resign", "hold release"), ""),
     "down": "--delete-state --yes",
 }
 

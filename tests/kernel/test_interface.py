@@ -107,9 +107,9 @@ def test_each_declared_member_is_needed():
 
 
 def test_the_interface_is_small_and_does_not_grow_behind_its_parts():
-    assert len(members(RuntimeKernel)) <= 27
-    assert len(members(OwnedKernel)) <= 35
-    assert len(declared(OwnedKernel)) <= 105
+    assert len(members(RuntimeKernel)) <= 28
+    assert len(members(OwnedKernel)) <= 36
+    assert len(declared(OwnedKernel)) <= 106
 
 
 def test_no_part_of_the_kernel_has_too_many_methods():

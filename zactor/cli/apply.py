@@ -20,7 +20,7 @@ from zactor.cli.time_limit import if_late
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile, Unreachable, command_name
 from zactor.launchers.changes import NodeChange, chosen, is_named, listing, new
-from zactor.launchers.control import Apply, ChangePlan, FaultRequest, Heal, Nodes, ask_launcher
+from zactor.launchers.control import Apply, ChangePlan, FaultRequest, Heal, Nodes, ReleaseHold, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
@@ -189,7 +189,7 @@ def _check_states(
 def ask_launcher_of(
     home: Home,
     lock: LockFile,
-    request: Nodes | FaultRequest | Heal | Apply,
+    request: Nodes | FaultRequest | Heal | Apply | ReleaseHold,
     on_plan: Callable[[ChangePlan], None] = lambda _plan: None,
     *,
     after: Sequence[str] = (),

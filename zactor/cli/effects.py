@@ -17,6 +17,7 @@ def _commands(*lines: str) -> frozenset[str]:
 
 DESTRUCTIVE = _commands(
     "down stop restart kill",
+    "hold: release",
     "key: revoke",
     "state: erase purge-former-values recover drain upgrade restore adopt",
     "workflow: cancel pause",
@@ -41,6 +42,7 @@ HARMLESS_WITH = ("--dry-run", "--check")
 HARMLESS = _commands(
     "save ps top start ask send logs runs lost trace why replay view diagram diff",
     "export: perfetto",
+    "hold: list",
     "key: new list",
     "state: list get follow query save",
     "workflow: start result follow status list retry resume export",
@@ -91,10 +93,11 @@ _BOUND = IdleFlags("--bound", without="--read=bounded")
 IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     "up": (
         IdleFlags("--dry-run", beside="--take --pods", is_refused=True),
+        IdleFlags("--hold", beside="--take --pods", is_refused=True),
         IdleFlags("-d --watch --inline --record --set --metrics --discard-state --adopt-state", beside="--pods"),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
-    "restore": (IdleFlags("--yes", beside="--check"),),
+    "restore": (IdleFlags("--yes --purges", beside="--check"),),
     "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml")),
     "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
     "state query": (IdleFlags("-t", beside="--save"),),

@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -167,18 +167,26 @@ def announce(line: str) -> None:
         pass  # the disk is full; the launcher's log has the important lines, too
 
 
-def _banner(topology: Topology, pids: dict[str, int | None], degraded: dict[str, str], started_s: float) -> None:
+def _banner(
+    topology: Topology,
+    pids: dict[str, int | None],
+    degraded: dict[str, str],
+    started_s: float,
+    held: Collection[str] = (),
+) -> None:
     """Print each node with its pid, the time of the start, and the commands under the topology's `try`."""
     rows = [(each.name, each.kind, process.name) for process in topology.processes for each in process.instances]
     name_width = max(len(name) for name, _, _ in rows)
     kind_width = max(len(kind) for _, kind, _ in rows)
     for name, kind, process in rows:
         where = f"pid {pids[process]}" if pids.get(process) else "away"
+        if name in held:
+            where = "held"
         if process != name:
             where += f", process {process}"
         announce(f"  {name.ljust(name_width)}  {kind.ljust(kind_width)}  {where}")
-    away = sum(not pids.get(process) for _, _, process in rows)
-    count = len(rows) - away - len(degraded)
+    away = sum(not pids.get(process) for name, _, process in rows if name not in held)
+    count = len(rows) - away - len(degraded) - len(held)
     others = f"; {len(degraded)} degraded" if degraded else ""
     if away:
         others += f"; {away} away"
@@ -267,7 +275,9 @@ async def _serve(
     overdue = None
     try:
         if await launcher.start(startup_s):
-            _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s)
+            _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s, launcher.run.held_nodes())
+            if launcher.run.is_on_hold:
+                announce(f"{topology.name} is held; see what its release would do: {command_name()} hold list")
             applied = OK
             if left is not None and left.changes:
                 applied = await _apply(launcher, left.changes, wanted, startup_s, consent)

@@ -34,7 +34,7 @@ from zactor.version import VERSION
 
 _GROUPS = {
     "Learn and set up": "new help kinds schema doctor completion",
-    "Run a topology": "up down ls check graph save restore export key",
+    "Run a topology": "up down ls check graph save restore hold export key",
     "Work with nodes": "ps top start stop restart kill ask send state workflow",
     "Find out what happened": "logs runs lost trace why replay view diagram diff",
     "Test with faults": "sim chaos fault judge",

@@ -120,6 +120,7 @@ class Replay:
         self._world = ReplayWorld(on_log, version)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
+        kernel.is_on_hold = about.get("is_on_hold", False)
         self._world.boot = about.get("boot", 0)  # the timers in an export depend on this
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)

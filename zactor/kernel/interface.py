@@ -54,6 +54,7 @@ class RuntimeKernel(Protocol):
     incarnation: int
     tap: Tap | None
     log_debug: bool
+    is_on_hold: bool
     cells: dict[str, Cell]
 
     # The present moment.

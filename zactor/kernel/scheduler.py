@@ -134,6 +134,7 @@ class Kernel:
         "hooks",
         "incarnation",
         "incoming",
+        "is_on_hold",
         "jobs",
         "ledger",
         "left_threads",
@@ -194,6 +195,7 @@ class Kernel:
         # Set by the owner of the kernel.
         self.tap: Tap | None = None
         self.log_debug = False
+        self.is_on_hold = False  # durable actors begin no timer, step or delivery: see `launchers/backup/hold.py`
         self.times_handlers = False  # see `actors/timing.py`
 
         # Passes and turns.

@@ -139,11 +139,17 @@ class RevokeRequest(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fi
         return client_keys.revoked(known, self.name)
 
 
+class ReleaseHold(msgspec.Struct, frozen=True, tag="release", forbid_unknown_fields=True, omit_defaults=True):
+    """A request to end the hold of the topology."""
+
+    timeout_s: Seconds
+
+
 class DownRequest(msgspec.Struct, frozen=True, tag="down", forbid_unknown_fields=True, omit_defaults=True):
     """A request to stop the topology. The reply comes at once; the stop is complete when the lock is free."""
 
 
-Request = Nodes | FaultRequest | Heal | Apply | TakeImage | Admit | RevokeRequest | DownRequest
+Request = Nodes | FaultRequest | Heal | Apply | TakeImage | Admit | RevokeRequest | ReleaseHold | DownRequest
 
 
 class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
@@ -253,6 +259,9 @@ class Control:
                 return await self._take_image(request, reader, writer)
             if isinstance(request, Admit | RevokeRequest):
                 return await self._change_programs(request)
+            if isinstance(request, ReleaseHold):
+                with _showing_life(writer, request.timeout_s):
+                    return ControlDone(await self._run.release_hold(request.timeout_s))
             if isinstance(request, Nodes) and request.verb == "restart":
                 with _showing_life(writer, request.timeout_s):
                     return ControlDone(await self._operate(request))

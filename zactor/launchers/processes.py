@@ -26,6 +26,7 @@ from zactor.home.folders import Home
 from zactor.home.runfiles import RunFiles
 from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.launchers.backup.coordinator import Images
+from zactor.launchers.backup.hold import ON_HOLD, is_held, note_hold, stays_stopped
 from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
@@ -82,6 +83,7 @@ class Processes:
         self._version = 0  # books published so far
         self._changes_count = 0  # calls of `_publish_soon` in this pass of the loop
         self._key = secrets.token_hex(16)
+        self.is_on_hold = is_held(home)
         self.has_metrics = topology.metrics is not None
         self.first_version = 0
         """This launcher's books have higher versions than this number, and the books of earlier launchers lower ones.
@@ -120,16 +122,18 @@ class Processes:
         async with self._turn:
             self._files.write("run.json", self._topology)
             self._files.write(MARKS_FILE, marks_of_environment())
-            for member in self._members.values():
+            self._keep_hold()
+            coming = [member for member in self._members.values() if member.gone is None]
+            for member in coming:
                 self._launch(member)
             try:
                 async with asyncio.timeout(startup_s):
-                    await self._until(lambda: self._broken() or all(each.endpoint for each in self._members.values()))
+                    await self._until(lambda: self._broken() or all(each.endpoint for each in coming))
                     if not self._broken():
                         self._publish()
                     await self._until(lambda: self._broken() or self._are_ready())
             except TimeoutError:
-                missing = "; ".join(self._missing(self.nodes).values())
+                missing = "; ".join(self._missing(name for name, node in self.nodes.items() if node.wanted).values())
                 raise StartFailed(f"not ready after {startup_s:g} s: {missing}") from None
             if broken := self._broken():
                 raise StartFailed("\n".join(f"{name}: {because}" for name, because in broken.items()))
@@ -142,6 +146,9 @@ class Processes:
         since other hosts may still reach them.
         """
         self._key = book.key
+        if book.version:  # the last launcher may have run on another computer
+            self.is_on_hold = book.is_on_hold
+            note_hold(self._home, is_on=book.is_on_hold)
         self._restarter.is_run_up = True
         self._dead_letters = Counter(book.dead_letters)
         self._lost = Counter(book.lost)
@@ -160,6 +167,7 @@ class Processes:
         async with self._turn:
             self._files.write("run.json", self._topology)
             self._files.write(MARKS_FILE, marks_of_environment())
+            self._keep_hold()
             coming = [member for member in self._members.values() if member.gone is None and member.wanted()]
             for member in coming:
                 self._launch(member)
@@ -167,6 +175,19 @@ class Processes:
                 async with asyncio.timeout(startup_s):
                     await self._until(lambda: all(each.endpoint or each.gone or self._is_away(each) for each in coming))
             self._publish()
+
+    def held_nodes(self) -> list[str]:
+        """Return the nodes that may not run, because the topology is held."""
+        return [name for name, node in self.nodes.items() if stays_stopped(node.instance)] if self.is_on_hold else []
+
+    def _keep_hold(self) -> None:
+        """Mark the held nodes as stopped by a command, and the processes without other nodes as gone."""
+        for name, member in self._homes(self.held_nodes()).items():
+            member.nodes[name].wanted = False
+            member.nodes[name].because = ON_HOLD
+            if member.handle is None and member.launching is None and not member.wanted():
+                member.incarnation = member.incarnation or 1  # so that the book lists its nodes
+                member.gone = ON_HOLD
 
     def _is_away(self, member: LaunchedProcess) -> bool:
         return member.process.host in self._away
@@ -197,10 +218,10 @@ class Processes:
         """Return the processes and nodes that will not start any more, and why."""
         found = {}
         for name, member in self._members.items():
-            if member.gone is not None:
+            if member.gone not in (None, ON_HOLD):
                 found[name] = member.gone
                 continue
-            stopped = (node for node, state in member.nodes.items() if state.state == "stopped")
+            stopped = (node for node, state in member.nodes.items() if state.state == "stopped" and state.wanted)
             found |= {node: because for node in stopped if (because := member.failure(node)) is not None}
         return found
 
@@ -339,7 +360,8 @@ class Processes:
         return {name: homes[name] for name in names}
 
     def _are_ready(self) -> bool:
-        return all(node.state == "ready" for member in self._members.values() for node in member.nodes.values())
+        nodes = (node for member in self._members.values() for node in member.nodes.values())
+        return all(node.state == "ready" or not node.wanted for node in nodes)
 
     def _missing(self, names: Iterable[str]) -> dict[str, str]:
         """Return the named nodes that are not ready yet, each with a text that says what the node waits for."""
@@ -411,6 +433,7 @@ class Processes:
             image=self.images.number,
             programs=dict(self.programs),
             environment=process.environment,
+            is_on_hold=self.is_on_hold,
         )
 
     def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
@@ -578,6 +601,7 @@ class Processes:
             sharded={name: bool(node.keyed) for name, node in self._topology.nodes.items() if node.sharding},
             links=followed_links(self._topology),
             has_metrics=self.has_metrics,
+            is_on_hold=self.is_on_hold,
             gateway_curve=(self.curve or self._home.curve()) if self.programs else "",
         )
 

@@ -16,6 +16,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home.folders import Busy as Busy
 from zactor.home.folders import Home, command_name
+from zactor.launchers.backup.hold import ON_HOLD, is_durable, note_hold
 from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import ChangeStep, Changing
 from zactor.launchers.local import Engine
@@ -95,7 +96,7 @@ class Run(Processes):
             self._renew(renewed, restarts=False)
             nodes = self.nodes
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
-            return (await self._start(names, deadline_s)).with_words(words)
+            return (await self._start(names, deadline_s)).and_then(self._refusal_of_held(names)).with_words(words)
 
     async def stop_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Stop nodes in order. The nodes stay stopped until a command starts them."""
@@ -110,12 +111,41 @@ class Run(Processes):
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_startable(names)
             self._renew(renewed)
-            turns = turns_of(self, names, self._topology)
-            held = {name for turn in turns.values() for name in turn}
-            outcome = await self._restart([name for name in names if name not in held], because, deadline_s)
-            if turns:
-                outcome = outcome.and_then(await self._take_turns(turns, because, timeout_s))
-            return outcome.with_words(dict.fromkeys(names, "restarted"))
+            outcome = await self._restart_in_turns(names, because, timeout_s, deadline_s)
+            return outcome.and_then(self._refusal_of_held(names)).with_words(dict.fromkeys(names, "restarted"))
+
+    async def _restart_in_turns(
+        self, names: Collection[str], because: str, timeout_s: float, deadline_s: float
+    ) -> RequestOutcome:
+        turns = turns_of(self, names, self._topology)
+        held = {name for turn in turns.values() for name in turn}
+        outcome = await self._restart([name for name in names if name not in held], because, deadline_s)
+        return outcome.and_then(await self._take_turns(turns, because, timeout_s)) if turns else outcome
+
+    def _refusal_of_held(self, names: Collection[str]) -> RequestOutcome:
+        return RequestOutcome(failed={name: ON_HOLD for name in self.held_nodes() if name in names})
+
+    async def release_hold(self, timeout_s: float) -> RequestOutcome:
+        """End the hold: start the held nodes, and restart each process with a durable node.
+
+        The mark of the hold stays if such a process could not be restarted, so that the release can be repeated.
+        """
+        async with self._one_at_a_time(timeout_s) as deadline_s:
+            held = [name for name, node in self.nodes.items() if node.because == ON_HOLD and not node.wanted]
+            members = self._members.values()
+            durable = [each for each in members if any(is_durable(one.instance) for one in each.nodes.values())]
+            again = [name for each in durable for name, node in each.nodes.items() if node.wanted or name in held]
+            self._check_startable([*held, *again])
+            self.is_on_hold = False
+            # First the others, which would miss what the durable nodes publish.
+            started = await self._start([name for name in held if name not in again], deadline_s)
+            deadline_s = asyncio.get_running_loop().time() + timeout_s
+            restarted = await self._restart_in_turns(again, "the hold ends", timeout_s, deadline_s)
+            if not any(is_durable(self.nodes[name].instance) for name in restarted.failed if name in self.nodes):
+                note_hold(self._home, is_on=False)
+                self.note("the hold has ended")
+            words = dict.fromkeys(again, "restarted") | dict.fromkeys(held, "started")
+            return started.and_then(restarted).with_words(words)
 
     async def _restart(self, names: Collection[str], because: str, deadline_s: float) -> RequestOutcome:
         stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
@@ -192,6 +222,8 @@ class Run(Processes):
             for name, node in member.nodes.items()
             if not node.wanted or member.gone is not None or member.failure(name) is not None
         }
+        for name in self.held_nodes():
+            idle.pop(name, None)
         return differences(self._topology, wanted, idle)
 
     async def preview(
@@ -375,8 +407,11 @@ class Run(Processes):
             self._turn.release()
 
     async def _start(self, names: Iterable[str], deadline_s: float) -> RequestOutcome:
-        """Start stopped nodes, and wait until each node is ready or has failed."""
-        homes = self._homes(names)
+        """Start stopped nodes, and wait until each node is ready or has failed. Held nodes stay stopped."""
+        held = set(self.held_nodes())
+        if held:
+            self._keep_hold()
+        homes = self._homes(name for name in names if name not in held)
         outcome = RequestOutcome()
         try:
             async with asyncio.timeout_at(deadline_s):

@@ -57,6 +57,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The launcher's record of each node's state: see `zactor.live.stamps`."""
     open_files: int = 0
     """The launcher's original limit of open files. The subprocesses of actors get this limit."""
+    is_on_hold: bool = False
+    """Whether the topology is held: see `zactor.launchers.backup.hold`."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

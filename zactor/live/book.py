@@ -60,3 +60,5 @@ class Book(msgspec.Struct, frozen=True):
     """The nodes with keys or copies; True for a keyed node. `durable` does not list their instances."""
     has_metrics: bool = False
     """Whether the launcher serves metrics, so that processes measure their handlers."""
+    is_on_hold: bool = False
+    """Whether the topology is held. A launcher that takes over keeps the hold."""

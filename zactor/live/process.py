@@ -103,6 +103,7 @@ class NodeProcess:
         assert self.world.disk is not None, "a process has one"
         self._folders.stamps.forget = self.world.disk.forget
         self.world.listeners = assignment.listeners
+        self.world.kernel.is_on_hold = assignment.is_on_hold
         self._health = HealthCheck(self.world.kernel, self._folders.root, self.world.disk.warnings)
         self._recording = ProcessRecording(self.world, assignment, self._instances)
         self._watchdog = LoopWatchdog(self.world, assignment.curve)

@@ -71,6 +71,7 @@ class ProcessRecording:
             "instances": list(self._instances.values()),
             "layouts": self.layouts,
             "boot": self._world.boot,
+            "is_on_hold": self._assignment.is_on_hold,
         }
 
 

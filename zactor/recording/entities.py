@@ -22,7 +22,7 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.message import encode
 from zactor.recording.extract import body_of
-from zactor.recording.file import ACTOR, FRAME, INPUT, KIND, RECEIVED, STAMP, Recording
+from zactor.recording.file import ACTOR, FRAME, HEAD_ABOUT, INPUT, KIND, RECEIVED, STAMP, Recording
 from zactor.recording.values import LostValue
 
 GIVEN = "given"
@@ -89,6 +89,7 @@ class EntityStay(msgspec.Struct):
     values: Any
     given: Any
     inputs: list[EntityInput] = []
+    is_on_hold: bool = False
 
     @property
     def stamp(self) -> int:
@@ -109,6 +110,9 @@ def stays_of(recording: Recording, address: str) -> list[EntityStay]:
         for _, entry in recording.records:
             if entry[KIND] == RECEIVED:
                 reader.take_frame(entry)
+    about = recording.head[HEAD_ABOUT]
+    for stay in reader.stays:
+        stay.is_on_hold = isinstance(about, dict) and about.get("is_on_hold", False)
     return reader.stays
 
 

@@ -20,6 +20,7 @@ SEAMS = {
     # commands, and readers of recordings
     "entity_replays": "zactor.stateful.entities.cli_replay:replay_entity",
     "parked_commands": "zactor.stateful.durable.cli_parked:FOR_LOST",
+    "due_work": "zactor.stateful.holds.client:LIST",
     "shard_reports": "zactor.stateful.entities.cli_shards:REPORTS",
     "envelope_forms": "zactor.stateful.durable.envelopes:FORMS",
     "runs_page": "zactor.stateful.workflows.viewer.runs_page:PAGE",

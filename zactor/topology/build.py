@@ -76,6 +76,7 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, re
     env: Mapping[str, str | int] = {}
     env_file: str | Sequence[str] = ()
     files: str | Sequence[str] = ()
+    list_purges: bool = False
 
 
 def load(topology: Topology, *, inline: bool = False, overrides: Sequence[str] = ()) -> model.Topology:

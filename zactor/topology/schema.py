@@ -84,6 +84,7 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "try": _TEXTS | {"description": "Commands that `up` suggests."},
         "transport": {"enum": list(TRANSPORTS), "description": "The transport of the processes that name none."},
         **_ENV,
+        "list_purges": {"type": "boolean", "description": "Keep a list of purges, which `restore` repeats."},
         "files": _TEXT_OR_TEXTS
         | {"description": "Data files, folders and patterns that are shipped to hosts and pods."},
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from zactor import Actor, Keyed, Message, Ref, Workflow, on
+from zactor import Actor, Cron, Keyed, Message, Ref, Schedule, Workflow, on
 
 calls: list[str] = []
 
@@ -23,6 +23,10 @@ class Ring(Message[None]):
 
 class Mail(Message[None]):
     text: str
+
+
+class Mailed(Message[None]):
+    pass
 
 
 class Forward(Message[None]):
@@ -65,7 +69,11 @@ class Desk(Actor, durable=True):
 
     @on
     def mail(self, message: Mail) -> None:
-        self.step(send_mail, message.text)
+        self.step(send_mail, message.text, then=Mailed)
+
+    @on
+    def mailed(self, _: Mailed) -> None:
+        pass
 
     @on
     def forward(self, message: Forward) -> None:
@@ -102,3 +110,10 @@ class Bell(Actor):
     def note(self, message: Note) -> str:
         calls.append(message.text)
         return ""
+
+
+class Round(Workflow):
+    nightly = Schedule(Cron("* * * * * *"), Ring())
+
+    async def run(self, _: Ring) -> None:
+        await self.step(send_mail, "round")

@@ -27,7 +27,7 @@ def check_save(folder: Path, wanted: Topology | None) -> None:
     for file in files:
         deque(content_of(folder, file), 0)
     saved = states_in(folder / STATE)
-    damaged = []
+    damaged: list[str] = []
     if has_shards(saved):
         damaged += sharded_saves().damaged_shards(folder / STATE, saved)
         absent = [name for name in head.nodes if name not in saved.plain]

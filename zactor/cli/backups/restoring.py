@@ -11,11 +11,13 @@ import msgspec
 import typer
 
 from zactor.cli.backups.hosts import free_hosts
+from zactor.cli.backups.purges import all_purges, purges_in_later_save
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say, shown
 from zactor.home.folders import CLUSTER, Home, command_name, make_folder
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
 from zactor.launchers.backup.forms import GivenSave, given_save
+from zactor.launchers.backup.hold import can_be_held, is_held
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
 from zactor.launchers.state.memory import forget, write_memory
@@ -26,16 +28,22 @@ from zactor.topology.model import Topology
 from zactor.units import format_duration
 
 
-def restore_state(folder: Path, wanted: Topology, home: Home, *, yes: bool) -> None:
-    """Replace the state of a stopped topology by the save in a folder. Raises `UserError` before any change."""
+def restore_state(folder: Path, wanted: Topology, home: Home, later_save: str | None, *, yes: bool) -> None:
+    """Replace the state of a stopped topology by the save in a folder. Raises `UserError` before any change.
+
+    The purges that the replaced state or `later_save` lists are repeated.
+    """
     head, files = read_save(folder)
     for file in files:  # before they are parsed
         if file.path.startswith(f"{DURABLE}/") or file.path.endswith(f"/{STATE_NOTE}"):
             deque(content_of(folder, file), 0)
     given = given_save(folder, head, files, wanted)
     check_kinds(head, folder / STATE, wanted)
+    listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder)
     say(f"the save is {_age_of(head)}, and goes to {_places_of(wanted, home)}")
     free_hosts(wanted, home)
+    if purges := all_purges(wanted, home, listed):
+        given = given_save(folder, head, files, wanted, purges)
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
         if any(place.has_state for place in places.values()):
@@ -47,7 +55,7 @@ def restore_state(folder: Path, wanted: Topology, home: Home, *, yes: bool) -> N
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"{wanted.file} has no {', '.join(idle)}: their state was restored, too")
-    _say_next_start(wanted)
+    _say_next_start(wanted, home)
 
 
 def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topology, home: Home) -> None:
@@ -89,12 +97,16 @@ def _places_of(wanted: Topology, home: Home) -> str:
     return f"the {'hosts' if len(wanted.hosts) > 1 else 'host'} {hosts}"
 
 
-def _say_next_start(wanted: Topology) -> None:
+def _say_next_start(wanted: Topology, home: Home) -> None:
     file = "" if wanted.file == str(DEFAULT_FILE) else f" {wanted.file}"
     held_start = f"{command_name()} up -d --hold{file}"
-    if any(node.durable or node.sharding for node in wanted.nodes.values()):
-        say("the next start does the timers, schedules, steps and messages since the save again, at once")
-        say("a run that a schedule starts has its old idempotency keys; other repeated work gets new ones")
+    is_durable = any(node.durable or node.sharding for node in wanted.nodes.values())
+    if is_durable:
+        say("the timers, schedules, steps and messages since the save will happen again")
+        say("the run of a workflow's Schedule has its old idempotency keys; other repeated work gets new ones")
+    if is_held(home):
+        say(f"{home.name} is still held, also at its next start")
+    elif is_durable:
         say(f"to see that work before it happens, start with: {held_start}")
-    else:
+    elif can_be_held(wanted):
         say(f"to look at the state without your own actors and apps, start with: {held_start}")

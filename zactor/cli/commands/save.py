@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
@@ -71,6 +70,9 @@ def restore(
     check: Annotated[
         bool, typer.Option("--check", help="Only check the save, and that the topology's code opens its state.")
     ] = False,
+    purges: Annotated[
+        str | None, typer.Option("--purges", metavar="DIR|URL", help="A later save, whose listed purges are repeated.")
+    ] = None,
 ) -> None:
     """Restore a save as the state of a stopped topology.
 
@@ -78,8 +80,9 @@ def restore(
     """
     hide_secrets_of_urls()
     source = _place(folder)
-    if source == topology == places.STANDARD:
-        raise UserError("only one of the save and the topology can come from standard input; name a file")
+    later = None if purges is None else _place(purges)
+    if [source, later, topology].count(places.STANDARD) > 1:
+        raise UserError("only one save, or the topology, can come from standard input; name a file for the others")
     if check:
         wanted = _topology_to_restore(topology) if topology else stopped_topology(None)
         with places.as_folder(source, None) as unpacked:
@@ -91,8 +94,8 @@ def restore(
     home = home_for(wanted, home_folder)
     if (lock := home.running()) is not None:
         raise AlreadyRunning(home.name, lock)
-    with ExitStack() as opened:
-        restore_state(opened.enter_context(places.as_folder(source, home.folder)), wanted, home, yes=yes)
+    with places.as_folder(source, home.folder) as unpacked:
+        restore_state(unpacked, wanted, home, later, yes=yes)
 
 
 def _place(given: str | os.PathLike[str]) -> str:

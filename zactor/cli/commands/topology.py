@@ -116,6 +116,9 @@ def up(
     ] = None,
     timeout: StopTimeoutOption = None,
     folder: DirOption = None,
+    hold: Annotated[
+        bool, typer.Option("--hold", help="Start without due work, plain actors and apps, until `hold release`.")
+    ] = False,
 ) -> None:
     """Start a topology, or apply the file's changes if it is running.
 
@@ -186,6 +189,8 @@ def up(
             run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent, watcher=watcher)
         )
     _check_before_up(topology, home, lock, consent, may_erase=yes)
+    if hold:
+        _begin_hold(topology, home, lock, is_dry=dry_run)
     if dry_run:
         from zactor.cli.apply import show_changes
 
@@ -210,6 +215,18 @@ def up(
     if limit_s is not None:
         startup_s = left_s(limit_s, began_s)
     raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent, watcher=watcher))
+
+
+def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry: bool) -> None:
+    """Mark a topology as held for its next start. Raises `UserError` if it runs freely, or if nothing would run."""
+    from zactor.launchers.backup.hold import can_be_held, is_held, note_hold
+
+    if lock is not None and not is_held(home):
+        raise UserError(f"--hold is for a start, and {topology.name} is running already; bring it down first")
+    if not can_be_held(topology):
+        raise UserError(f"--hold would start nothing: {topology.name} has only plain actors and apps of your own")
+    if lock is None and not is_dry:
+        note_hold(home, is_on=True)
 
 
 def _check_before_up(

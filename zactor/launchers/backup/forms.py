@@ -27,6 +27,9 @@ from zactor.topology.statekinds import stored_shards
 GivenFiles: TypeAlias = Iterator[tuple[str, Callable[[], Iterator[bytes]]]]
 """The path of each file of a state, with a function that reads the file. The function may raise `UserError`."""
 
+PurgeLists: TypeAlias = dict[str, dict[bytes, bytes]]
+"""The list of purges of each keyed node, as rows that only the platform reads."""
+
 
 class GivenSave(Protocol):
     """The files of a save, adapted to the topology that restores it.
@@ -52,12 +55,16 @@ class GivenSave(Protocol):
 class ShardedSaves(msgspec.Struct, frozen=True):
     """The platform's part of `save` and `restore`. The checks take the state folder in a save, and its survey."""
 
-    deal: Callable[[Path, SaveHead, list[SavedFile], Topology], GivenSave]
+    deal: Callable[[Path, SaveHead, list[SavedFile], Topology, PurgeLists], GivenSave]
     """Does `given_save` for a topology with keys or copies."""
     damaged_shards: Callable[[Path, StateSurvey], Iterator[str]]
     """Yields a text for each shard that has only damaged copies."""
     shards_without_majority: Callable[[Path, StateSurvey, Sequence[str]], Iterator[str]]
     """Yields a text for each node with a shard that has no majority without the named, absent folders."""
+    purges_in_save: Callable[[Path, StateSurvey], PurgeLists]
+    """Returns the lists of purges in a save. Raises `Corrupt`."""
+    purges_in_state: Callable[[Home, Topology], PurgeLists]
+    """Returns the lists of purges in the state of a stopped topology. Raises `UserError`."""
 
 
 SHARDED_SAVES: Seam[ShardedSaves] = Seam("sharded_saves")
@@ -73,10 +80,15 @@ def has_shards(saved: StateSurvey) -> bool:
     return any(stored_shards(found.kind) for found in saved.plain.values())
 
 
-def given_save(folder: Path, head: SaveHead, files: list[SavedFile], wanted: Topology) -> GivenSave:
-    """Return the files that the topology `wanted` gets from a save. Raises `UserError` if a node cannot take them."""
-    if any(node.sharding for node in wanted.nodes.values()):
-        return sharded_saves().deal(folder, head, files, wanted)
+def given_save(
+    folder: Path, head: SaveHead, files: list[SavedFile], wanted: Topology, purges: PurgeLists | None = None
+) -> GivenSave:
+    """Return the files that the topology `wanted` gets from a save. Raises `UserError` if a node cannot take them.
+
+    Those of the `purges` that were made after the save are repeated in these files.
+    """
+    if purges or any(node.sharding for node in wanted.nodes.values()):
+        return sharded_saves().deal(folder, head, files, wanted, purges or {})
     given = _UnchangedSave(folder, head, files)
     check_sharding_fits(head, given.saved, wanted)
     return given

@@ -299,6 +299,10 @@ class Hosts(Engine):
         if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
             raise UserError(f"host {host} has zactor {met.zactor}, which takes {lacks}; install {VERSION} there")
+        if assignment.is_on_hold and not met.can_hold:
+            raise UserError(
+                f"host {host} has zactor {met.zactor}, which cannot hold its nodes; install {VERSION} there"
+            )
         placed = msgspec.structs.replace(
             assignment,
             transport="tcp",

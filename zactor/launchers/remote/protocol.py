@@ -121,6 +121,8 @@ class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     refused: str = ""
     is_whole: bool = False
     memory: AgentMemory = msgspec.field(default_factory=AgentMemory)
+    can_hold: bool = False
+    """Whether the agent's processes obey a hold. Older ones would do their work at once."""
 
     @property
     def runs(self) -> bool:
@@ -232,6 +234,7 @@ class AgentState:
             code=self.code,
             refused=refused,
             is_whole=True,
+            can_hold=True,
             memory=self.memory,
         )
 

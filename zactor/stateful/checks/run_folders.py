@@ -19,7 +19,7 @@ from zactor.plugins.apart import apart, within
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Instance, Topology
-from zactor.topology.statekinds import state_kind
+from zactor.topology.statekinds import state_kind, stored_shards
 
 
 def environment_of(topology: Topology, instance: Instance) -> dict[str, str]:
@@ -77,15 +77,18 @@ def verdict_of_folders(home: Home, topology: Topology, instance: Instance) -> Ru
     """Replay the runs in the folders of a workflow's processes. Those on other hosts are copied here meanwhile."""
     troubles: list[str] = []
     with tempfile.TemporaryDirectory(prefix="zactor-runs-") as copies:
-        folders = list(_folders(home, topology, instance.node, Path(copies), troubles))
+        found = stored_folders(home, topology, instance.node, Path(copies), troubles)
+        folders = [folder for kind, folder in found if kind == state_kind(instance)]
         verdict = apart(_verdict, topology, instance, folders) if folders else RunsVerdict(instance.node)
     if troubles and (verdict.unread or not folders):  # else the other hosts have a majority of each shard
         return RunsVerdict(instance.node, unread=troubles[0])
     return verdict
 
 
-def _folders(home: Home, topology: Topology, node: str, copies: Path, troubles: list[str]) -> Iterator[Path]:
-    """Yield the folders with the state of a node. Add to `troubles` why one cannot be read."""
+def stored_folders(
+    home: Home, topology: Topology, node: str, copies: Path, troubles: list[str]
+) -> Iterator[tuple[str, Path]]:
+    """Yield the kind and the folder of each state of a node with shards. Add to `troubles` why one cannot be read."""
     from zactor.launchers.backup.transfer import files_at  # slow to import
     from zactor.launchers.state.files import StateJob
 
@@ -104,10 +107,10 @@ def _folders(home: Home, topology: Topology, node: str, copies: Path, troubles: 
             files, survey = reached[key], surveys[key].result().survey
             for name, found in survey.plain.items() if survey else ():
                 is_current = name not in known or known[name].key == key
-                if name.partition("/")[0] != node or found.kind != state_kind(topology.nodes[node]) or not is_current:
+                if name.partition("/")[0] != node or not stored_shards(found.kind) or not is_current:
                     continue
                 if place.host is None:
-                    yield home.state / name
+                    yield found.kind, home.state / name
                     continue
                 folder = Path(tempfile.mkdtemp(dir=copies))
                 for path, pieces in files.export(StateJob("export", (name,))):
@@ -116,7 +119,7 @@ def _folders(home: Home, topology: Topology, node: str, copies: Path, troubles: 
                     (folder / path).parent.mkdir(parents=True, exist_ok=True)
                     with (folder / path).open("wb") as file:
                         file.writelines(pieces)
-                yield folder
+                yield found.kind, folder
         except (UserError, Corrupt, OSError) as problem:
             troubles += [str(problem)] * any(each.key == key for each in known.values())
 

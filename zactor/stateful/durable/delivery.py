@@ -133,6 +133,8 @@ class Delivery:
         """Send the committed messages of the `due` outboxes. Ask an unknown receiver `IsDurable` first."""
         due = self.due
         self.due = {}
+        if self._kernel.is_on_hold:
+            return
         for channel in due:
             outbox = self.outboxes.get(channel)
             if outbox is None or channel in self._waiting or not outbox.load():

@@ -25,6 +25,8 @@ from zactor.stateful.durable.step_jobs import StepJob
 from zactor.stateful.durable.store import DurableStore
 from zactor.stateful.durable.strikes import STRIKES_MAX, StrikeCounter, Suspect
 from zactor.stateful.feeds.writing import take_batch
+from zactor.stateful.holds.messages import DuePage
+from zactor.stateful.holds.of_actors import due_page_of_actor
 from zactor.stateful.introspection.outlines import outline_with
 from zactor.stateful.sql.scans.messages import ScanState
 from zactor.stateful.sql.scans.pages import page_of_actor
@@ -129,6 +131,10 @@ class JournalState:
     def outbox_log(self, _slot: int, target: str, /) -> JournalOutboxLog:
         """Return the place for the messages to a receiver."""
         return JournalOutboxLog(self.shell.entries, target)
+
+    def due_work(self, start: bytes) -> DuePage:
+        """Answer `ListDue`."""
+        return due_page_of_actor(self.shell.cell, self.shell.entries, start)
 
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:  # noqa: ARG002
         """Return an empty page: this store keeps all outgoing messages in the entries."""

@@ -45,6 +45,7 @@ from zactor.stateful.durable.store import DurableStore, store_of
 from zactor.stateful.durable.stored_defaults import warn_of_stored_defaults
 from zactor.stateful.durable.timers import FULL_NS, Timers, must_park
 from zactor.stateful.feeds.writing import feed_of, follow_on
+from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
 from zactor.values.codec import decode_any
 
@@ -279,7 +280,7 @@ class JournaledActor(DurableContext):
 
     def warnings(self) -> dict[str, str]:
         """Return the early warnings that the shell has."""
-        return self.shell.continuity.warnings() | limit_warnings(self.cell)
+        return self.shell.continuity.warnings() | limit_warnings(self.cell) | hold_warnings(self.cell)
 
     def checkpoint(self) -> object:
         """Return the state of actor and shell, for a recording. No turn may be waiting for the disk."""

@@ -45,6 +45,7 @@ from zactor.stateful.durable.steps import (
 from zactor.stateful.durable.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.stateful.feeds.feed import ITEMS, ITEMS_MAX
 from zactor.stateful.feeds.messages import ReadFeed
+from zactor.stateful.holds.messages import ListDue
 from zactor.stateful.introspection.schedule_inputs import schedule_inputs
 from zactor.stateful.limits.messages import PermitsWait, StepDueByPermit
 from zactor.stateful.limits.process import permits_wait
@@ -299,6 +300,7 @@ def _ignore(_actor: Actor, _message: Message[object]) -> None:
 
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+_BUILT_IN[ListDue] = Handler(_serve, SYNC, ListDue, decoder(ListDue), False)
 _BUILT_IN[ScanState] = Handler(_serve, SYNC, ScanState, decoder(ScanState), False)
 _BUILT_IN[ReadFeed] = Handler(_read_feed, SYNC, ReadFeed, decoder(ReadFeed), False)
 _BUILT_IN[PermitsWait] = Handler(permits_wait, SYNC, PermitsWait, decoder(PermitsWait), False)

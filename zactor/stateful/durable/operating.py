@@ -21,6 +21,7 @@ from zactor.stateful.durable.messages import (
     WentBack,
 )
 from zactor.stateful.durable.state_store import DurableRequest
+from zactor.stateful.holds.messages import ListDue
 from zactor.stateful.sql.scans.messages import ScanState
 
 if TYPE_CHECKING:
@@ -99,6 +100,8 @@ class Operating:
                 return shell.continuity.adopt()
             case ListAside():
                 return tuple(map(shell.parked.about, sorted(shell.parked.numbers)))
+            case ListDue():
+                return shell.store.due_work(message.start)
             case ReadKept():
                 return self._read_kept(message)
             case GiveBack():

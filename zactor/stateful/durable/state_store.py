@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from zactor.stateful.durable.kept_values import KeptValue
     from zactor.stateful.durable.outbox import OutboxLog
     from zactor.stateful.durable.step_jobs import StepJob
+    from zactor.stateful.holds.messages import DuePage
     from zactor.stateful.sql.scans.messages import ScanState
 
 
@@ -88,6 +89,9 @@ class StateStore(Protocol):
     # --- outboxes
     def outbox_log(self, slot: int, target: str) -> OutboxLog:
         """Return the place for the messages from a slot to a receiver."""
+
+    def due_work(self, start: bytes) -> DuePage:
+        """Return a page of the timers that are due, the unfinished steps, and the messages in outboxes."""
 
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:
         """Return a page of the outgoing messages that are stored outside of the entries, and have one of `marks`.

@@ -82,7 +82,7 @@ class StepRunner:
         self._began_ns = cell.kernel.now_ns
         self._suspects: SuspectSteps = vars(cell.kernel).setdefault("suspect_steps", SuspectSteps())  # of all runners
         self._uncommitted: set[str] = set()  # the keys of ends that their owners have not kept yet
-        self._is_draining = False
+        self._is_draining = self._kernel.is_on_hold
         self._of_node = steps_of(cell)
         self._hooks = hooks_of(cell.kind)
         self._has_pool = pool_size_of(cell) > 0
@@ -285,7 +285,9 @@ class StepRunner:
             _interrupt(job, is_stopping=True)
 
     def resume(self) -> None:
-        """Undo `drain`."""
+        """Undo `drain`, unless the topology is held."""
+        if self._kernel.is_on_hold:
+            return
         self._is_draining = False
         if self._gate is not None:
             self._gate.resume()

@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 SPAN_NS_MAX = 1 << 62
 """The longest timer, of 146 years: a time has to fit into 64 bits."""
 
+HELD_NS = 50 * 365 * 86_400_000_000_000
+"""The time after which the kernel would wake an actor of a held topology."""
+
 SKEW_NS = 50_000_000
 """The difference between the wall clock and the steady clock from which on the wall clock counts as set back."""
 
@@ -248,6 +251,9 @@ class Timers:
     def _wake(self, number: int, timer: Timer, left_ns: int) -> None:
         cell = self._cell
         due = Due(message=name_of(timer.kept), timer=number)
+        if cell.kernel.is_on_hold:  # the token is for `cancel`, and the release restarts the process
+            self.tokens[number] = cell.kernel.waits.after(cell, HELD_NS, due)
+            return
         if timer.due_ns == BY_PERMIT_NS:
             self.tokens[number] = _NO_TOKEN
             self.gate().queue(cell.name, timer.queued_step, cell.kernel.waits.on_demand(cell, due))

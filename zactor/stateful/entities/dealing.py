@@ -1,18 +1,19 @@
 """Checks the shards in a save, and redistributes (*deals*) their rows if a node has other shards or processes now.
 
 The rows of such a node are read from the save and sorted into the new shards. The node's first process founds all
-groups with these rows, and the copies spread from there. An unchanged node gets its saved files back as they are. This
-module provides the seam `sharded_saves`.
+groups with these rows, and the copies spread from there. An unchanged node gets its saved files back as they are,
+unless purges have to be repeated in its rows. This module provides the seam `sharded_saves`.
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 import shutil
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 import msgspec
@@ -20,14 +21,24 @@ from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home, make_folder
-from zactor.kernel.addresses import shard_of
-from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of
-from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, ShardedSaves, check_sharding_fits
+from zactor.kernel.addresses import Sharding, shard_of
+from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, moment_of
+from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists, ShardedSaves, check_sharding_fits
 from zactor.launchers.state.files import StateSurvey, note_for, states_in
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.stateful.durable import homefiles
-from zactor.stateful.entities.rows import deal
+from zactor.stateful.entities.rows import PURGES, deal, is_head, key_in
 from zactor.stateful.entities.shard_files import shard_files, write_imported
+from zactor.stateful.entities.store import ENTITY
+from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
+from zactor.stateful.erasing.repeating import RepeatedPurges, Row
+from zactor.stateful.erasing.saved_purges import (
+    notes_on_purges,
+    purges_in_save,
+    purges_in_state,
+    receivers_in_save,
+    sharded_folders,
+)
 from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import NodeSpec, Topology
@@ -45,7 +56,9 @@ class DealtSave:
     `head` and `saved` describe the files that `files` yields. `notes` are for the operator.
     """
 
-    def __init__(self, folder: Path, head: SaveHead, files: list[SavedFile], wanted: Topology) -> None:
+    def __init__(
+        self, folder: Path, head: SaveHead, files: list[SavedFile], wanted: Topology, purges: PurgeLists
+    ) -> None:
         """Raise `UserError` if the keys or copies of a node do not fit its saved state."""
         self._folder = folder
         self._files = files
@@ -55,6 +68,42 @@ class DealtSave:
         self._part: Path | None = None
         self.notes: list[str] = []
         check_sharding_fits(head, self.saved, wanted, self._dealt)
+        self._purges = self._new_purges(purges)
+        self._dealt = {name: self._as_saved(name, wanted) for name in self._purges} | self._dealt
+
+    def _new_purges(self, lists: PurgeLists) -> dict[str, list[ListedPurge]]:
+        """Return the listed purges that the save does not list, by node."""
+        found = {}
+        for (name, kind), folders in sharded_folders(self._folder / STATE, self.saved).items():
+            listed = dict(lists.get(name, {}))
+            if not listed or not kind.startswith(KEYED):
+                continue
+            self._check_files(name)
+            try:
+                for row, _ in shard_files().read_own_rows(folders, stored_shards(kind), is_keyed=True, sort=PURGES):
+                    listed.pop(row, None)
+            except Corrupt as problem:
+                raise UserError(f"nothing was restored: the purges of {name} cannot be repeated: {problem}") from None
+            if listed:
+                found[name] = list(itertools.starmap(ListedPurge, listed.items()))
+        return found
+
+    def _as_saved(self, name: str, wanted: Topology) -> NodeSpec:
+        """Return the node that gets the rows of a saved one. If the file lacks that name, it is as it was saved."""
+        if name in wanted.nodes:
+            return wanted.nodes[name]
+        folders = [each for each in self.saved.plain if _node_in(each) == name]
+        instances = [each for each in self.head.nodes if _node_in(each) == name] or folders
+        sharding = Sharding(shards=stored_shards(self.saved.plain[folders[0]].kind))
+        replicas = None if instances == [name] else len(instances)
+        kind = self.head.nodes.get(instances[0], "")
+        return NodeSpec(name, kind, replicas, {}, {}, None, sharding=sharding, keyed=True)
+
+    def _check_files(self, node: str) -> None:
+        """Check the saved files of a node, before any is parsed. Raises `UserError`."""
+        for file in self._files:
+            if _node_in(file.path) == node:
+                deque(content_of(self._folder, file), 0)
 
     @property
     def is_dealt(self) -> bool:
@@ -109,15 +158,17 @@ class DealtSave:
         (part / first / STATE_NOTE).write_bytes(
             msgspec.json.encode(note_for(first, state_kind(node), self.head.cluster))
         )
-        for file in self._files:  # check the saved files before any is parsed
-            if _node_in(file.path) == node.name:
-                deque(content_of(self._folder, file), 0)
+        self._check_files(node.name)
         try:
             if sources:
                 before = stored_shards(self.saved.plain[sources[0]].kind)
-                rows = shard_files().read_rows([state / name for name in sources], before, is_keyed=bool(node.keyed))
+                folders = [state / name for name in sources]
+                rows = shard_files().read_rows(folders, before, is_keyed=bool(node.keyed))
+                if node.name in self._purges:
+                    rows = self._without_purged(node, rows, shard_files().read_own_rows(folders, before, is_keyed=True))
                 shard_files().write_first_rows(part / first, rows, shards, partial(_shards_of, shards))
-                self.notes.append(f"{node.name}: its keys were dealt from {before} shards to {shards}")
+                if node.name not in self._purges or before != shards:
+                    self.notes.append(f"{node.name}: its keys were dealt from {before} shards to {shards}")
             else:
                 home = homefiles.listed(state)[node.name]
                 write_imported(part / first, homefiles.read_states(state, {node.name: home})[node.name])
@@ -127,6 +178,22 @@ class DealtSave:
             hint = "restore it with the shards and replicas that it was saved with"
             text = f"nothing was restored: the keys of {node.name} cannot be dealt"
             raise UserError(f"{text}: {problem}; {hint}") from None
+
+    def _without_purged(self, node: NodeSpec, rows: Iterable[Row], own_rows: Iterable[Row]) -> Iterator[Row]:
+        """Yield the rows of a node after its new purges. Then add the notes on these purges."""
+        saved_ns = int(moment_of(self.head).timestamp()) * 10**9
+        later = [each for each in self._purges[node.name] if each.wall_ns >= saved_ns]
+        earlier = PurgedKeys(each for each in self._purges[node.name] if each.wall_ns < saved_ns and each.is_erased)
+        repeated = RepeatedPurges(node.name, own_rows, later, has_runs=node.is_workflow)
+        for row, value in repeated.filtered(rows):
+            if is_head(row) and row.startswith(ENTITY):
+                earlier.note(key_in(row))
+            yield row, value
+        self.notes += notes_on_purges(node.name, repeated, earlier.found, self._receivers)
+
+    @cached_property
+    def _receivers(self) -> set[str]:
+        return set(receivers_in_save(self._folder / STATE, self.saved))
 
     def _describe(self, dealt: StateSurvey) -> None:
         """Update `saved` and `head`, so that both describe the dealt files instead of the saved files."""
@@ -149,14 +216,14 @@ class DealtSave:
 
 def damaged_shards(state: Path, saved: StateSurvey) -> Iterator[str]:
     """Yield a text for each shard of which a save has only damaged copies."""
-    for (node, kind), own in _sharded_folders(state, saved).items():
+    for (node, kind), own in sharded_folders(state, saved).items():
         for damage in shard_files().damage_in(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)):
             yield f"{node}, {damage}"
 
 
 def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[str]) -> Iterator[str]:
     """Yield a text for each node with a shard that has no majority in a save, which lacks the `absent` folders."""
-    for (node, kind), own in _sharded_folders(state, saved).items():
+    for (node, kind), own in sharded_folders(state, saved).items():
         if node in map(_node_in, absent):
             try:
                 deque(shard_files().read_own_rows(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)), 0)
@@ -165,17 +232,14 @@ def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[st
 
 
 SAVES = SHARDED_SAVES.provider(
-    ShardedSaves(deal=DealtSave, damaged_shards=damaged_shards, shards_without_majority=shards_without_majority)
+    ShardedSaves(
+        deal=DealtSave,
+        damaged_shards=damaged_shards,
+        shards_without_majority=shards_without_majority,
+        purges_in_save=purges_in_save,
+        purges_in_state=purges_in_state,
+    )
 )
-
-
-def _sharded_folders(state: Path, saved: StateSurvey) -> dict[tuple[str, str], list[Path]]:
-    """Return the folders of processes with shards, by their node and the kind of their state."""
-    folders: dict[tuple[str, str], list[Path]] = {}
-    for name, found in sorted(saved.plain.items()):
-        if stored_shards(found.kind):
-            folders.setdefault((_node_in(name), found.kind), []).append(state / name)
-    return folders
 
 
 def _shards_of(shards: int, row: tuple[bytes, bytes]) -> Sequence[int]:

@@ -30,7 +30,7 @@ from zactor.stateful.entities.rewriting import PageRewriter, list_shared
 from zactor.stateful.entities.store import DamagedRows
 from zactor.stateful.erasing.messages import CountLeftovers, PurgeEntities, PurgeFormerValues
 from zactor.stateful.erasing.purged_runs import LateSignal
-from zactor.stateful.erasing.purging import PARKED_RUN, count_leftovers, purge_entities
+from zactor.stateful.erasing.purging import PARKED_RUN, count_leftovers, purge_entities, purge_former_values
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -100,7 +100,7 @@ class ShardOperating:
                 purge_entities(self._shard, message.keys)
                 return None
             case PurgeFormerValues():
-                self._shard.erasures.purge(message.keys)
+                purge_former_values(self._shard, message.keys)
                 return None
             case Activate():
                 self._activate(request.key)

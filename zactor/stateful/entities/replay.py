@@ -145,6 +145,7 @@ class EntityReplay(EntityTap):
 
     # --- feeding
     def _play(self, kind: type[Actor], stay: EntityStay) -> None:
+        self._kernel.is_on_hold = stay.is_on_hold
         self._begin(stay.start)
         if not self._goes_on(stay):
             self._make(kind, stay)

@@ -5,6 +5,7 @@
 | `e` KEY | the head of an entity: the id of the shared entries, the attributes, the counters |
 | `e` KEY NAME | another entry of that entity: a row of a table, a timer, an item of its feed |
 | `o` SLOT CHANNEL NUMBER | a message that its receiver has not acknowledged |
+| `p` SLOT STAMP HASH | a purge, if the topology lists them: see `erasing/purge_list.py` |
 | `s` NAME | an entry of the shard itself; all of these are in memory |
 | `t` DUE KEY NUMBER | the root id of a timer, sorted by due time |
 
@@ -42,6 +43,7 @@ from zactor.stateful.durable.timers import CANCELLED, sort_of
 from zactor.stateful.entities.store import ENTITY
 
 OUTBOX = b"o"
+PURGES = b"p"
 OWN = b"s"
 DUE = b"t"
 
@@ -70,7 +72,7 @@ RETENTION_NS_MAX = (1 << 63) - 1
 
 _OF_ERASURES = ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET + PURGED_RUN
 _OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + SCHEDULE + _OF_ERASURES
-_SLOT_BYTE = 1  # in the row key of a message in an outbox
+_SLOT_BYTE = 1  # in the row key of a message in an outbox, and of a purge
 
 IN_THE_HEAD = ATTRIBUTES + NUMBER
 """The first letters of the entries that are stored in the head of an entity."""
@@ -154,7 +156,7 @@ def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
     begin new sessions.
     """
     sort = row[:1]
-    if sort == OUTBOX:
+    if sort in (OUTBOX, PURGES):
         return row[_SLOT_BYTE]
     if sort == ENTITY:
         return slot_of(key_in(row))

@@ -57,6 +57,7 @@ from zactor.stateful.entities.strikes import Strikes
 from zactor.stateful.entities.subscriber import CopiedSubscriber
 from zactor.stateful.entities.usual_calls import took_usual_call
 from zactor.stateful.feeds.fitting import has_current_items
+from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
 from zactor.storage.statefolder import PLACEMENT_NAME
 from zactor.values.changes import are_current
@@ -501,7 +502,7 @@ class EntityRuntime:
             found |= shard.shell.continuity.warnings()
             if shard.start.has_failed:
                 found["cannot_start"] = self.cell.last_error or ""
-        return found | limit_warnings(self.cell)
+        return found | limit_warnings(self.cell) | hold_warnings(self.cell)
 
     def about(self) -> dict[str, object]:
         """Return the counts and troubles of the shards, for `zactor ps`."""

@@ -48,6 +48,8 @@ from zactor.stateful.erasing.purged_runs import PurgedRuns
 from zactor.stateful.erasing.steps import ErasedSteps
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.stateful.feeds.shard_feeds import BatchRequest, ShardFeeds
+from zactor.stateful.holds.messages import DuePage
+from zactor.stateful.holds.of_shards import due_page_of_shard
 from zactor.stateful.sql.shard_pages import ShardScans
 from zactor.values.codec import decode_any
 
@@ -169,7 +171,8 @@ class Shard:
         self.start.soon()
         OldRuns(self).begin()
         if self.runtime.has_runs:
-            LoweredRetention(self).begin()
+            if not self._kernel.is_on_hold:
+                LoweredRetention(self).begin()
             workflow: Any = self.cell.kind
             self.schedules = workflow._schedules_in(self)
             self.schedules.begin()
@@ -407,6 +410,10 @@ class Shard:
     def read_outboxes(self, marks: tuple[str, ...], start: bytes) -> tuple[list[KeptValue], bytes | None]:
         """Return a page of the messages in the outboxes, and the start of the next page. Raises `NotCached`."""
         return self.outboxes.read(marks, start)
+
+    def due_work(self, start: bytes) -> DuePage:
+        """Answer `ListDue`. Raises `NotCached`."""
+        return due_page_of_shard(self, start)
 
     def sent_numbers(self) -> dict[str, int]:
         """Return the last number of each outbox, by the name of the outbox's counter."""

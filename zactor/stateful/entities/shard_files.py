@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeAlias
 
 from zactor.seams.seam import Seam
 from zactor.stateful.durable.entries import ATTRIBUTES
-from zactor.stateful.entities.rows import rows_of_durable
+from zactor.stateful.entities.rows import OWN, rows_of_durable
 
 _Row: TypeAlias = tuple[bytes, bytes]
 
@@ -30,8 +30,10 @@ class ShardFiles(Protocol):
     ) -> Iterator[_Row]:
         """Yield the rows of all shards. Raises `Corrupt`, unless a list `damage` takes the damaged blocks."""
 
-    def read_own_rows(self, folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[_Row]:
-        """Yield only the rows of each shard itself, without reading its entities. Raises `Corrupt`."""
+    def read_own_rows(
+        self, folders: Sequence[Path], shards: int, *, is_keyed: bool, sort: bytes = OWN
+    ) -> Iterator[_Row]:
+        """Yield only the rows of each shard itself, or of another `sort`, but no entities. Raises `Corrupt`."""
 
     def damage_in(self, folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
         """Yield a text for each shard that has only damaged copies."""

@@ -123,6 +123,8 @@ class ShardTimers:
         if self._is_reading or self._shard.is_busy:
             return
         self.is_due = False
+        if self._kernel.is_on_hold:
+            return
         self._read_clock()
         try:
             if self._clock.lead_ns and not self._correct_late():

@@ -51,7 +51,7 @@ class PurgedRuns:
         if not shard.runtime.has_runs:
             return
         now_ns = shard.cell.kernel.world.wall_ns()
-        for name in map(_name_of, keys):
+        for name in map(entry_of_purged_run, keys):
             if name not in self._entries.values:
                 self.names.append(name)
                 self._entries.put(name, now_ns)
@@ -62,7 +62,11 @@ class PurgedRuns:
         shard = self._shard
         kind: Any = shard.cell.kind
         sort = request.message.__class__
-        if sort not in kind._signal_classes or sort in kind._first or _name_of(request.key) not in self._entries.values:
+        if (
+            sort not in kind._signal_classes
+            or sort in kind._first
+            or entry_of_purged_run(request.key) not in self._entries.values
+        ):
             return request
         try:
             if shard.entity(request.key).is_stored:  # the key has a new run
@@ -101,5 +105,6 @@ class PurgedRuns:
         self._forget_old()
 
 
-def _name_of(key: str) -> str:
+def entry_of_purged_run(key: str) -> str:
+    """Return the name of the entry that marks a run as purged."""
     return f"{rows.PURGED_RUN}{slot_of(key):02}{digest(key.encode()).hex()}"

@@ -11,7 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
+from zactor.stateful.durable.entries import RNG
 from zactor.stateful.erasing.messages import ShardLeftovers
+from zactor.stateful.erasing.purge_list import listed_purge
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -42,4 +44,18 @@ def purge_entities(shard: Shard, keys: Collection[str]) -> None:
         if parked.about(number).target in addresses:
             parked.remove(number, "message_dropped")
     shard.purged_runs.add(keys)
+    _list(shard, keys, is_erased=True)
     shard.erasures.purge(keys)
+
+
+def purge_former_values(shard: Shard, keys: Collection[str]) -> None:
+    """Drop the kept answers of entities that stay, and ask all copies for a merge."""
+    _list(shard, keys, is_erased=False)
+    shard.erasures.purge(keys)
+
+
+def _list(shard: Shard, keys: Collection[str], *, is_erased: bool) -> None:
+    if shard.runtime.sharding.lists_purges:
+        seed, _ = shard.entries.values[RNG]
+        for key in keys:
+            shard.put(*listed_purge(key, seed, shard.cell.kernel.hlc, is_erased=is_erased))

@@ -350,6 +350,8 @@ class RunDriver:
             due_ns = due.due_ns if due is not None and due.due_ns <= run.now_ns else _NEVER
             if due is not None and due.number in self._overdue:
                 due_ns = run.now_ns
+            if due is not None and run.context.cell.kernel.is_on_hold:  # else a cancellation would first fire it
+                due_ns = _NEVER
             signal = self._awaited_signal(execution) if execution.receiving else None
             signal_ns = _NEVER if signal is None else signal.at_ns
             if arrivals and arrivals[0].at_ns <= due_ns and arrivals[0].at_ns <= signal_ns:

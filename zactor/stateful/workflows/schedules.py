@@ -173,7 +173,8 @@ class ShardSchedules:
                 self._store(own, next_time_ns(own.cron, self._world.wall_ns()))
             elif (stored.line, stored.zone) != (own.cron.line, own.cron.zone):  # a missed time of both lines stays due
                 self._store(own, next_time_ns(own.cron, min(self._world.wall_ns(), stored.due_ns - 1)))
-            self._look_after(0, name)
+            if not shard.cell.kernel.is_on_hold:
+                self._look_after(0, name)
 
     def about(self) -> list[dict[str, object]]:
         """Describe each schedule with its next time, for `zactor ps`."""

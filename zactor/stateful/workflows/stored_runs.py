@@ -25,11 +25,13 @@ from zactor.stateful.workflows.history import (
     HISTORY,
     MARKS_OF_PYTHON,
     NO_TIME,
+    PARKED,
     PATCH,
     QUEUED,
     RAISED,
     RETRYING,
     RETURNED,
+    RUNNING,
     SIGNALS,
     STARTED,
     STEP,
@@ -88,6 +90,15 @@ def run_of(key: str, entries: Entries) -> StoredRun | None:
     """Return the run in the export of an entity, or None for another entity."""
     found = [(name, row) for name, row in entries.values.items() if name.startswith(ROW)]
     return _run(key, entries.values[ATTRIBUTES], found, entries.values.get(RUN_SHAPES))
+
+
+def next_move(key: str, entries: Entries) -> str:
+    """Return what a run does when its timer is due, for `zactor hold list`."""
+    run = run_of(key, entries)
+    status = None if run is None else run.status()
+    if status is None or status.status == RUNNING:
+        return "goes on" if status is None or not status.waits_for else f"{status.waits_for} at {status.place}"
+    return "is parked" if status.status == PARKED else "answers its askers, or ends its retention"
 
 
 def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: bytes | None) -> StoredRun | None:

@@ -42,6 +42,7 @@ from zactor.stateful.workflows.queries import query_handler
 from zactor.stateful.workflows.recorded_state import state_without_places
 from zactor.stateful.workflows.retention import has_late_alarm
 from zactor.stateful.workflows.schedules import ShardSchedules, check_schedules
+from zactor.stateful.workflows.stored_runs import next_move
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
 from zactor.values.hints import signature_of, type_hints, written_annotations
@@ -156,6 +157,7 @@ class Workflow(Actor):
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _has_late_alarm = staticmethod(has_late_alarm)
+    _next_move = staticmethod(next_move)
     _schedules_in = ShardSchedules
     _has_step = staticmethod(run_feed.has_step)
     _run_ended = RunEnded  # for the shards, which refuse signals after a purge

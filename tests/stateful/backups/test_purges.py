@@ -1,0 +1,153 @@
+"""`restore` repeats the purges that were made after its save, and no others."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import uuid
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from tests.launchers.keeping import PATIENCE_S, Operator, story
+from tests.live.running import eventually_in_loop
+from tests.stateful.backups.clinics import clinic, command, node
+from zactor.cli.backups import restoring, saving
+from zactor.errors import UserError
+from zactor.launchers.backup.archive import moment_of
+from zactor.launchers.backup.hold import note_hold
+from zactor.stateful.entities import dealing
+from zactor.stateful.entities.messages import CountShard
+
+
+@pytest.fixture(autouse=True)
+def hosts_without_agents(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saving, "free_hosts", lambda *_given, **_named: {})
+    monkeypatch.setattr(restoring, "free_hosts", lambda *_given: {})
+
+
+LISTED = {"list_purges": True}
+PATIENTS = {"patients": node("Patient", shards=1)}
+
+
+def files_with(folder: Path, *words: bytes) -> list[str]:
+    files = [path for path in folder.rglob("*") if path.is_file() and path.suffix != ".jsonl"]
+    return [str(path) for path in files if any(word in path.read_bytes() for word in words)]
+
+
+async def keys(operator: Operator, name: str = "patients") -> list[str]:
+    return [key async for key in operator.client.keys(name)]
+
+
+async def admit(operator: Operator, *names: str) -> None:
+    for name in names:
+        note = clinic().Note(text=f"flu of {name}")
+        await operator.client.ask(f"patients:{name}", note, PATIENCE_S, idempotency_key=uuid.uuid4().hex)
+        await operator.ask(f"patients:{name}", clinic().Remind(seconds=1000))
+
+
+@story
+async def test_later_purges_are_repeated_also_by_a_second_restore_and_earlier_ones_are_not(operator: Operator) -> None:
+    await operator.up(PATIENTS, **LISTED)
+    await admit(operator, "adalbert", "berenike", "cornelia")
+    await operator.client.erase("patients:berenike", purge=True)
+    await admit(operator, "berenike")
+    await command(operator, "save", "first", PATIENTS, LISTED)
+    await operator.up(PATIENTS, **LISTED)
+    await operator.client.erase("patients:adalbert", purge=True)
+    await operator.client.purge_former_values("patients:cornelia")
+
+    for _ in range(2):  # the second finds the list in what the first has restored
+        said = await command(operator, "restore", "first", PATIENTS, LISTED, yes=True)
+
+        assert "patients: 1 entity was purged again" in said
+        assert "the former values of these are back; change and purge them: patients:cornelia" in said
+        assert files_with(operator.home.folder, b"adalbert") == []
+    await operator.up(PATIENTS, **LISTED)
+    assert await keys(operator) == ["berenike", "cornelia"]
+    assert (await operator.ask("patients#0", CountShard())).stored == 2
+
+
+@story
+async def test_a_later_save_has_the_list_and_a_purged_run_fails_its_asker(operator: Operator) -> None:
+    nodes = {
+        "treatments": node("Treatment", shards=1),
+        "referrals": node("Referral", shards=1, links={"treatments": "treatments"}),
+    }
+    await operator.up(nodes, **LISTED)
+    await operator.client.start("referrals:1", clinic().Treat(text="adalbert"))
+    await eventually_in_loop(lambda: keys(operator, "treatments"))
+    await command(operator, "save", "first", nodes, LISTED)
+    await operator.up(nodes, **LISTED)
+    await operator.client.erase("treatments:adalbert", purge=True)
+    await command(operator, "save", "second", nodes, LISTED)
+    shutil.rmtree(operator.home.folder)
+
+    await command(operator, "restore", "first", nodes, LISTED, purges=operator.folder / "second")
+
+    assert files_with(operator.home.state / "treatments", b"adalbert") == []
+    await operator.up(nodes, **LISTED)
+    assert await operator.client.result("referrals:1", PATIENCE_S) == "NoSuchEntity"
+
+
+@pytest.mark.extra
+@story
+async def test_restore_says_when_purges_come_back_or_are_not_repeated(operator: Operator) -> None:
+    await operator.up(PATIENTS, **LISTED)
+    await admit(operator, "adalbert")
+    await command(operator, "save", "first", PATIENTS, LISTED)
+    await asyncio.sleep(1)  # a save has its time in seconds
+    await operator.up(PATIENTS, **LISTED)
+    await operator.client.erase("patients:adalbert", purge=True)
+    await command(operator, "save", "second", PATIENTS, LISTED)
+    first, second = operator.folder / "first", operator.folder / "second"
+
+    with pytest.raises(UserError, match="which is older than"):
+        await command(operator, "restore", "second", PATIENTS, LISTED, yes=True, purges=first)
+    for journal in operator.home.state.rglob("journal.*"):
+        journal.unlink()
+    with pytest.raises(UserError, match=r"list of purges of patients cannot be read.*--purges SAVE"):
+        await command(operator, "restore", "first", PATIENTS, LISTED, yes=True)
+    assert "1 entity was purged" in await command(
+        operator, "restore", "first", PATIENTS, LISTED, yes=True, purges=second
+    )
+    assert "has no `list_purges: true`" in await command(operator, "restore", "first", PATIENTS, {}, yes=True)
+    shutil.rmtree(operator.home.folder)
+    assert "no state has a list of purges" in await command(operator, "restore", "first", PATIENTS, LISTED)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(dealing, "moment_of", lambda head: moment_of(head) + timedelta(hours=1))
+        said = await command(operator, "restore", "first", PATIENTS, LISTED, yes=True, purges=second)
+    assert "in another history, so they stay: patients:adalbert" in said
+
+
+@pytest.mark.extra
+@story
+async def test_purges_are_repeated_with_copies_hosts_other_shards_and_without_the_node(operator: Operator) -> None:
+    more = LISTED | {"hosts": {"a": "a", "b": "b", "c": "c"}}
+    desk = {"desk": node("Desk", links={"next": "bell"}, host="a"), "bell": node("Bell", host="a")}
+    nodes = {"patients": node("Patient", shards=2, copies=3, hosts=["a", "b", "c"], links={"next": "desk"})} | desk
+    note_hold(operator.home, is_on=True)
+    await operator.up(nodes, **more)
+    await admit(operator, "adalbert", "berenike", "cornelia")
+    await operator.ask("patients:berenike", clinic().Forward(text="+"))
+    await command(operator, "save", "first", nodes, more)
+    await operator.up(nodes, **more)
+    assert (await operator.launcher.run.release_hold(PATIENCE_S)).failed == {}
+    await operator.client.erase("patients:adalbert", "patients:berenike", purge=True)
+    nodes["patients"][1]["shards"] = 3
+
+    said = await command(operator, "restore", "first", nodes, more, yes=True)
+
+    assert "goes to the hosts a (127.0.0.1), b (127.0.0.1), c (127.0.0.1)" in said
+    assert "still wait; purge again when they are delivered: patients:berenike" in said
+    assert [path for host in "abc" for path in files_with(operator.folder / host, b"adalbert")] == []
+    await operator.up(nodes, **more)
+    assert await keys(operator) == ["cornelia"]
+
+    await command(operator, "save", "second", nodes, more)
+    await operator.up(nodes, **more)
+    await operator.client.erase("patients:cornelia", purge=True)
+    await command(operator, "save", "third", nodes, more)
+    await command(operator, "restore", "second", desk, more, yes=True, purges=operator.folder / "third")
+    assert [path for host in "abc" for path in files_with(operator.folder / host, b"cornelia")] == []

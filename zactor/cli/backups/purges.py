@@ -1,0 +1,61 @@
+"""Finds the lists of purges for `restore`: in the state that is replaced, and in a later save."""
+
+from __future__ import annotations
+
+from collections import deque
+from pathlib import Path
+
+from zactor.cli.common import say
+from zactor.errors import Corrupt, UserError
+from zactor.home.folders import Home
+from zactor.launchers.backup import places
+from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
+from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
+from zactor.launchers.state.files import states_in
+from zactor.topology.model import Topology
+
+_FROM_A_SAVE = "name the newest save with --purges SAVE"
+
+
+def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLists:
+    """Return the lists in the save that `--purges` names. `head` is that of the restored save. Raises `UserError`."""
+    with places.as_folder(source, scratch) as folder:
+        later, files = read_save(folder)
+        if later.time < head.time:
+            raise UserError(f"--purges names a save of {later.time}, which is older than that of {head.time}")
+        if later.topology != head.topology and later.cluster != head.cluster:
+            raise UserError(f"--purges names a save of {later.topology}, and the restored one is of {head.topology}")
+        for file in files:
+            deque(content_of(folder, file), 0)
+        saved = states_in(folder / STATE)
+        try:
+            lists = sharded_saves().purges_in_save(folder / STATE, saved) if has_shards(saved) else {}
+        except Corrupt as problem:
+            raise UserError(f"the list of purges in {folder} cannot be read: {problem}") from None
+    if not any(lists.values()):
+        say(f"the save of {later.time} lists no purge: none was made, or `list_purges` was off")
+    return lists
+
+
+def all_purges(wanted: Topology, home: Home, of_later_save: PurgeLists | None) -> PurgeLists:
+    """Return the lists of a later save, joined with those of the present state. Say if purges may come back.
+
+    Raises `UserError` if the state has lists that cannot be read, and no later save stands in for them.
+    """
+    keyed = [node.sharding for node in wanted.nodes.values() if node.keyed and node.sharding]
+    if not any(sharding.lists_purges for sharding in keyed):
+        if keyed and of_later_save is None:
+            say("what was purged since the save comes back, as the topology has no `list_purges: true`")
+        return of_later_save or {}
+    try:
+        lists = sharded_saves().purges_in_state(home, wanted)
+    except UserError as problem:
+        if of_later_save is None:
+            raise UserError(f"nothing was restored: {problem}; {_FROM_A_SAVE}, even if that is this one") from None
+        say(f"the purges since the save of --purges are not known: {problem}")
+        lists = {}
+    if not lists and of_later_save is None:
+        say(f"no state has a list of purges, so what was purged since the save comes back; {_FROM_A_SAVE}")
+    for node, listed in (of_later_save or {}).items():
+        lists.setdefault(node, {}).update(listed)
+    return lists

@@ -1,0 +1,128 @@
+"""`hold list` and `hold release`: the commands for a topology that `up --hold` has started."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+
+import typer
+
+from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
+from zactor.cli.client import TopologyClient, run
+from zactor.cli.common import (
+    DEFAULT_TIMEOUT,
+    FAILED,
+    OK,
+    JsonOption,
+    NodeOption,
+    StopTimeoutOption,
+    TimeoutOption,
+    find_running,
+    is_like,
+    print_json,
+    print_table,
+    say,
+    seconds,
+    with_stops,
+)
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.errors import Failure, UserError
+from zactor.home.folders import Home, command_name
+from zactor.launchers.backup.hold import DUE_WORK, DueWork, is_held, stays_stopped
+from zactor.launchers.control import ReleaseHold
+from zactor.topology.model import NodeSpec
+
+app = Commands(no_args_is_help=True)
+
+ROWS_MAX = 200
+"""The most rows of one node in the table. The counts, and `--json`, have all."""
+
+
+@app.callback()
+def hold() -> None:
+    """See and release the work that `up --hold` keeps back."""
+
+
+@app.command("list")
+def list_(
+    node: NodeOption = None, as_json: JsonOption = False, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY
+) -> None:
+    """List what the release of the hold would do now.
+
+    That is the timers, schedules and runs that are due, the unfinished steps, the messages that wait to be sent, and
+    the nodes that would start. What their handlers then do is not known.
+    """
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> int:
+        _check_held(client._home)
+        rows: list[DueWork] = []
+        counts: Counter[str] = Counter()
+        code = OK
+        for spec in (each for each in client.topology.nodes.values() if is_like(each.name, node)):
+            shown_max = len(rows) + ROWS_MAX
+            try:
+                async for each in _due_work(client, spec, timeout_s):
+                    counts[each.sort] += 1
+                    if as_json:
+                        print_json(each)
+                    elif len(rows) < shown_max:
+                        rows.append(each)
+            except Failure as problem:
+                say(f"the list lacks work of {spec.name}: {problem}")
+                code = FAILED
+        if not as_json:
+            _print(rows, counts)
+        return code
+
+    run(work, *flags)
+
+
+async def _due_work(client: TopologyClient, spec: NodeSpec, timeout_s: float) -> AsyncIterator[DueWork]:
+    if spec.durable or spec.sharding:
+        for address in spec.addresses():
+            async for each in DUE_WORK.get("the work of a durable node")(client, address, timeout_s):
+                yield each
+        return
+    for process in client.topology.processes:
+        for instance in process.instances:
+            if instance.node == spec.name and stays_stopped(instance):
+                yield DueWork(instance.name, "start", instance.kind)
+
+
+def _print(rows: list[DueWork], counts: Counter[str]) -> None:
+    if rows:
+        cells = [(each.address, each.sort, each.name, each.to, _time_of(each.due_ns)) for each in rows]
+        print_table(("WHERE", "WHAT", "NAME", "TO", "DUE"), cells)
+    summary = ", ".join(f"{count:,} {sort}{'' if count == 1 else 's'}" for sort, count in counts.items())
+    typer.echo(f"{summary or 'nothing is due'}; end the hold with: {command_name()} hold release")
+    if counts.total() > len(rows):
+        say(f"the table has only {ROWS_MAX} rows of each node; --json lists all")
+
+
+def _time_of(due_ns: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(due_ns // 10**9)) if due_ns else ""
+
+
+@app.command()
+def release(timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> None:
+    """End the hold, and let the work happen that `hold list` shows.
+
+    Your plain actors and apps start, and the processes with durable nodes restart.
+    """
+    home, lock = find_running(*flags)
+    _check_held(home)
+    timeout_s = seconds(timeout) if timeout else with_stops(seconds(DEFAULT_TIMEOUT), home.read_run(lock.run))
+    outcome = ask_launcher_of(home, lock, ReleaseHold(timeout_s))
+    print_outcome(outcome)
+    if is_held(home):
+        say(f"{home.name} is released only in part, and its next start would be held; correct that, and release again")
+        raise typer.Exit(exit_code(outcome) or FAILED)
+    typer.echo(f"{home.name}: released")
+    raise typer.Exit(exit_code(outcome))
+
+
+def _check_held(home: Home) -> None:
+    if not is_held(home):
+        raise UserError(f"{home.name} is not held; a hold begins at a start, with: {command_name()} up --hold")

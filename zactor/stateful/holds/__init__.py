@@ -1,0 +1,1 @@
+"""The due work of durable nodes, for `zactor hold list`."""
