@@ -128,7 +128,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         return idle_settings_of_role(placed, is_proposer=cls.is_proposer)
 
     @classmethod
-    def _machine_for_tools(cls, settings: Mapping[str, object]) -> object | None:
+    def _machine_of_member_parts(cls, settings: Mapping[str, object]) -> object | None:
         """Return the class of the state machine, whose types the head of a recording describes."""
         return machine_in(cls, settings)
 
@@ -355,7 +355,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         )
 
     @on
-    def _read_log_for_operator(self, message: ReadLog) -> LogPage:
+    def _read_log_by_member_parts(self, message: ReadLog) -> LogPage:
         """Return a page of the accepted values. Raises `Refused` while this peer has no group."""
         if self._core is None:
             raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")

@@ -127,7 +127,7 @@ class RaftPeer(ServingMember[Raft]):
         return idle_settings_of_member(placed)
 
     @classmethod
-    def _machine_for_tools(cls, settings: Mapping[str, object]) -> object | None:
+    def _machine_of_member_parts(cls, settings: Mapping[str, object]) -> object | None:
         """Return the class of the state machine, whose types the head of a recording describes."""
         return machine_in(cls, settings)
 
@@ -294,7 +294,7 @@ class RaftPeer(ServingMember[Raft]):
         return status_of(self)
 
     @on
-    def _read_log_for_operator(self, message: ReadLog) -> LogPage:
+    def _read_log_by_member_parts(self, message: ReadLog) -> LogPage:
         """Return a page of the log. Raises `Refused` while this peer has no group."""
         if self._core is None:
             raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")

@@ -576,7 +576,7 @@ class Recorder:
 
     def _note_machine(self, cell: Cell) -> bool:
         """Note the state machine of a peer of Raft or Paxos, for the head. Return whether the head lacks it."""
-        find = getattr(cell.kind, "_machine_for_tools", None)  # of `RaftPeer` and `PaxosMember`
+        find = getattr(cell.kind, "_machine_of_member_parts", None)  # of `RaftPeer` and `PaxosMember`
         machine = None if find is None else find(cell.given)
         if machine is None or cell.name in self._machines.get(machine, ()):
             return False

@@ -187,7 +187,7 @@ class Member(Actor, Generic[C]):
         """Warn when the group has no quorum, would have none after one more failure, or lacks this member."""
         return self._member_parts.group_health.warnings(down)
 
-    def _lags_for_metrics(self) -> dict[str, int]:
+    def _lags_of_member_parts(self) -> dict[str, int]:
         """Return, at the leader, the number of committed entries that each other member lacks, by its actor."""
         if self._core is None or self._core.leadership is None:
             return {}

@@ -143,7 +143,7 @@ def _gauges(cell: Cell) -> dict[str, object]:
     gauges: dict[str, object] = {}
     if (steps := cell.kernel.stopping.steps.get(cell)) is not None:
         gauges["step_wait_ns"] = steps.longest_wait_ns()
-    lags = getattr(cell.kind, "_lags_for_metrics", None)  # of `zactor.replication.member.Member`
+    lags = getattr(cell.kind, "_lags_of_member_parts", None)  # of `zactor.replication.member.Member`
     if lags is not None and cell.state == "ready":
         gauges["lags"] = lags(cell.actor)
     return gauges
