@@ -94,11 +94,11 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     "up": (
         IdleFlags("--dry-run", beside="--take --pods", is_refused=True),
         IdleFlags("--hold", beside="--take --pods", is_refused=True),
-        IdleFlags("-d --watch --inline --record --set --metrics --discard-state --adopt-state", beside="--pods"),
+        IdleFlags("-d --watch --inline --record --set --http --metrics --discard-state --adopt-state", beside="--pods"),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
     "restore": (IdleFlags("--yes --purges", beside="--check"),),
-    "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml")),
+    "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml what=*.py")),
     "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
     "state query": (IdleFlags("-t", beside="--save"),),
     "workflow check": (IdleFlags("--timeout", beside="--runs"),),
