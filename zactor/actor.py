@@ -47,6 +47,7 @@ from zactor.seams.seam import Seam
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.topics import Topic
+from zactor.tracing.current import outgoing
 from zactor.units import TimeSpan, to_ns
 
 A = TypeVar("A")
@@ -123,7 +124,9 @@ def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[object]
         return False
     number = kernel.sequence + 1
     current = kernel.current
-    letters = peer.tell(message, target.name, sender.name, number, current.id, current.root or number, kernel.hlc)
+    root = current.root or number
+    trace = current.trace and outgoing(current.trace)
+    letters = peer.tell(message, target.name, sender.name, number, current.id, root, kernel.hlc, None, trace)
     if not letters:  # the id is not used up, so `Kernel.tell` gives the same one
         return False
     kernel.sequence = number
@@ -419,6 +422,8 @@ class Actor:
         current = kernel.current
         mail = kernel.mail
         mailbox.append(mail(message, number, current.id, current.root or number, kernel.hlc, sender))
+        if current.trace is not None:
+            mailbox[-1].trace = outgoing(current.trace)
         if not cell.queued:  # `Kernel.schedule`
             cell.queued = True
             kernel.queue.append(cell)

@@ -46,6 +46,7 @@ from zactor.live.world import Book
 from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.model import Instance
+from zactor.tracing.current import caller_trace
 from zactor.units import TimeSpan, to_ns, to_seconds
 
 if TYPE_CHECKING:
@@ -241,21 +242,27 @@ class AsyncClient(AsyncRunCalls):
                 the node may have handled the message.
         """
         connection, target, routed = self._resolve(node, message, "ask")
-        if routed:
-            calls = self._platform_calls or self._platform(f"An ask to {target.name}")
-            return calls.ask_routed(connection, target, message, to_ns(timeout_s), idempotency_key)
-        if target.name in connection.durable and not message.wire.startswith(BUILT_IN):
-            calls = self._platform_calls or self._platform(f"An ask to {target.name}")
-            return calls.ask_durable(connection, target.name, message, to_ns(timeout_s), idempotency_key)
-        if idempotency_key is not None:
-            self._platform("An idempotency key").check_plain_ask(target.name, message, idempotency_key)
-        if retry:
-            check_repeatable(message)
-            first = asyncio.ensure_future(self.ask(target, message, timeout_s))
-            task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
-            task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
-            return task
-        return self._answer(connection, connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s)))
+        trace = caller_trace()
+        before = None if trace is None else connection.caller.enter_trace(trace)
+        try:
+            if routed:
+                calls = self._platform_calls or self._platform(f"An ask to {target.name}")
+                return calls.ask_routed(connection, target, message, to_ns(timeout_s), idempotency_key)
+            if target.name in connection.durable and not message.wire.startswith(BUILT_IN):
+                calls = self._platform_calls or self._platform(f"An ask to {target.name}")
+                return calls.ask_durable(connection, target.name, message, to_ns(timeout_s), idempotency_key)
+            if idempotency_key is not None:
+                self._platform("An idempotency key").check_plain_ask(target.name, message, idempotency_key)
+            if retry:
+                check_repeatable(message)
+                first = asyncio.ensure_future(self.ask(target, message, timeout_s))
+                task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
+                task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
+                return task
+            return self._answer(connection, connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s)))
+        finally:
+            if before is not None:
+                connection.caller.leave_trace(before)
 
     async def _ask_again(self, first: Awaitable[A], target: Ref[Any], message: Message[A], deadline_ns: int) -> A:
         """Await the first attempt of an ask with `retry`, and repeat the ask while the node is away."""
@@ -289,7 +296,9 @@ class AsyncClient(AsyncRunCalls):
         if routed:
             raise UserError(f"{node_of(target.name)} is durable, so it has no streams: ask for one page after another")
         assert self._loop is not None, "it is entered"
-        return AsyncStream(connection.caller.stream(target, message, to_ns(timeout_s)), self._loop)
+        caller = connection.caller
+        inflow = caller.in_trace(caller_trace(), caller.stream, target, message, to_ns(timeout_s))
+        return AsyncStream(inflow, self._loop)
 
     @overload
     def map(
@@ -360,7 +369,8 @@ class AsyncClient(AsyncRunCalls):
             target, message = request
             return connection.ref(target.name), message
 
-        wait = connection.caller.ask_soon(make_for_this_run, to_ns(timeout_s))
+        caller = connection.caller
+        wait = caller.in_trace(caller_trace(), caller.ask_soon, make_for_this_run, to_ns(timeout_s))
         return SharedAskFuture(loop, connection, wait, self._unsettled)
 
     @overload
@@ -385,7 +395,10 @@ class AsyncClient(AsyncRunCalls):
         connection, target, routed = self._resolve(node, message, "tell")
         gone = connection.all_gone(node_of(target.name)) if routed else connection.gone(target.name)
         if gone is None:
-            return self._answer(connection, connection.caller.send(target, message, to_ns(timeout_s)))
+            caller = connection.caller
+            if (trace := caller_trace()) is None:
+                return self._answer(connection, caller.send(target, message, to_ns(timeout_s)))
+            return self._answer(connection, caller.in_trace(trace, caller.send, target, message, to_ns(timeout_s)))
         lost = ConnectionLost(f"{target.name}: {gone}", "not sent")
         return self._answer(connection, Wait(connection.cell, 0, done=True, error=lost))
 

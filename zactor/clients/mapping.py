@@ -7,6 +7,7 @@ import contextlib
 import logging
 import time
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,7 @@ from zactor.kernel.asking.mapping import Ended, PlainInput, TaskInput, TaskWindo
 from zactor.kernel.cell import Wait
 from zactor.kernel.formats.wire import PATIENT
 from zactor.message import Message
+from zactor.tracing.current import caller_trace
 
 if TYPE_CHECKING:
     from zactor.clients.aio import AsyncClient
@@ -33,6 +35,8 @@ class ClientTransport:
         self._node = node
         self._loop = asyncio.get_running_loop()
         self._news: Wait | None = None
+        self._variables = copy_context()  # later tasks are sent from callbacks, and belong to the caller's trace, too
+        self._trace = caller_trace()
         connection = client._fresh_connection()
         self.now_ns = connection.now_ns
         connection.check("ask", node)
@@ -46,10 +50,14 @@ class ClientTransport:
         if (
             self._is_routed or self._node in connection.durable
         ):  # such an ask needs a session, which also repeats the ask
-            future = asyncio.ensure_future(self._client.ask(self._node, message, timeout_ns / 1e9))
+            future = asyncio.ensure_future(self._variables.run(self._client.ask, self._node, message, timeout_ns / 1e9))
             future.add_done_callback(partial(_session_ended, connection.cell, ended))
             return future.cancel
-        wait = connection.kernel.ask(connection.cell, connection.ref(self._node), message, timeout_ns, None, PATIENT)
+        values = connection.cell, connection.ref(self._node), message, timeout_ns, None, PATIENT
+        if self._trace is None:
+            wait = connection.kernel.ask(*values)
+        else:
+            wait = connection.caller.in_trace(self._trace, connection.kernel.ask, *values)
         wait.notify = ended
         return partial(connection.caller.abandon, wait)
 

@@ -31,7 +31,7 @@ from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.coverage import HEAD_INCARNATION, RecordedTimes
 from zactor.debug.formatting import Contents, error_in, short_name
 from zactor.debug.hops import Hop as Hop
-from zactor.debug.hops import effects_by_cause, gather, hop_of, hops_in, turn_time, with_copies
+from zactor.debug.hops import effects_by_cause, gather, hop_of, hops_in, letters_of, turn_time, with_copies
 from zactor.debug.mailboxes import AHEAD_MAX as AHEAD_MAX
 from zactor.debug.mailboxes import follow
 from zactor.debug.runlog import events_with as events_with
@@ -50,6 +50,8 @@ from zactor.recording.file import (
     INPUT_TAG,
     INPUT_VALUES,
     KIND,
+    RECEIVED,
+    SENT,
     SETTLED,
     SETTLED_ROWS,
     STAMP,
@@ -184,6 +186,21 @@ class Traces:
         for _, root, number in sorted(found, key=lambda each: each[0]):
             first.setdefault(root, number)
         return list(first.items())
+
+    def roots_in_trace(self, trace_id: str) -> list[int]:
+        """Return the roots of the messages of a W3C trace, oldest first. Frames and log events have the trace id."""
+        wanted = bytes.fromhex(trace_id)
+        found: list[tuple[int, int]] = []  # the stamp, and the root
+        for file in self._files():
+            for _, entry in file.find(wanted):
+                if entry[KIND] in (RECEIVED, SENT):
+                    letters = (letter for _, letter in letters_of(entry))
+                    found += [(each.hlc, each.root) for each in letters if (each.trace or b"").startswith(wanted)]
+        for path in sorted(self.folder.glob("*.jsonl")):
+            for event in events_with(path.read_bytes(), f'"trace_id":"{trace_id}"'.encode()):
+                if isinstance(event.get("root_id"), str):
+                    found.append((event["hlc"], parse_id(event["root_id"])))
+        return list(dict.fromkeys(root for _, root in sorted(found)))
 
     def causes(self, root: int) -> dict[int, int]:
         """Return a map from the id of each message of a root to the id of its cause."""

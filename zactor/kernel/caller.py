@@ -9,15 +9,17 @@ A plain ask goes to `Kernel.ask` directly: a gateway does little else, and a met
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from zactor.actor import Down
 from zactor.errors import ActorStopped
-from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.message import Message, Ref, Stream
 
 if TYPE_CHECKING:
     from zactor.kernel.streaming.stream_reader import StreamInflow
+
+Result = TypeVar("Result")
 
 
 class Caller:
@@ -26,6 +28,20 @@ class Caller:
     def __init__(self, cell: Cell) -> None:
         self._cell = cell
         self._kernel = cell.kernel
+
+    def enter_trace(self, trace: bytes) -> Mail:
+        """Give the next messages a trace context. Return the value for `leave_trace`, which must follow at once."""
+        before = self._kernel.current
+        self._kernel.current = Mail(None, 0, 0, 0, 0, None, None, 0, trace)
+        return before
+
+    def leave_trace(self, before: Mail) -> None:
+        """Undo `enter_trace`."""
+        self._kernel.current = before
+
+    def in_trace(self, trace: bytes | None, function: Callable[..., Result], *values: object) -> Result:
+        """Call a function whose messages get a trace context."""
+        return self._kernel.run_for(Mail(None, 0, 0, 0, 0, None, None, 0, trace), function, *values)
 
     def ref(self, name: str) -> Ref[Any]:
         """Return a ref to an actor anywhere."""

@@ -71,6 +71,7 @@ class Mail(msgspec.Struct):
     sender: Any  # a `Cell` of this process, the name of an actor elsewhere, or None
     ask: Wait | RemoteAsk | None = None  # where the answer goes; None for a tell
     size: int = 0  # bytes on the wire; 0 for mail from within the process
+    trace: bytes | None = None  # the W3C trace context: see `tracing.py`
 
 
 class Published(Mail):
@@ -101,7 +102,7 @@ def sender_name(mail: Mail) -> str | None:
 
 def without_ask(mail: Mail) -> Mail:
     """Return the mail as a mere cause, from which new asks inherit no deadline and no chain."""
-    return Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender)
+    return Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender, None, 0, mail.trace)
 
 
 class Wait(msgspec.Struct, eq=False):
@@ -311,6 +312,7 @@ class Cell:
         "restarts",
         "sharding",
         "soon",
+        "spans",
         "spawned",
         "state",
         "stream",
@@ -380,6 +382,7 @@ class Cell:
         self.timers: set[int] | None = None  # tokens
 
         # Services.
+        self.spans = kernel.hooks.spans  # None unless the process exports spans
         self.ask_flags = 0  # set on each ask of this actor
         self.disk: DiskState | None = None
         self.stream: random.Random | None = None  # `Actor.rng`

@@ -16,6 +16,8 @@ from zactor.context import with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
+from zactor.tracing.current import outgoing
+from zactor.tracing.w3c import log_fields
 from zactor.values.event_names import BY_USER, OWN_EVENTS, OWN_FIELDS, renamed, with_key
 from zactor.values.event_names import STAMPS as STAMPS
 
@@ -105,17 +107,17 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
 
 
 def stamps(hlc: int, mail: Mail) -> dict[str, object]:
-    """Return the `STAMPS` of an event. Without a message, as in `on_start`, there is only the time."""
+    """Return the `STAMPS` of an event, and the ids of its trace. Without a message there is only the time."""
     number = mail.id
     cause = mail.cause
     root = mail.root
     if not number:
         return {"hlc": hlc}
     message_id = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time
-    if not cause:
-        return {"hlc": hlc, "message_id": message_id, "cause": None, "root_id": message_id}
-    cause_id = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
-    root_id = cause_id
-    if root != cause:
-        root_id = f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
-    return {"hlc": hlc, "message_id": message_id, "cause": cause_id, "root_id": root_id}
+    cause_id = None
+    root_id = message_id
+    if cause:
+        cause_id = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
+        root_id = cause_id if root == cause else f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
+    found: dict[str, object] = {"hlc": hlc, "message_id": message_id, "cause": cause_id, "root_id": root_id}
+    return found if mail.trace is None else found | log_fields(outgoing(mail.trace))

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from zactor.kernel.connections.rights import Rights
+    from zactor.tracing.spans import SpanMaker
 
 
 @dataclass(slots=True)
 class OwnerHooks:
-    """The functions that a kernel calls. The owner may replace each later, except `on_local_mail`."""
+    """The functions that a kernel calls. The owner may replace each later, except `on_local_mail` and `spans`."""
 
     # --- news
     on_state: Callable[[str, str, str], None] = lambda _node, _state, _because: None
@@ -34,6 +35,12 @@ class OwnerHooks:
     """Whether the log needs a bound of the unfinished messages: see `delivery/held.py`."""
     logged_hlc: int = 0
     """The stamp that the owner has given a log event of this pass, if that is later than the stamp of its turn."""
+
+    # --- for the tools of others; a simulation and a replay leave both as they are
+    spans: SpanMaker | None = None
+    """Makes the spans of handlers, runs and steps, if the process exports spans."""
+    reports_failures: bool = False
+    """Whether failures may go to the logger `zactor.failures`."""
 
     # --- for reports
     loaded_code: Callable[[], Mapping[str, object]] = dict

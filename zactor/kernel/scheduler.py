@@ -74,8 +74,10 @@ from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.topics.publishing import Publishing
 from zactor.kernel.topics.subscribing import Subscribing
+from zactor.kernel.tracing import enter
 from zactor.kernel.type_checks import TypeChecks
 from zactor.message import Message, Ref, first_id
+from zactor.tracing.current import outgoing
 from zactor.world import World
 
 Result = TypeVar("Result")
@@ -345,7 +347,8 @@ class Kernel:
         """Send a message with all checks. `Actor.tell` comes here when the fast path is closed."""
         number = self.next_id()
         current = self.current
-        mail = Mail(message, number, current.id, current.root or number, self.hlc, sender)
+        trace = current.trace and outgoing(current.trace)
+        mail = Mail(message, number, current.id, current.root or number, self.hlc, sender, None, 0, trace)
         problem = self.mailroom.deliver(target, mail, None)
         if problem is not None:
             if self.tap is not None:
@@ -358,7 +361,8 @@ class Kernel:
         """Send a message, or queue the sender at a full target. The `Wait` ends when the target takes the message."""
         number = self.next_id()
         current = self.current
-        mail = Mail(message, number, current.id, current.root or number, self.hlc, sender)
+        trace = current.trace and outgoing(current.trace)
+        mail = Mail(message, number, current.id, current.root or number, self.hlc, sender, None, 0, trace)
         problem = self.mailroom.deliver(target, mail, None)
         if problem is None:
             return Wait(sender, 0, done=True)
@@ -514,7 +518,10 @@ class Kernel:
                 expired(self, cell, mail)
             elif handler.mode == SYNC:
                 variables = cell.variables.copy()
-                result = variables.run(handler.function, cell.actor, message)
+                function = handler.function
+                if mail.trace is not None or cell.spans is not None:
+                    function = enter(cell, function, mail, variables)
+                result = variables.run(function, cell.actor, message)
                 if result.__class__ in NO_ANSWERS:
                     no_answer(self, cell, mail, result, variables)
                 elif ask is not None:
@@ -548,6 +555,7 @@ class Kernel:
         freed = 0
         stride = 1 if cell in self.slow.watched else STRIDE
         next_clock_check = 1
+        has_spans = cell.spans is not None
         is_sized = cell.bytes > 0  # else all messages come from within the process
         for taken in range(1, budget + 1):
             mail = mailbox.popleft()
@@ -570,7 +578,9 @@ class Kernel:
                 elif is_sync:
                     if variables:  # an empty context is as good as new, and a copy adds 3 % to a local message
                         variables = cell.variables.copy()
-                    if method is None:
+                    if has_spans or mail.trace is not None:
+                        result = variables.run(enter(cell, function, mail, variables), actor, message)
+                    elif method is None:
                         result = variables.run(function, actor, message)
                     else:
                         result = variables.run(method, actor, *astuple(message))

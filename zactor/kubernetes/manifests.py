@@ -26,6 +26,7 @@ from zactor.launchers.remote.sources import may_read_data, sources_of
 from zactor.live.http import HEALTH, READY
 from zactor.topology.model import Instance, Resources, Topology
 from zactor.topology.resources import resources_of
+from zactor.tracing.variables import SETUP
 from zactor.units import format_size
 from zactor.values.words import encode
 
@@ -247,7 +248,7 @@ class Manifests:
         instances = pods.processes[0].instances
         nodes = {each.node for each in instances}
         anywhere = list(map(_lasting, instances))
-        reads = any(map(may_read_data, nodes_of(instances, self.topology)))
+        reads = SETUP in self.topology.env.values or any(map(may_read_data, nodes_of(instances, self.topology)))
         own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
         grace_s = int(seconds_to_stop(instances)) + GRACE_S

@@ -23,7 +23,7 @@ from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
-from zactor.live import masking, tells
+from zactor.live import masking, telemetry, tells
 from zactor.live.assignment import Assignment as Assignment
 from zactor.live.assignment import Command as Command
 from zactor.live.assignment import ProcessReport as ProcessReport
@@ -86,7 +86,9 @@ class NodeProcess:
         self._beginning: dict[str, asyncio.TimerHandle] = {}  # nodes that wait for their shards
         self._image = 0  # the number of the last snapshot in which the process took part
         self._folders = StateFolders(assignment, self._instances, report, self._on_new_folder)
+        telemetry.run_setup(assignment)
         instances = self._instances_with_state()
+        self._export = telemetry.span_export(assignment)  # after the imports of the kinds, which may bring a provider
         self.world = LiveWorld(
             assignment.process,
             number=assignment.number,
@@ -108,6 +110,7 @@ class NodeProcess:
         self._recording = ProcessRecording(self.world, assignment, self._instances)
         self._watchdog = LoopWatchdog(self.world, assignment.curve)
         self.world.hooks.on_state = self._observe
+        telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
@@ -344,6 +347,7 @@ class NodeProcess:
             for name in list(kernel.cells):  # actors that are no nodes, such as the store of durable actors
                 kernel.life.stop(name, self.because)
         await self.world.leave(STOP_S)
+        await telemetry.flush(self.world, self._export)
         for report in self._last_report:
             self._report(report)
         if lost:

@@ -24,6 +24,8 @@ from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
 from zactor.live import masking
 from zactor.live.logs import PRINTED, Lines
+from zactor.tracing.current import entered, outgoing
+from zactor.tracing.w3c import log_fields
 from zactor.values.event_names import with_key
 from zactor.values.secret import Secret
 
@@ -64,7 +66,11 @@ class Speaker(NamedTuple):
         head = {"level": level, "hlc": stamp, "node": self.node, "process": kernel.process, "event": event}
         if self.key:
             head["key"] = self.key
-        return head | stamps(stamp, self.mail) if self.mail.id else head
+        if self.mail.id:
+            head |= stamps(stamp, self.mail)
+        if self.mail.trace is None and (trace := entered.get()) is not None:  # a request of a gateway
+            head |= log_fields(outgoing(trace))
+        return head
 
 
 worlds: list[weakref.ref[LiveWorld]] = []
@@ -80,7 +86,7 @@ def context_of(world: LiveWorld) -> Context:
     mail = world.kernel.current
     owner = step_owner.get() or (None if cell is None else StepOwner(cell.name, ""))
     if owner is not None:
-        own = Mail(None, mail.id, mail.cause, mail.root, 0, None)
+        own = Mail(None, mail.id, mail.cause, mail.root, 0, None, trace=mail.trace)
         context.run(_works_for.set, Speaker(world, owner.node, own, owner.address.partition(":")[2]))
     return context
 
@@ -153,6 +159,11 @@ def take_over() -> None:
     threading.excepthook = _thread_failed
     atexit.register(_print_early)
     _begin()
+
+
+def is_own_process() -> bool:
+    """Return whether this is a process of a topology, and not a program with inline nodes."""
+    return not _libraries.echoes
 
 
 def listen(world: LiveWorld) -> None:

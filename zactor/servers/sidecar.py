@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from zactor.clients.aio import AsyncClient
 from zactor.clients.streams import AsyncStream
@@ -37,7 +37,11 @@ from zactor.live.world import LiveWorld
 from zactor.message import Message, Opaque, Ref
 from zactor.servers.stateful_routes import DURABLE_REQUESTS
 from zactor.topics import Interest
+from zactor.tracing.current import caller_trace
 from zactor.units import to_ns
+
+if TYPE_CHECKING:
+    from zactor.tracing.spans import SpanMaker
 
 A = TypeVar("A")
 
@@ -81,6 +85,12 @@ def request_counter() -> Callable[[str, int], None]:
         return Measures().count_request
     world, node = found
     return world.kernel.cells[node].measured().count_request
+
+
+def span_maker() -> SpanMaker | None:
+    """Return the maker of the spans of the actor's process, or None if that exports no spans."""
+    found = stdout.speaker()
+    return None if found is None else found[0].hooks.spans
 
 
 def leave_reader_to_server(stream: AsyncStream[Any]) -> None:
@@ -154,6 +164,10 @@ class GatewayClient(_SidecarClient):
         """The id of the message that was just asked or sent."""
         return self._usable_connection().kernel.sequence
 
+    def in_trace(self, trace: bytes | None, function: Callable[..., A], *values: object) -> A:
+        """Call a function whose messages get a trace context. Within a task, make the context current instead."""
+        return self._usable_connection().caller.in_trace(trace, function, *values)
+
     def ask_directly(self, address: str, message: Opaque, timeout_ns: int) -> Wait:
         """Ask a plain node that runs, an entity or a node with copies. The caller has checked the address.
 
@@ -184,9 +198,8 @@ class GatewayClient(_SidecarClient):
         """Give a balancer a job, and wait until the job is accepted. An older balancer answers when the job is done."""
         connection, target, _ = self._resolve(node, job, "tell")
         flags = JOB | ACCEPTANCE | PATIENT
-        return self._answer(
-            connection, connection.kernel.ask(connection.cell, target, job, to_ns(timeout_s), None, flags)
-        )
+        values = connection.cell, target, job, to_ns(timeout_s), None, flags
+        return self._answer(connection, connection.caller.in_trace(caller_trace(), connection.kernel.ask, *values))
 
     async def is_stuck(self, node: str) -> bool:
         """Return whether threads of ended requests fill all places of a node. False if the node does not answer."""

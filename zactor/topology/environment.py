@@ -20,6 +20,7 @@ from zactor.topology.diagnostics import Diagnostics
 from zactor.topology.model import Env, NodeSpec, Process, path_in
 from zactor.topology.source import SourceTree, scalar
 from zactor.topology.values import Values
+from zactor.tracing.variables import SETUP
 from zactor.values.text import join, read_text, readable, word
 
 FILE_SIZE_MAX = 1 << 20
@@ -54,6 +55,18 @@ class EnvReader:
         values = self._variables(entries["env"], join(path, "env")) if "env" in entries else {}
         files = self._files(entries["env_file"], join(path, "env_file")) if "env_file" in entries else ()
         return Env(values, files)
+
+    def with_setup(self, env: Env, tree: SourceTree | None) -> Env:
+        """Add the key `setup` to the variables of a topology. As a variable it reaches hosts, pods and deploys."""
+        name = None if tree is None else self._values.string(tree, "setup")
+        if tree is None or name is None:
+            return env
+        place, _, function = name.rpartition(":")
+        if not place or not function.isidentifier():
+            self._report.add(tree.at, "setup", f"expected a function such as ./telemetry.py:setup, found {word(name)}")
+        elif place.endswith(".py") and not os.path.isfile(self.environments.path_of(place)):
+            self._report.add(tree.at, "setup", f"there is no file {place}; correct its path from the topology")
+        return Env(env.values | {SETUP: name}, env.files)
 
     def _variables(self, tree: SourceTree, path: str) -> dict[str, str]:
         if not isinstance(tree.value, dict):

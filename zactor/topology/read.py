@@ -74,7 +74,7 @@ STOP_TIMEOUT_MAX_NS = parse_duration("1h")
 
 KEYS = (
     "include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try",
-    "transport", "env", "env_file", "files", "list_purges",
+    "transport", "env", "env_file", "files", "list_purges", "setup",
 )  # fmt: skip
 PROCESS_KEYS = ("nodes", "transport", "host", "env", "env_file")
 NODE_KEYS = (
@@ -378,7 +378,7 @@ class _Reader:
             nemesis=entries.get("nemesis"),
             hosts=hosts,
             transport=transport,
-            env=self._env.layer(entries, ""),
+            env=self._env.with_setup(self._env.layer(entries, ""), entries.get("setup")),
             environments=self._env.environments,
             files=tuple(name for name, _, _ in files),
         )

@@ -85,6 +85,7 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "transport": {"enum": list(TRANSPORTS), "description": "The transport of the processes that name none."},
         **_ENV,
         "list_purges": {"type": "boolean", "description": "Keep a list of purges, which `restore` repeats."},
+        "setup": _TEXT | {"description": "A function that each process calls at its start: ./telemetry.py:setup."},
         "files": _TEXT_OR_TEXTS
         | {"description": "Data files, folders and patterns that are shipped to hosts and pods."},
     }

@@ -21,6 +21,7 @@ from zactor.servers.http.access import cannot_listen, renewing, url_of
 from zactor.servers.http.exchange import HttpExchange
 from zactor.servers.http.readers import Log as Log
 from zactor.servers.http.rules import HttpFault
+from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.sidecar import NO_ANSWER
 
 from ..clients.client import FilesClient
@@ -55,6 +56,7 @@ class S3Gateway:
         self.served = 0
         self.refused = 0
         self.count_request: Callable[[str, int], None] = lambda _call, _status: None
+        self.spans: Any = None  # the `SpanMaker` of its process, if that exports spans
         self._settings = settings
         self._log = log
         self._address = settings.address()
@@ -105,10 +107,13 @@ class S3Gateway:
         """Answer one HTTP request, with its result or with an error document. This is the ASGI application."""
         exchange = HttpExchange(scope, receive, send)
         request = S3Request(self._files, self._large_body_slots, exchange, self._url)
+        span = begin_http(self.spans, scope)
         try:
             await self._serve_or_refuse(request, scope)
         finally:
             self.count_request(request.call_name, exchange.status or NO_ANSWER)
+            if span is not None:
+                end_http(span, scope, request.call_name, exchange.status)
 
     async def _serve_or_refuse(self, request: S3Request, scope: Any) -> None:
         log_fields: dict[str, Any] = {}

@@ -55,6 +55,7 @@ class Running:
         """Start the gateway on these replicas of the metadata server, and return its URL. Raises `UserError`."""
         self._gateway = new_gateway(self._settings, sidecar.folder(), lambda *event: self._events.append(event))
         self._gateway.count_request = sidecar.request_counter()
+        self._gateway.spans = sidecar.span_maker()
         self._metadata = metadata
         return await self._server.listen()
 

@@ -29,6 +29,7 @@ from zactor.servers.http.websocket import (
     WebSocketConnection,
     open_websocket,
 )
+from zactor.servers.request_spans import beginning_for, end_http
 from zactor.servers.running import Ready, ServerReport
 from zactor.servers.sidecar import GatewayClient
 
@@ -114,6 +115,7 @@ class AppServer:
         # without tokens, CORS is the app's job
         self._cors = AppCors(admission.origins if admission.needs_token else AllowedOrigins(()))
         self._refusals = RefusalLog()
+        self._begin_span = beginning_for(application, sidecar.span_maker())
         self._count_request = sidecar.request_counter()
         self._calls: dict[object, _Call] = {}  # by task
         self._is_time_over = False
@@ -124,6 +126,7 @@ class AppServer:
         """Serve a request or a WebSocket."""
         self._report.requests += 1
         status = 0
+        span = self._begin_span(scope)
 
         def send_noting_status(event: Any) -> Any:
             nonlocal status
@@ -144,6 +147,8 @@ class AppServer:
         finally:
             self._calls.pop(asyncio.current_task(), None)
             self._count_request(route_of(scope), int(status) or sidecar.NO_ANSWER)
+            if span is not None:
+                end_http(span, scope, route_of(scope), int(status))
 
     async def _serve_request(self, scope: Any, receive: Any, send: Any) -> None:
         headers = dict(scope["headers"])

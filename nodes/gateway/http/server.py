@@ -15,10 +15,12 @@ from urllib.parse import unquote_to_bytes
 
 from zactor.actor import Down
 from zactor.message import Opaque
+from zactor.servers import sidecar
 from zactor.servers.http.exchange import DirectExchange
 from zactor.servers.http.readers import Fullness
 from zactor.servers.http.rules import HttpFault
 from zactor.servers.http.server import ServerOptions
+from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.running import Ready
 from zactor.servers.sidecar import NO_ANSWER, Rights, SubscriptionLosses
 from zactor.topics import PATTERN_LENGTH_MAX
@@ -60,6 +62,7 @@ class WebGateway:
         self._service = service
         self._admission = WebAdmission(settings, service.client, follows_topology=True)
         self._budget = MemoryBudget()
+        self._spans = sidecar.span_maker()
         self._requests: set[WebRequest] = set()
         self._watches: dict[str, asyncio.Task[None]] = {}
         self._down: set[str] = set()
@@ -91,7 +94,13 @@ class WebGateway:
         request = WebRequest(DirectExchange(scope, receive, send), scope, dict(scope["headers"]), self._budget)
         self._service.report.requests += 1
         self._requests.add(request)
-        await self._in_task(request, self._serve(request))
+        span = None if scope["path"] == "/ready" else begin_http(self._spans, scope)  # a probe is a heartbeat
+        try:
+            await self._in_task(request, self._serve(request))
+        finally:
+            if span is not None:
+                route = request.route if request.route[:1] in "/" else f"/v1/{request.route}"
+                end_http(span, scope, route, request.exchange.status)
 
     def _go_on(self, ask: ShortAsk, answer: asyncio.Future[Opaque]) -> None:
         """Finish a request that the fast path `AskShortcut` has begun as an ordinary request, in a task of its own."""

@@ -14,9 +14,11 @@ from typing import Any
 import msgspec
 
 from zactor.message import KEY_SIZE_MAX, Opaque, format_id
+from zactor.servers import sidecar
 from zactor.servers.http.connection import HttpConnection
 from zactor.servers.http.rules import HeaderPairs
 from zactor.servers.sidecar import NO_ANSWER
+from zactor.tracing import w3c
 from zactor.units import to_ns
 
 from ..bodies import bounded_json
@@ -47,6 +49,7 @@ class AdmittedHead(msgspec.Struct, gc=False):
     key: str  # the hash of the token, or ""
     lines: bytes  # the header lines of CORS
     is_json: bool
+    trace: bytes | None
 
 
 class ShortAsk(msgspec.Struct, eq=False):
@@ -115,6 +118,7 @@ class AskShortcut:
         self._admission = admission
         self._go_on = go_on
         self._timeout_ns = to_ns(service.timeout_s)
+        self._spans = sidecar.span_maker()
         self._note_book()
         service.client.on_book(self._note_book)
 
@@ -150,13 +154,18 @@ class AskShortcut:
                 return False
             if head.key and not self._admission.may_ask(head.key, node):
                 return False
+            if self._spans is not None and not self._spans.skips(head.trace):
+                return False  # its span costs far more than a task
             message = service.message_here(route, bounded_json(body), "json")
             ask = ShortAsk(self, connection, head, route, path)
-            if node in self._direct:
-                ask.wait = service.client.ask_directly(address, message, self._timeout_ns)
-                ask.id = ask.wait.id
+            client = service.client
+            if node not in self._direct:
+                ask.id, ask.future = client.in_trace(head.trace, service.ask, route.to(address), message)
+            elif head.trace is None:
+                ask.wait = client.ask_directly(address, message, self._timeout_ns)
             else:
-                ask.id, ask.future = service.ask(route.to(address), message)
+                ask.wait = client.in_trace(head.trace, client.ask_directly, address, message, self._timeout_ns)
+            ask.id = ask.id or ask.wait.id
         except Exception:  # nothing was sent, and the application will word the error
             return False
         self._begin(ask)
@@ -170,13 +179,15 @@ class AskShortcut:
         admission = self._admission
         key = admission.admit("POST", headers)
         lines = admission.cors(headers) if admission.origins else b""
-        return AdmittedHead(pairs, self._book, headers, key, lines, is_json(headers))
+        parent = headers.get(b"traceparent")
+        trace = None if parent is None else w3c.parse(parent, headers.get(b"tracestate", b""))
+        return AdmittedHead(pairs, self._book, headers, key, lines, is_json(headers), trace)
 
     def _begin(self, ask: ShortAsk) -> None:
         ask.connection.take_request(ask.cancel)
         self.asks.add(ask)
         self._service.report.requests += 1
-        if b"traceparent" in ask.head.headers:
+        if ask.head.trace is not None and ask.head.trace[w3c.FLAGS_AT] & w3c.SAMPLED:
             log_trace(ask.head.headers, ask.path, ask.id)
         if ask.wait is None:
             ask.future.add_done_callback(ask.on_future)

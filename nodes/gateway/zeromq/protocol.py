@@ -11,6 +11,7 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.message import format_id
+from zactor.tracing import w3c
 
 from ..bodies import malformed, unpacked
 from ..errors import GatewayError
@@ -31,6 +32,7 @@ class ZeroMQRequest(NamedTuple):
     fields: dict[Any, Any]
     idempotency_key: str | None
     waits: bool = True  # False: only start the run of a workflow, and do not wait for its result
+    trace: bytes | None = None
 
 
 def parse(body: bytes) -> ZeroMQRequest | None:
@@ -51,12 +53,22 @@ def parse(body: bytes) -> ZeroMQRequest | None:
         fields = {}
     if options in (None, []):
         return ZeroMQRequest(node, name, fields, None)
-    return ZeroMQRequest(node, name, fields, _key_in(options), options.get("wait", True))
+    return ZeroMQRequest(node, name, fields, _key_in(options), options.get("wait", True), _trace_in(options))
+
+
+def _trace_in(options: dict[str, Any]) -> bytes | None:
+    """Return the trace context in the options. A malformed one begins a new trace, and refuses no request."""
+    parent = options.get("traceparent")
+    state = options.get("tracestate")
+    if parent.__class__ is not str:
+        return None
+    return w3c.parse(parent.encode(errors="replace"), state.encode(errors="replace") if state.__class__ is str else b"")
 
 
 def _key_in(options: Any) -> str | None:
-    if options.__class__ is not dict or options.keys() - {"idempotency_key", "wait"}:
-        raise malformed('the only option is {"idempotency_key": TEXT}, or {"wait": false} to start a workflow')
+    if options.__class__ is not dict or options.keys() - {"idempotency_key", "wait", "traceparent", "tracestate"}:
+        others = 'or {"wait": false} to start a workflow, beside traceparent and tracestate'
+        raise malformed(f'the only option is {{"idempotency_key": TEXT}}, {others}')
     if options.get("wait", True).__class__ is not bool:
         raise malformed("the option wait is true or false")
     key = options.get("idempotency_key")

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Awaitable, Coroutine
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
@@ -18,9 +19,11 @@ from zactor.servers import sidecar
 from zactor.servers.http.access import cannot_listen
 from zactor.servers.http.tokens import is_token
 from zactor.servers.plain_router import PlainRouterServer
+from zactor.servers.request_spans import begin_zeromq, end_zeromq
 from zactor.servers.router import BACKLOG_BYTES_MAX, RouterClient, RouterServer, new_secret
 from zactor.servers.running import Ready, finish_s
 from zactor.servers.sidecar import Rights
+from zactor.tracing.current import make_current
 
 from ..bodies import malformed
 from ..catalog import MessageRoute
@@ -42,7 +45,7 @@ EVENTS_MAX = 10
 class _Work:
     """A request in flight. `awaited` is its future or task, and `owner` the name of its caller's key."""
 
-    __slots__ = ("awaited", "client", "envelope", "id", "node", "owner", "route")
+    __slots__ = ("awaited", "client", "envelope", "id", "node", "owner", "route", "span")
 
     def __init__(self, client: RouterClient, envelope: list[bytes]) -> None:
         self.client = client
@@ -52,6 +55,7 @@ class _Work:
         self.node = ""
         self.owner = ""
         self.route = ""  # for the metrics
+        self.span: Any = None
 
 
 class ZeroMQServer:
@@ -64,6 +68,7 @@ class ZeroMQServer:
         self._secret = ""  # the router's secret key for CURVE
         # set when a client's backlog has left; its streams wait for that
         self._rooms: dict[RouterClient, asyncio.Event] = {}
+        self._spans = sidecar.span_maker()
         self._checked_bytes = 0
         self._in_flight = 0
         self._refused = 0
@@ -167,6 +172,9 @@ class ZeroMQServer:
                 self._cancel(work)
                 return
             work.node = request.node
+            if self._spans is not None and not self._spans.skips(request.trace):
+                work.span = begin_zeromq(self._spans, request.trace)
+                request = request._replace(trace=work.span.trace)
             rights = self._rights(client, request.node)
             work.owner = "" if rights is None else rights.name
             route = self._service.known_route(request.node, request.name)
@@ -223,6 +231,11 @@ class ZeroMQServer:
         self._checked_bytes -= size
 
     def _begin(self, work: _Work, request: ZeroMQRequest, route: MessageRoute, message: Opaque) -> None:
+        if request.trace is not None:
+            variables = copy_context()  # a stream is opened by a task, which inherits these
+            variables.run(make_current, request.trace)
+            variables.run(self._begin, work, request._replace(trace=None), route, message)
+            return
         service = self._service
         key = request.idempotency_key
         service.client.set_independent(len(work.client.work) == 1)
@@ -302,6 +315,8 @@ class ZeroMQServer:
             del work.client.work[work]
             self._in_flight -= 1
             self._service.count_request(work.route, status)
+            if work.span is not None:
+                end_zeromq(work.span, work.route, status)
             if work.awaited is not None:
                 work.awaited.cancel()
 

@@ -56,6 +56,7 @@ class Gateway:
         self.routers: list[Router] = []
         self.asked: list[tuple[str, asyncio.Future[Any]]] = []
         self._listeners: list[Callable[[], None]] = []
+        self.count_request = lambda _route, _status: None
         self.report = SimpleNamespace(requests=0)
         self.client = SimpleNamespace(on_book=self._listeners.append, set_independent=id, set_answers_paused=id)
 
@@ -74,7 +75,7 @@ class Gateway:
         await asyncio.sleep(0)
 
     def known_route(self, _node: str, _name: str) -> Any:
-        return SimpleNamespace(decode_json=id)
+        return SimpleNamespace(decode_json=id, label="")
 
     def message_here(self, *_request: Any) -> Any:
         return SimpleNamespace(is_stream=False)
@@ -101,7 +102,13 @@ def serve(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Gateway]:
     async def listening(host: str, port: int) -> AsyncIterator[Any]:
         yield SimpleNamespace(getsockname=lambda: (host, port))
 
-    monkeypatch.setattr(server, "sidecar", SimpleNamespace(listening=listening, server_key=str, log=lambda *_: None))
+    monkeypatch.setattr(
+        server,
+        "sidecar",
+        SimpleNamespace(
+            listening=listening, server_key=str, NO_ANSWER=499, log=lambda *_: None, span_maker=lambda: None
+        ),
+    )
     monkeypatch.setattr(server, "RouterServer", lambda _listener, secret, _refused: gateway.new_router(secret))
     monkeypatch.setattr(server, "PlainRouterServer", lambda _listener, _refused: gateway.new_router(""))
     monkeypatch.setattr(server, "finish_s", float)

@@ -38,6 +38,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.message import parse_id
+from zactor.tracing.w3c import trace_id_in
 from zactor.values.text import did_you_mean
 
 app = typer.Typer()
@@ -79,7 +80,11 @@ def logs(
     ] = None,
     trace: Annotated[
         str | None,
-        typer.Option("--trace", metavar="ID", help="Only events of this message, its effects and its causes."),
+        typer.Option(
+            "--trace",
+            metavar="ID",
+            help="Only events of this message with its effects and causes, or of this trace id.",
+        ),
     ] = None,
 ) -> None:
     """Show what the nodes of a run have logged and printed.
@@ -89,12 +94,14 @@ def logs(
     `delay_ns`; a field that no event has is an error. --grep also searches tracebacks, and takes no regular expression.
 
     --trace covers the last 20 causes and the first. For the id of a request from outside, it needs only the logs. For a
-    message within a request, it finds the effects in the recordings.
+    message within a request, it finds the effects in the recordings. It also takes the id of a W3C trace, or a
+    `traceparent`.
     """
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
     conditions = [WhereCondition(each) for each in fields or ()]
-    number = None if trace is None else parse_id(trace)
+    trace_id = trace_id_in(trace or "")
+    number = None if trace is None or trace_id else parse_id(trace)
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
     if follow:
         _say_if_unknown(node, where)
@@ -104,6 +111,9 @@ def logs(
     tests = [each.holds for each in conditions] + _tests(node, level, times, span, names or (), grep)
     request = None if number is None else _TraceFilter(where, number)
     may_fit = None if request else _line_filter(conditions, names or (), grep)
+    if trace_id:
+        tests.append(lambda event: event.get("trace_id") == trace_id)
+        may_fit = _line_filter(conditions, names or (), trace_id)
     say_starts(log_starts(where), span.first_ns)
     # The id of a message means nothing in another run.
     for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
@@ -118,6 +128,8 @@ def logs(
     if not screen.has_shown:
         check_node(node, where)
         _explain_nothing(where, conditions, names or ())
+        if trace_id:
+            say(f"no event of {where.name} fits the trace {trace_id}; its messages: {command_name()} trace {trace_id}")
 
 
 def _all(where: Path, may_fit: Callable[[bytes], bool] | None) -> Iterator[Iterable[Event]]:

@@ -503,6 +503,11 @@ def _check_libraries(topology: Topology, *, is_inline: bool, is_watched: bool) -
     for node in topology.nodes.values():
         if node.kind in EXTRA_OF_KIND and (is_inline or not topology.hosts):
             require_libraries(node.name, EXTRA_OF_KIND[node.kind])
+    if is_inline or not topology.hosts:
+        from zactor.live.telemetry import missing_sdk
+
+        if warnings := [text for each in topology.processes if (text := missing_sdk(topology.name, each.environment))]:
+            say(warnings[0])
 
 
 def check_file_on_hosts(topology: Topology) -> None:

@@ -33,6 +33,7 @@ from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.values import LostValue
+from zactor.tracing.w3c import trace_id_in
 from zactor.values.text import did_you_mean, harmless, word
 
 app = typer.Typer()
@@ -51,7 +52,10 @@ COLUMNS = ("MESSAGE", "PATH", "AT", "WAITED", "ANSWERED", "ID", "")
 @app.command()
 def trace(
     message: Annotated[
-        str, typer.Argument(metavar="MESSAGE", help="An id such as 4.1.17, a type (its last message), or an entity.")
+        str,
+        typer.Argument(
+            metavar="MESSAGE", help="An id such as 4.1.17, a type (its last message), an entity, or a trace id."
+        ),
     ],
     topology: TopologyOption = None,
     run: RunOption = "latest",
@@ -71,7 +75,8 @@ def trace(
     conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and ":" in message:
         raise UserError(f"--where selects among the messages of a type, and {word(message)} is an entity")
-    if conditions and message[:1].isdigit():
+    trace_id = trace_id_in(message)
+    if conditions and (trace_id or message[:1].isdigit()):
         raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
     home, where = home_and_run(topology, folder, run)
     traces = Traces(recordings_of(where), is_running=running_home(home, where) is not None)
@@ -80,6 +85,9 @@ def trace(
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
     if silent:
         say(f"there is no recording of {', '.join(silent)}: messages to them are shown, but not their effects")
+    if trace_id:
+        _trace_by_id(traces, trace_id, as_json)
+        return
     if ":" in message:
         _trace_entity(traces, message, as_json)
         return
@@ -105,6 +113,19 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
         say(f"these are the last {REQUESTS_MAX} of {len(requests):,} requests; see the first with: trace {first_id}")
     for root, number in requests[-REQUESTS_MAX:]:
         _trace(traces, root, number, as_json)
+
+
+def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
+    """Show the requests that belong to a W3C trace. A program may make many within one span."""
+    roots = [root for root in traces.roots_in_trace(trace_id) if traces.root_of(root) is not None]
+    if not roots:
+        hint = "it did not reach this run, or was overwritten; `record: full` keeps all messages"
+        raise UserError(f"nothing of the trace {trace_id} is in the recordings of this run: {hint}")
+    if len(roots) > REQUESTS_MAX:
+        next_id = format_id(roots[REQUESTS_MAX])
+        say(f"these are the first {REQUESTS_MAX} of {len(roots):,} requests; see the next with: trace {next_id}")
+    for root in roots[:REQUESTS_MAX]:
+        _trace(traces, root, root, as_json)
 
 
 def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:

@@ -17,6 +17,7 @@ from zactor.debug.capture import chains, listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of, with_given_level
 from zactor.debug.capture.listeners import Write
 from zactor.kernel import events
+from zactor.tracing.failures import FAILURES_LOGGER
 from zactor.values.event_names import renamed
 
 _OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
@@ -35,7 +36,7 @@ class _Delivery:
     `is_extra` means that the record passes only because zactor has lowered the root logger's level.
     """
 
-    def __init__(self, record: logging.LogRecord, write: Write, *, echoes: bool, is_extra: bool) -> None:
+    def __init__(self, record: logging.LogRecord, write: Write | None, *, echoes: bool, is_extra: bool) -> None:
         self.record = record
         self.echoes = echoes
         self.is_extra = is_extra
@@ -84,7 +85,8 @@ def hook() -> None:
             if not is_extra:
                 call_handlers(logger, record)
             return
-        delivery = _Delivery(record, found.write, echoes=found.echoes, is_extra=is_extra)
+        write = None if record.name == FAILURES_LOGGER else found.write  # the log has that failure already
+        delivery = _Delivery(record, write, echoes=found.echoes, is_extra=is_extra)
         is_ours = _reaches_the_log(logger)
         token = _delivery.set(delivery)
         try:

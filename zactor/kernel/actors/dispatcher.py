@@ -28,6 +28,7 @@ from zactor.kernel.actors.tasks import begin, call, no_answer
 from zactor.kernel.actors.unhandled import convert, expired, unhandled
 from zactor.kernel.cell import FAILURES, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED
+from zactor.kernel.tracing import enter_batch
 from zactor.message import Opaque
 
 if TYPE_CHECKING:
@@ -273,7 +274,8 @@ class Dispatcher:
             kernel.current = whole
             try:
                 variables = cell.variables.copy()
-                result = variables.run(handler.function, cell.actor, messages)
+                function = enter_batch(cell, handler.function, whole, mails, variables)
+                result = variables.run(function, cell.actor, messages)
                 if handler.mode != SYNC:
                     begin(kernel, cell, result, whole, handler.mode == ASYNC, variables)
                 elif result.__class__ in UNRUN:
@@ -297,11 +299,14 @@ class Dispatcher:
         kernel.current = first
         laters: list[Later[Any]] = [Later(cell, mail) for mail in mails]
         try:
-            result = cell.variables.copy().run(handler.function, cell.actor, messages, laters)
+            variables = cell.variables.copy()
+            function = enter_batch(cell, handler.function, first, mails, variables)
+            result = variables.run(function, cell.actor, messages, laters)
             if result.__class__ in UNRUN:
                 raise unrun_error(result, "a handler with `laters`")
         except FAILURES as error:
             whole = _as_one(mails)
+            whole.trace = first.trace
             assert isinstance(whole.ask, BatchAsk)
             whole.ask.mails = [mail for mail in mails if mail.id in promised]
             kernel.life.failed(cell, whole, error, "handler")

@@ -38,6 +38,7 @@ from zactor.kernel.actors.timing import label_of, time_handlers_of
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
+from zactor.kernel.tracing import report_handler_failure
 from zactor.message import NAME_LENGTH_MAX, Keyed, Ref, format_id
 from zactor.supervision import Restarts, Supervision
 from zactor.topics import Interests, Keep
@@ -509,6 +510,8 @@ class Lifecycle:
         if len(batch := mails_of(mail)) > 1:  # `message` is only the first, and any of them may be the cause
             fields |= {"batch_size": len(batch), "batch_ids": [format_id(each.id) for each in batch[:BATCH_IDS_MAX]]}
         self._kernel.log("error", cell, "handler_failed", fields | {"error": text, "traceback": rendered})
+        if where != "child":  # the child has reported that failure
+            report_handler_failure(cell, mail, error, where)
         return ActorFailed(text, self._kernel.hooks.failure_detail(rendered))
 
     def report_undone(self, name: str, error: BaseException) -> None:

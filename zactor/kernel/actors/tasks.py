@@ -24,6 +24,7 @@ from zactor.context import Later
 from zactor.errors import Cancelled, Refused
 from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
+from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
 
 if TYPE_CHECKING:
@@ -40,6 +41,9 @@ def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
     """Call a handler of any sort. The scheduler calls the simplest sort directly: a `def` without an envelope."""
     mode = handler.mode
     variables = cell.variables.copy()
+    function = handler.function
+    if mail.trace is not None or cell.spans is not None:
+        function = enter(cell, function, mail, variables)
     if mode & WITH_ENVELOPE:
         ask = mail.ask
         left_ns = None if ask is None else max(0, ask.deadline_ns - kernel.now_ns)
@@ -49,10 +53,10 @@ def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
         elif sender is not None:
             sender = sender.ref()
         envelope = Envelope(sender, mail.id, mail.cause, mail.root, left_ns)
-        result = variables.run(handler.function, cell.actor, mail.message, envelope)
+        result = variables.run(function, cell.actor, mail.message, envelope)
         mode &= ~WITH_ENVELOPE
     else:
-        result = variables.run(handler.function, cell.actor, mail.message)
+        result = variables.run(function, cell.actor, mail.message)
     if mode != SYNC:
         begin(kernel, cell, result, mail, mode == ASYNC, variables)
     elif result.__class__ in NO_ANSWERS:

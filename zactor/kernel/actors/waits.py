@@ -29,6 +29,7 @@ from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import Message, Opaque, Ref, detached, format_id
+from zactor.tracing.current import outgoing
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
 if TYPE_CHECKING:
@@ -128,7 +129,8 @@ class Waits:
         current = self._kernel.current
         if self._kernel.tap is not None:
             self._kernel.output(cell, "after", (token, span_ns, message))
-        self._add_timer(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell))
+        trace = current.trace and outgoing(current.trace)
+        self._add_timer(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell, None, 0, trace))
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
 

@@ -46,6 +46,8 @@ from zactor.kernel.formats.layouts import answer_layout
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, split_answer
 from zactor.kernel.versions import read_answer
 from zactor.message import Message, Opaque, Ref, answer_copier, format_id
+from zactor.tracing.current import outgoing
+from zactor.tracing.w3c import FLAGS_AT, SAMPLED
 from zactor.values.codec import SCALARS, encoded
 from zactor.values.copying import copied
 from zactor.values.shapes import is_array
@@ -104,6 +106,9 @@ def ask(
     if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
         kernel.waits.watch_deadline(deadline_ns)
     root = current.root or number
+    trace = current.trace
+    if trace is not None and trace[FLAGS_AT] & SAMPLED:
+        trace = outgoing(trace)
 
     # The fast path to another process: add a letter to the open frame.
     peer = target.peer
@@ -113,14 +118,14 @@ def ask(
                 return wait
         else:
             asked = asking(wait, now_ns)
-            letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked)
+            letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked, trace)
             if letters == 1:  # the first letter of a frame
                 kernel.peers.touch(peer)
             if letters:
                 return wait
 
     # The fast path within the process. A receiver that is not held waits for nobody, so this ask closes no cycle.
-    mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait)
+    mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait, 0, trace)
     receiver = target.cell
     if (
         receiver is not None

@@ -120,7 +120,8 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
             body = message.body
         else:
             _, body, _ = unwrap(message)
-        batch.add(kind, target.name, wait.cell.name, number, cause.id, cause.root or number, kernel.hlc, body, asked)
+        root = cause.root or number
+        batch.add(kind, target.name, wait.cell.name, number, cause.id, root, kernel.hlc, body, asked, trace=cause.trace)
     except Exception:  # the ordinary path raises it again
         return False
     lane.last_ask = number

@@ -88,7 +88,7 @@ def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
         kernel.answer_later(cell, mail.ask, _NONE, None)
     flags = JOB | PATIENT | (SHIELDED if is_shielded(mail) else 0)
     job = JobAsk(JobAsk.NOBODY, mail.id, JOB_DEADLINE_NS, (), flags=flags, mail=mail)
-    later.mail = Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender, job, mail.size)
+    later.mail = Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender, job, mail.size, mail.trace)
     if cell.laters is None:
         cell.laters = {}
     cell.laters[mail.id] = job

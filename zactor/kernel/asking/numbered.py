@@ -74,7 +74,9 @@ def ask_numbered(cell: Cell, target: Ref[Any], message: Message[object], numbers
     kernel: Kernel = cell.kernel
     mail = kernel.current
     # A new ask inherits the chain of the ask being handled. So pretend to handle one whose chain is `numbers`.
-    kernel.current = Mail(None, mail.id, mail.cause, mail.root, 0, None, RemoteAsk("", 0, NEVER_NS, numbers))
+    kernel.current = Mail(
+        None, mail.id, mail.cause, mail.root, 0, None, RemoteAsk("", 0, NEVER_NS, numbers), 0, mail.trace
+    )
     try:
         return kernel.ask(cell, target, message, timeout_ns)
     finally:
@@ -92,7 +94,7 @@ def ask_as(cell: Cell, mail: Mail, target: Ref[Any], numbers: Chain, deadline_ns
     wait.chain = (*numbers, (mail.sender.name, number))
     cell.outstanding += 1
     kernel.waits.watch_deadline(deadline_ns)
-    attempt = Mail(mail.message, number, mail.id, mail.root or number, kernel.hlc, mail.sender, wait)
+    attempt = Mail(mail.message, number, mail.id, mail.root or number, kernel.hlc, mail.sender, wait, 0, mail.trace)
     if kernel.mailroom.deliver(target, attempt, wait) is None:
         return wait
     kernel.waits.forget(wait)

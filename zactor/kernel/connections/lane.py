@@ -66,6 +66,11 @@ OUTBOX_BYTES = 16 << 20
 _COUNTS = tuple(b"\xdd" + count.to_bytes(4, "big") for count in range(FRAME_LETTERS + 1))
 """The first bytes of an array of so many elements: msgpack's array 32."""
 
+UNTIL_TRACE = (0, (), None, None)
+"""The defaults of the fields of a letter between `load` and `trace`."""
+
+_NINE = 0x99  # the first byte of a letter that ends with `ask`: msgpack's fixarray
+
 
 class ClosedFrame(Struct, gc=False):
     """A frame that takes no more letters. The header is added when the frame leaves."""
@@ -104,7 +109,7 @@ class FrameBuilder:
         self.size = 0
         self.count = 0  # of messages and other letters
         self.next = 0  # the id that a message needs to share the last letter
-        self.like: tuple[object, ...] = ()  # the rest of the envelope that such a message needs
+        self.like: tuple[object, ...] = ()  # the rest of the envelope that such a message needs; the trace is last
         self.bodies: list[bytes] = []  # bodies of further messages in the last letter
 
     def add(
@@ -121,6 +126,7 @@ class FrameBuilder:
         blobs: tuple[bytes, ...] = (),
         size_max: int = MESSAGE_SIZE_MAX,
         load: Load | None = None,
+        trace: bytes | None = None,
     ) -> int:
         """Encode one letter. Returns its size in bytes; raises `TooLarge`, or TypeError for a bad value."""
         names = self.names
@@ -129,8 +135,10 @@ class FrameBuilder:
         target_index = names.setdefault(target, len(names))
         sender_index = names.setdefault(sender, len(names))
         try:
-            if blobs or load is not None:
-                rest = (len(blobs),) if load is None else (len(blobs), load)
+            if blobs or load is not None or trace is not None:
+                rest: tuple[object, ...] = (len(blobs),) if load is None else (len(blobs), load)
+                if trace is not None:
+                    rest = (len(blobs), load, *UNTIL_TRACE, trace)
                 letter = encode((kind_index, target_index, sender_index, id, cause, root, hlc, body, ask, *rest))
                 size = len(letter) + sum(map(len, blobs))
             else:
@@ -144,7 +152,7 @@ class FrameBuilder:
             if body.__class__ is Raw:
                 raise
             body = Raw(encoded(body))  # which has numbers beyond 64 bits
-            return self.add(kind, target, sender, id, cause, root, hlc, body, ask, blobs, size_max, load)
+            return self.add(kind, target, sender, id, cause, root, hlc, body, ask, blobs, size_max, load, trace)
         except Exception as problem:
             self.forget_names(known)
             if isinstance(problem, Unkeepable | UnicodeEncodeError):
@@ -177,8 +185,12 @@ class FrameBuilder:
     def fold(self) -> None:
         """Write the collected bodies into the last letter."""
         count = len(self.bodies)
-        # An array of nine becomes one of thirteen: no blobs, no load, the count, and the bodies.
-        parts = (b"\x9d", self.letters[-1][1:], b"\x00\xc0", encode(count), _COUNTS[count], *self.bodies)
+        letter = self.letters[-1]
+        if letter[0] == _NINE:  # it becomes an array of thirteen: no blobs, no load, the count, and the bodies
+            parts = (b"\x9d", letter[1:], b"\x00\xc0", encode(count), _COUNTS[count], *self.bodies)
+        else:  # it ends with a trace context, and has two bytes for its count of 0 and its empty array of bodies
+            end = b"\xc0\xc0" + encode(self.like[-1])
+            parts = (letter[: -len(end) - 2], encode(count), _COUNTS[count], *self.bodies, end)
         self.letters[-1] = b"".join(parts)
         self.bodies.clear()
 
@@ -329,6 +341,7 @@ class Lane:
         body: object,
         ask: Asking | None = None,
         blobs: tuple[bytes, ...] = (),
+        trace: bytes | None = None,
         *,
         is_message: bool = False,
         size_max: int = MESSAGE_SIZE_MAX,
@@ -336,7 +349,7 @@ class Lane:
     ) -> int:
         """Add a letter, and return its size; `numbers` are id, cause, root and HLC. Raises `TooLarge`, TypeError."""
         batch = self.batch
-        size = batch.add(kind, target, sender, *numbers, body, ask, blobs, size_max, load)
+        size = batch.add(kind, target, sender, *numbers, body, ask, blobs, size_max, load, trace)
         if not is_message:
             self.controls += 1
         else:
@@ -453,6 +466,7 @@ class Lane:
                     letter.body,
                     None if ask is None else _asking(ask, left),
                     pieces,
+                    letter.trace,
                     is_message=ask is not None or not kind.startswith("$"),
                     size_max=FRAME_SIZE_MAX,
                     load=letter.load,

@@ -22,7 +22,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 import msgspec
 
 from zactor.errors import TooLarge
-from zactor.kernel.connections.lane import EMPTY, LETTERS_FIRST, OWED_FRAME, OWED_MAX, Lane, SentFrame, frame, greeting
+from zactor.kernel.connections.lane import (
+    EMPTY,
+    LETTERS_FIRST,
+    OWED_FRAME,
+    OWED_MAX,
+    UNTIL_TRACE,
+    Lane,
+    SentFrame,
+    frame,
+    greeting,
+)
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
 from zactor.kernel.formats.wire import (
@@ -524,6 +534,7 @@ class PeerLink:
         root: int,
         hlc: int,
         ask: Asking | None = None,
+        trace: bytes | None = None,
     ) -> int:
         """The fast path: add a message to the open frame, and return the number of messages in that frame.
 
@@ -540,17 +551,18 @@ class PeerLink:
             return 0
         names = batch.names
         wire = message.signed
-        if id == batch.next and (hlc, cause, root, wire, target, sender, ask) == batch.like:
+        if id == batch.next and (hlc, cause, root, wire, target, sender, ask, trace) == batch.like:
             return self._tell_alike(message, id, ask is not None, wire)
         known = len(names)
         if sender not in names or target not in names or wire not in names:
             if wire not in lane.kinds:
-                like = (hlc, cause, root, wire, target, sender, ask)
+                like = (hlc, cause, root, wire, target, sender, ask, trace)
                 return self._tell_packed(message, id, like) if wire is UNSIGNED else 0  # it may need another lane
             for name in (wire, target, sender):
                 names.setdefault(name, len(names))
         try:
-            letter = encode((names[wire], names[target], names[sender], id, cause, root, hlc, message, ask))
+            fields = (names[wire], names[target], names[sender], id, cause, root, hlc, message, ask)
+            letter = encode(fields if trace is None else (*fields, 0, None, *UNTIL_TRACE, trace))
             size = len(letter)
             if size > MESSAGE_SIZE_MAX:
                 raise TooLarge
@@ -562,7 +574,7 @@ class PeerLink:
         batch.letters.append(letter)
         batch.count = count + 1
         batch.next = id + 1
-        batch.like = (hlc, cause, root, wire, target, sender, ask)
+        batch.like = (hlc, cause, root, wire, target, sender, ask, trace)
         size = batch.size + size
         batch.size = size
         if ask is not None:
@@ -579,14 +591,14 @@ class PeerLink:
         (wire, pack) = signed_and_packer(message.__class__)
         if pack is None or wire not in lane.kinds:
             return 0
-        hlc, cause, root, _, target, sender, ask = like
+        hlc, cause, root, _, target, sender, ask, trace = like
         batch = lane.batch
-        like = (hlc, cause, root, wire, target, sender, ask)
+        like = (hlc, cause, root, wire, target, sender, ask, trace)
         count = batch.count + 1
         try:
             if id == batch.next and like == batch.like:
                 return self._tell_alike(pack(message), id, ask is not None, wire)
-            lane.post(wire, target, sender, (id, cause, root, hlc), pack(message), ask, is_message=True)
+            lane.post(wire, target, sender, (id, cause, root, hlc), pack(message), ask, (), trace, is_message=True)
         except Exception:  # `post` raises it again with the reason
             return 0
         if batch.letters:

@@ -120,7 +120,7 @@ class IncomingMail:
         # Find the receiver.
         kernel.received += 1
         ask = None if letter.ask is None else self._asked(link, sender, letter.id, letter.ask)
-        mail = Mail(None, letter.id, letter.cause, letter.root, letter.hlc, sender, ask, size)
+        mail = Mail(None, letter.id, letter.cause, letter.root, letter.hlc, sender, ask, size, letter.trace)
         cell = kernel.cells.get(target)
         if cell is None:
             if target[-1:] == AND and ask is None and not link.is_client:
@@ -232,10 +232,11 @@ class IncomingMail:
         cause = letter.cause
         root = letter.root
         stamp = letter.hlc
+        trace = letter.trace
         if asked is None:
             for message in messages:
                 number += 1
-                mailbox.append(Mail(message, number, cause, root, stamp, sender, None, size))
+                mailbox.append(Mail(message, number, cause, root, stamp, sender, None, size, trace))
         else:
             first = self._asked(link, sender, number, asked)
             chain = asked.chain
@@ -247,7 +248,7 @@ class IncomingMail:
             for message in messages:
                 number += 1
                 ask = RemoteAsk(process, number, deadline_ns, (*chain, (sender, number)), wants_load, typed, flags)
-                mailbox.append(Mail(message, number, cause, root, stamp, sender, ask, size))
+                mailbox.append(Mail(message, number, cause, root, stamp, sender, ask, size, trace))
         cell.came += count
         kernel.received += count
         kernel.held_bytes += size * count

@@ -189,7 +189,7 @@ class Mailroom:
                     signed(message.__class__)  # lets the fast path know the class
                     link.explain(lane, kind, layout)
             numbers = (mail.id, mail.cause, mail.root, mail.hlc)
-            link.post(lane, kind, target.name, mail.sender.name, numbers, body, asked, blobs)
+            link.post(lane, kind, target.name, mail.sender.name, numbers, body, asked, blobs, mail.trace)
         except Exception as problem:  # it is too large, or has a value that cannot be encoded
             self._note_unsent(mail, wait, problem)
             raise

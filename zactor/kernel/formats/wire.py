@@ -28,6 +28,7 @@ from zactor.message import (
     bulk_fields,
     decoder,
 )
+from zactor.tracing.w3c import STATE_AT, TRACE_SIZE_MAX
 from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES
 from zactor.values.bulk import split as split
 from zactor.values.bulk import split_answer as split_answer
@@ -184,6 +185,8 @@ _Index = typing.Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
 _Id = typing.Annotated[int, msgspec.Meta(ge=0)]
 _Name = typing.Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
 
+_Trace = typing.Annotated[bytes, msgspec.Meta(min_length=STATE_AT, max_length=TRACE_SIZE_MAX)]
+
 Chain = tuple[tuple[str, int], ...]
 """Asks that wait for each other, outermost first: (asking actor, id)."""
 
@@ -266,12 +269,18 @@ class Call(msgspec.Struct, array_like=True, gc=False):
     previous: _Id = 0
 
 
+class TracedCall(Call):
+    """A call with a trace context. A receiver reads each call as this class, also one that lacks the field."""
+
+    trace: _Trace | None = None
+
+
 class CallBundle(msgspec.Struct, array_like=True, gc=False):
     """The calls of one pass for one shard. The first call has the id of the letter, and the others count on."""
 
     session: _Name
     lowest: _Id
-    calls: Several[Call]
+    calls: Several[TracedCall]
 
 
 class Answer(msgspec.Struct, array_like=True, gc=False):
@@ -303,6 +312,7 @@ class Letter(msgspec.Struct, array_like=True, gc=False):
     """The array of their bodies."""
     calls: CallBundle | None = None  # only in a letter of the kind `CALLS`
     answers: Several[Answer] | None = None  # only in a letter of the kind `ANSWERS`
+    trace: _Trace | None = None  # of all its messages; an older process skips this field
 
 
 class Frame(msgspec.Struct, array_like=True, gc=False):
@@ -387,10 +397,11 @@ def chain_of_call(bundle: CallBundle, call: Call) -> Chain:
     return ("$", 0), (call.sort, 0), (call.place, call.previous)
 
 
-def letter_of_call(letter: Letter, bundle: CallBundle, call: Call, number: int) -> Letter:
+def letter_of_call(letter: Letter, bundle: CallBundle, call: TracedCall, number: int) -> Letter:
     """Return the call with the id `number` as an ordinary ask."""
     asked = Asked(call.left_ns, chain_of_call(bundle, call))
-    return Letter(call.kind, letter.target, call.sender, number, call.cause, call.root, letter.hlc, call.body, asked)
+    ids = number, call.cause, call.root, letter.hlc
+    return Letter(call.kind, letter.target, call.sender, *ids, call.body, asked, trace=call.trace)
 
 
 def letter_of_answer(letter: Letter, answer: Answer) -> Letter:

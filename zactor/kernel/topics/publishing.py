@@ -46,6 +46,7 @@ from zactor.message import (
     detached,
 )
 from zactor.topics import PATTERN_LENGTH_MAX, Interests, Keep, RetainedMessages, Topic, key_of, wants
+from zactor.tracing.current import outgoing
 from zactor.values.codec import encoded, packer
 
 if TYPE_CHECKING:
@@ -176,7 +177,8 @@ class Publishing:
         else:
             _count_key(fan.published, key_of(message) if fan.has_key else OTHER_KEYS)
         current = kernel.current
-        mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell)
+        trace = current.trace and outgoing(current.trace)
+        mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell, None, 0, trace)
         if topic.name in state.kept:
             kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
             state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, blobs), size)
@@ -190,7 +192,9 @@ class Publishing:
             kernel.unsent -= 1
             if len(cell.mailbox) < cell.capacity and not cell.waiters:
                 message = detached(mail.message) if mail.message._may_change else mail.message
-                published = Published(message, number, mail.cause, mail.root, mail.hlc, mail.sender)
+                published = Published(
+                    message, number, mail.cause, mail.root, mail.hlc, mail.sender, None, 0, mail.trace
+                )
                 if message.__class__ in kernel.trusted_messages or kernel.mailroom.has_right_types(cell, published):
                     kernel.mailroom.push(cell, published)
             else:
@@ -199,7 +203,7 @@ class Publishing:
         for route in fan.routes:
             lane = route.lane
             batch = lane.batch
-            if number == batch.next and batch.like == (route, mail.hlc, mail.cause, mail.root):
+            if number == batch.next and batch.like == (route, mail.hlc, mail.cause, mail.root, mail.trace):
                 batch.bodies.append(body)  # as in `PeerLink.tell`: only id and body differ from the letter before
                 batch.next += 1
                 batch.count += 1
@@ -231,10 +235,20 @@ class Publishing:
         if route.kind not in lane.kinds:
             link.explain(lane, route.kind, layout_of(mail.message.__class__))
         numbers = mail.id, mail.cause, mail.root, mail.hlc
-        lane.post(route.kind, route.audience, route.sender, numbers, msgspec.Raw(body), None, blobs, is_message=True)
+        lane.post(
+            route.kind,
+            route.audience,
+            route.sender,
+            numbers,
+            msgspec.Raw(body),
+            None,
+            blobs,
+            mail.trace,
+            is_message=True,
+        )
         if lane.batch.letters and not blobs:
             lane.batch.next = mail.id + 1
-            lane.batch.like = (route, mail.hlc, mail.cause, mail.root)
+            lane.batch.like = (route, mail.hlc, mail.cause, mail.root, mail.trace)
         kernel.peers.touch(link)
         return True
 

@@ -270,7 +270,7 @@ def _as_mail(messages: list[Any], publisher: str, letter: Letter, size: int) -> 
     root = letter.root
     stamp = letter.hlc
     return [
-        Published(message, number, cause, root, stamp, publisher, None, size)
+        Published(message, number, cause, root, stamp, publisher, None, size, letter.trace)
         for number, message in enumerate(messages, letter.id)
         if message is not None
     ]

@@ -21,6 +21,7 @@ from zactor.launchers.remote.scan import Import, scan
 from zactor.plugins import registry, shipped
 from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, NodeSpec, Topology
+from zactor.tracing.variables import SETUP
 from zactor.units import format_size
 
 FILES_MAX = 2_000
@@ -65,6 +66,7 @@ def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Ship
     kinds = {each.node: each for each in instances}.values()
     shipment.add_code(name for each in kinds for name in (each.kind, *filter(names_class, each.settings.values())))
     if topology is not None:
+        shipment.add_code([topology.env.values.get(SETUP, "")])
         shipment.add_data(topology.files)
     return shipment
 

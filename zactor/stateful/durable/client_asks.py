@@ -15,7 +15,7 @@ from zactor.stateful.durable.session import NumberedAsk, NumberedAsks
 class SessionAskFuture(AskFuture):
     """The future of an ask to a durable actor. Each attempt goes to the topology run that `present` returns then."""
 
-    __slots__ = ("_call", "_message", "_name", "_present")
+    __slots__ = ("_call", "_message", "_name", "_present", "_trace")
 
     def ask(
         self,
@@ -34,6 +34,7 @@ class SessionAskFuture(AskFuture):
         self._call = NumberedAsk(calls, now_ns + timeout_ns)
         try:
             self._attempt(timeout_ns)
+            self._trace = self._joined.kernel.current.trace
         except BaseException:
             self._call.end()
             raise
@@ -51,7 +52,7 @@ class SessionAskFuture(AskFuture):
         if self.done():
             return
         try:
-            self._attempt(self._call.deadline_ns - self._joined.now_ns())
+            self._present().caller.in_trace(self._trace, self._attempt, self._call.deadline_ns - self._joined.now_ns())
         except Exception as error:  # the message cannot be sent, which did not show while the process was away
             self._unsettled.discard(self)
             self._call.end()

@@ -29,6 +29,7 @@ from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.runtime import class_of
 from zactor.kernel.topics.publishing import check_topic
+from zactor.kernel.tracing import enter, switch_trace
 from zactor.kernel.versions import read_message
 from zactor.message import Envelope, Message, Ref, detached
 from zactor.stateful.durable.attributes import Attributes
@@ -47,6 +48,7 @@ from zactor.stateful.feeds.fitting import has_current_items
 from zactor.stateful.feeds.messages import FeedOwner, ReadFeed, stored_item
 from zactor.stateful.feeds.writing import append_items, fit_feed
 from zactor.topics import Topic
+from zactor.tracing.current import make_current
 from zactor.values.codec import PLAIN
 from zactor.values.text import readable
 
@@ -221,7 +223,7 @@ class DurableContext:
         except Exception as problem:
             raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
         cause = self._kernel.current
-        mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, sender)
+        mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, sender, None, 0, cause.trace)
         _, _, error = self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)
         if error is not None and not isinstance(error, Refused):
             raise error
@@ -236,12 +238,16 @@ class DurableContext:
         value = None
         kept = None
         refusal = None
+        variables = self.variables.copy()
+        mail = self._kernel.current
+        if values and (mail.trace is not None or self.cell.spans is not None):
+            function = enter(self.cell, function, mail, variables, values[0])
         if self.cell.is_timed and values:
             function = functools.partial(call_timed, self.cell, function)
         self._in_transaction = True
         try:
             try:
-                value = self.variables.copy().run(function, self._actor, *values)
+                value = variables.run(function, self._actor, *values)
                 if value.__class__ in UNRUN:
                     raise unrun_error(value, "the code of a durable actor")
             except Refused as error:
@@ -330,6 +336,17 @@ class DurableContext:
     def effect(self, function: Callable[..., None], *values: object) -> None:
         """Call a function when this transaction has ended without an undo. The transaction then counts as a change."""
         self._effects.append((function, values))
+
+    def go_on_in_trace(self, trace: bytes | None) -> None:
+        """Give the rest of this transaction another trace context. The effects so far keep the former one."""
+        kernel = self._kernel
+        former = kernel.current.trace
+        if trace != former:
+            if self._effects:
+                self._effects = [(switch_trace, (kernel, former)), *self._effects, (switch_trace, (kernel, trace))]
+            switch_trace(kernel, trace)
+        if trace is not None or former is not None:
+            make_current(trace)
 
     def tell(self, target: Ref[Any], message: Message[object]) -> None:
         """Queue a message, which leaves when this turn is committed, and is dropped if the handler fails."""

@@ -173,7 +173,7 @@ class Delivery:
             readable = readable_for(kernel, receiver.name, message)
             asked = kernel.run_for(cause, ask_numbered, cell, target, readable, numbers, ANSWER_NS)
         else:
-            mail = Mail(message, cause.id, 0, cause.root, 0, outgoing.sender)
+            mail = Mail(message, cause.id, 0, cause.root, 0, outgoing.sender, None, 0, cause.trace)
             asked = ask_as(cell, mail, target, numbers, kernel.now_ns + ANSWER_NS)
         if asked is not None:
             # An acknowledgement does not have the type of the message's answer.

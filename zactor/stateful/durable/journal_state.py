@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.addresses import channel_of
-from zactor.kernel.cell import NOTHING, Cell, Wait, sender_name
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, sender_name
 from zactor.stateful.durable.commits import RECORDS_MAX
 from zactor.stateful.durable.delivery import KnownReceivers
 from zactor.stateful.durable.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes, Entries
@@ -204,7 +204,9 @@ class JournalOutboxLog:
         message.number = self._entries.next_number(OUTGOING + self.target)
         message.message = None
         # All entities of a slot share an outbox, so a message for one of them has its address with it.
-        entry = message.kept if message.address == self.target else (*message.kept, message.address)
+        entry: tuple[object, ...] = message.kept if message.address == self.target else (*message.kept, message.address)
+        if message.cause.trace is not None:
+            entry = (*message.kept, message.address, message.cause.trace)
         self._entries.put(f"{OUTGOING}{message.number} {self.target}", entry)
         return True
 
@@ -232,9 +234,11 @@ class JournalOutboxLog:
 def outboxes(entries: Entries, sender: Cell | None = None) -> dict[str, Outbox]:
     """Return the outboxes among the entries of an actor, by receiver."""
     found: dict[str, list[Outgoing]] = {}
-    for name, (kind, body, *address) in entries.of(OUTGOING):
+    for name, (kind, body, *rest) in entries.of(OUTGOING):
         number, _, target = name.partition(" ")
-        message = Outgoing((kind, body), address[0] if address else target, sender, NOTHING, number=int(number))
+        address = rest[0] if rest else target
+        cause = Mail(None, 0, 0, 0, 0, None, trace=rest[1]) if len(rest) > 1 else NOTHING
+        message = Outgoing((kind, body), address, sender, cause, number=int(number))
         found.setdefault(target, []).append(message)
     return {
         target: Outbox(JournalOutboxLog(entries, target), sorted(found[target], key=lambda each: each.number))

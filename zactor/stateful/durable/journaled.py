@@ -166,6 +166,7 @@ class JournaledActor(DurableContext):
         if sender_name(self._kernel.current) != name or self.timers.tokens.pop(number, None) is None:
             return  # it was cancelled when it was due already
         timer = self.timers.take(number)
+        self._kernel.current.trace = timer.trace  # the kernel's timer has none after a restart
         error: Failure | None = None
         is_unhandled = False
         try:
@@ -203,7 +204,7 @@ class JournaledActor(DurableContext):
     def post(self, message: Message[object]) -> None:
         """Handle the end of a step now."""
         cause = self._kernel.current
-        mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, self.name)
+        mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, self.name, None, 0, cause.trace)
         self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)
 
     def step_runner(self) -> StepRunner:

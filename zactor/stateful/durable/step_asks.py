@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from functools import partial
 
+from msgspec.structs import replace
+
 from zactor.errors import Unhandled
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
@@ -15,6 +17,7 @@ from zactor.kernel.formats.wire import IsDurable
 from zactor.stateful.durable.attempts import StepAsk
 from zactor.stateful.durable.session import NumberedAsk, calls_with_key
 from zactor.stateful.limits.background import background_of
+from zactor.tracing.current import caller_trace
 from zactor.world import StepItems
 
 
@@ -22,6 +25,8 @@ def begin_ask(cell: Cell, cause: Mail | None, ask: StepAsk) -> None:
     """Hand an ask to the kernel, from any thread. `cause` keeps the ask in the trace of the step."""
     world = cell.kernel.world
     assert isinstance(world, StepItems), "the world runs steps"
+    if cause is not None and (trace := caller_trace()) is not None:  # the span of the attempt, or one within it
+        cause = replace(cause, trace=trace)
 
     def deliver(_items: list[bytes]) -> None:
         background = background_of(cell, "steps")

@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -21,6 +21,9 @@ from zactor.stateful.limits.link import StepLimit
 from zactor.units import TimeSpan, to_ns
 from zactor.values.secret import hidden
 from zactor.values.stored import loads
+
+if TYPE_CHECKING:
+    from zactor.tracing.spans import OpenSpan
 
 PAUSE_NS_MAX = 60_000_000_000
 """Pauses between attempts double up to this time, unless the first pause is longer."""
@@ -141,3 +144,10 @@ class StepJob(msgspec.Struct, eq=False):
     admitted_ns: int | None = None  # when the turn that gave the attempt was committed
     has_emitted: bool = False  # the feed has items of this attempt
     variables: Context | None = None  # what the owner's `on_start` has left; without one, those of the program
+    is_last: bool = False  # no attempt follows if this one fails
+    # For `step_traces.py`:
+    span: OpenSpan | None = None  # while the function runs
+    trace: bytes | None = None  # the context of that span
+    has_outcome: bool = False  # the step has ended, with `error` or with a result
+    error: BaseException | None = None
+    is_failure_wanted: bool = False

@@ -308,9 +308,12 @@ def job_of(cell: Cell, owner: str, post: Callable[[Message[Any]], None], key: st
     """Return the next attempt of a step."""
     values, named = row["arguments"]
     function = _function_at(row["function"])
-    timeout_ns = StepOptions(*row["options"]).timeout_ns
+    options = StepOptions(*row["options"])
     limit = _limit_in(cell, row)
-    return StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, timeout_ns, limit=limit)
+    job = StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, options.timeout_ns)
+    job.limit = limit
+    job.is_last = job.attempt > options.retries
+    return job
 
 
 def _path_of(function: object, name: str) -> str:

@@ -22,6 +22,7 @@ from zactor.message import Message, Opaque
 from zactor.stateful.durable.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
 from zactor.stateful.durable.messages import Due
 from zactor.stateful.limits.messages import StepDueByPermit, read_queued
+from zactor.tracing.current import outgoing
 
 if TYPE_CHECKING:
     from zactor.stateful.limits.gate import StepGate
@@ -67,7 +68,12 @@ class Timer(NamedTuple):
 
     def entry(self) -> tuple[Any, ...]:
         """Return the stored form."""
-        return self[:] if self.line else self[:_LINE_INDEX]
+        return self[:] if self.line or self.zone else self[:_LINE_INDEX]
+
+    @property
+    def trace(self) -> bytes | None:
+        """The trace context of a single timer. It stands in `zone`, since older versions refuse a further field."""
+        return bytes.fromhex(self.zone) if self.zone and not self.line else None
 
     @property
     def cron(self) -> Cron:
@@ -132,13 +138,15 @@ class Timers:
         """Set a timer that fires once, and return the timer's number."""
         timer = self._new(span_ns, message, ONCE)
         number = self._entries.next_number(TIMER)
-        self.changes[number] = timer
+        trace = self._cell.kernel.current.trace
+        self.changes[number] = timer if trace is None else timer._replace(zone=outgoing(trace).hex())
         return number
 
     def after_permit(self, message: StepDueByPermit) -> int:
         """Set the timer of a queued step, and return the timer's number."""
         number = self._entries.next_number(TIMER)
-        self.changes[number] = Timer(BY_PERMIT_NS, 0, self._entries.message(message))
+        trace = self._cell.kernel.current.trace or b""
+        self.changes[number] = Timer(BY_PERMIT_NS, 0, self._entries.message(message), zone=trace.hex())
         return number
 
     def every(self, schedule: int | Cron, message: Message[object]) -> int:

@@ -76,6 +76,16 @@ class ShardOutboxes:
             log = ChannelRows(shard, slot, target)
             shard.shell.delivery.resume(Outbox(log, unread=log.last - first + 1))
             self._cursor = rows.channel_prefix(slot, target) + rows.END
+        self._drop_left_traces()
+
+    def _drop_left_traces(self) -> None:
+        """Remove the trace contexts of messages that a leader of an older version has delivered."""
+        shard = self._shard
+        for name in [name for name in shard.entries.values if name[0] == rows.OUTGOING_TRACE]:
+            target, _, number = name[3:].rpartition(" ")
+            outbox = shard.shell.delivery.outboxes.get((int(name[1:3]), target))
+            if outbox is None or int(number) <= outbox.log.last - len(outbox):
+                shard.entries.drop(name)
 
     def count_from(self, keys: set[str]) -> int:
         """Count the messages that these entities may have told. Unread messages of the same slots all count."""
@@ -118,6 +128,8 @@ class ChannelRows:
         # With several messages in flight, `leave_reused` would repeat those that the receiver has taken meanwhile.
         self.needs_proof: bool = self.counter not in shard.outboxes.proven
         self._prefix = rows.channel_prefix(slot, target)
+        # The trace context of a message is an entry beside its row, since older versions refuse a longer row.
+        self._traces = f"{rows.OUTGOING_TRACE}{slot:02}{target} "
         self._is_reading = False
 
     def _new_epoch(self) -> str:
@@ -132,6 +144,8 @@ class ChannelRows:
         _, _, key = message.sender.name.partition(":")
         value = encode((message.kept, key, message.address, message.cause.root))
         self._shard.put(self._prefix + self.last.to_bytes(8), value)
+        if message.cause.trace is not None:
+            self._shard.entries.put(f"{self._traces}{self.last}", message.cause.trace)
         return count < PAGE and size < PAGE_SIZE
 
     def read(self, first: int, last: int, mean_size: int) -> list[Outgoing]:
@@ -152,8 +166,8 @@ class ChannelRows:
         for row, value in found:
             kept, key, address, root = _decode(value)
             sender = shard.sender(f"{node}:{key}" if key else node)
-            cause = Mail(None, root, 0, root, 0, None)
             _, _, number = rows.parse_outgoing(row)
+            cause = Mail(None, root, 0, root, 0, None, trace=shard.entries.values.get(f"{self._traces}{number}"))
             messages.append(Outgoing(kept, address, sender, cause, number=number))
         return messages
 
@@ -166,6 +180,8 @@ class ChannelRows:
     def remove(self, number: int) -> None:
         """Remove a message."""
         self._shard.put(self._prefix + number.to_bytes(8), None)
+        if (name := f"{self._traces}{number}") in self._shard.entries.values:
+            self._shard.entries.drop(name)
         self._shard.write_soon()
 
     def agreed(self) -> None:

@@ -67,12 +67,15 @@ ALL_MARKED = "U"  # says that no older version has erased entities, or that thei
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
 RETENTION = "R"  # the longest `retention` that the timer of a run may have, see `lowered_retention.py`
 SCHEDULE = "C"  # with a slot and the name of a workflow's schedule: its next time, see `workflows/schedules.py`
+OUTGOING_TRACE = "K"  # with a slot, a receiver and a number: the trace context of a message in an outbox
 
 RETENTION_NS_MAX = (1 << 63) - 1
 
 _OF_ERASURES = ERASED_STEP + ERASED_ANSWER + ERASED_OFFSET + PURGED_RUN
-_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + SCHEDULE + _OF_ERASURES
 _SLOT_BYTE = 1  # in the row key of a message in an outbox, and of a purge
+_OF_A_SLOT = (
+    RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT + SCHEDULE + OUTGOING_TRACE + _OF_ERASURES
+)
 
 IN_THE_HEAD = ATTRIBUTES + NUMBER
 """The first letters of the entries that are stored in the head of an entity."""
@@ -185,9 +188,11 @@ def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
             rows[due_row(due_ns, "", int(name[1:]))] = encode(0)
         elif name[0] == OUTGOING:
             number, _, channel = name[1:].partition(" ")
-            kind, body, *addresses = value  # only a message to an entity has an address besides the channel
+            kind, body, *addresses = value  # the address of an entity may follow, and then a trace context
             address = addresses[0] if addresses else channel
             rows[channel_prefix(0, channel) + int(number).to_bytes(8)] = encode(((kind, body), "", address, 0))
+            if len(addresses) > 1:
+                own[f"{OUTGOING_TRACE}00{channel} {number}"] = addresses[1]
         own.update(_own_entries(name, value, values))
     return rows | {OWN + name.encode(): encode(value) for name, value in own.items()}
 

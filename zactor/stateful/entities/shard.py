@@ -235,7 +235,7 @@ class Shard:
         if self.is_running:
             current = self._kernel.current
             handler = class_of(self.cell.kind).handlers[message.__class__]
-            mail = Mail(message, 0, current.id, current.root, 0, None)
+            mail = Mail(message, 0, current.id, current.root, 0, None, None, 0, current.trace)
             self._waiting.append(DurableRequest(mail, message, handler, None, key, slot_of(key)))
             self.wake()
 
@@ -288,6 +288,7 @@ class Shard:
         except Corrupt:
             return
         mail = self.runtime.feed(entity, request.message, request.mail.root, request.mail.cause)
+        mail.trace = request.mail.trace
         if not entity.is_ready() and self._kernel.run_for(mail, entity.open) is not None:
             self.start.again_later()
             return

@@ -185,6 +185,8 @@ class ShardTimers:
         if timer.line and self._kernel.hlc & WALL_MASK < timer.due_ns:
             return STAMP_NS
         mail = shard.runtime.feed(entity, entity.entries.opaque(timer.kept), root)
+        if timer.zone:
+            mail.trace = timer.trace
         return self._kernel.run_for(mail, self._handle_timer, entity, timer, number, due_ns)
 
     def _handle_timer(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:

@@ -67,6 +67,7 @@ class RunEffects(msgspec.Struct):
             step.details.options.timeout_ns,
             limit=step.details.limit,
             since_ns=since_ns,
+            is_last=step.attempt > step.details.options.retries,
         )
         if FEED in context.entries.values:
             context.effect(before_attempt, context, step.key)

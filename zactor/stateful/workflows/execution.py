@@ -56,6 +56,8 @@ from zactor.stateful.workflows.python_marks import THIS_VERSION
 from zactor.stateful.workflows.result_types import misfit_of
 from zactor.stateful.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.stateful.workflows.useless_locks import global_locks
+from zactor.tracing.current import entered
+from zactor.tracing.replayed import ReplayedCode, replayed_code
 from zactor.values.stored import dumps, loads
 
 CLEANUPS_MAX = 100
@@ -156,6 +158,7 @@ class Execution:
         "race",
         "receiving",
         "size",
+        "spans",
         "times",
         "turns",
         "unseen_errors",
@@ -186,6 +189,7 @@ class Execution:
         self.size = 0
         self.exits = 0
         self.main: Branch | None = None
+        self.spans: ReplayedCode | None = None  # for the spans that the user's code opens, if the run has a trace
         self.woken: CommandPromise | None = None  # the last one that has got its result
         self.race: Race | None = None  # decided in this turn, and still among the waiters of its losers
         self.open: dict[int, CommandPromise] = {}  # by number: all without a result
@@ -331,6 +335,9 @@ class Execution:
         self.loop.first_number = origin << 24
         self.loop.last_task = self.loop.first_number
         self.main = Branch(self, run_to_end(self, loads(turn.body)))
+        if entered.get() is not None:
+            self.spans = ReplayedCode(self, self.nonce)
+            self.main.task.context.run(replayed_code.set, self.spans)
 
     def _keep_unread(self) -> None:
         """Warn of each task that has failed in this turn without a waiter, and keep the error for the run's end."""

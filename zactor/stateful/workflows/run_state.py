@@ -13,7 +13,7 @@ from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
 from zactor.stateful.durable.context import NoRoom
-from zactor.stateful.durable.entries import FEED
+from zactor.stateful.durable.entries import FEED, RUN_TRACE
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.writing import begin_anew
@@ -41,6 +41,7 @@ from zactor.stateful.workflows.history import (
     set_result_type,
 )
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunStatus
+from zactor.stateful.workflows.run_traces import RunTrace, enter_trace, read_trace, report_parking
 from zactor.stateful.workflows.run_values import RunValues
 from zactor.table import Table
 from zactor.values.copying import copied
@@ -63,7 +64,18 @@ _NOT_FAILING = FailingStep()
 class RunState:
     """The state of one run during one transaction. `attributes` are the entity's stored attributes."""
 
-    __slots__ = ("attributes", "context", "entity", "execution", "failure", "header", "now_ns", "sent", "values")
+    __slots__ = (
+        "attributes",
+        "context",
+        "entity",
+        "execution",
+        "failure",
+        "header",
+        "now_ns",
+        "sent",
+        "trace",
+        "values",
+    )
 
     def __init__(self, entity: Any, context: Any = None) -> None:
         self.entity = entity
@@ -72,12 +84,17 @@ class RunState:
         self.header = read_header(self.attributes[HEADER]) if HEADER in self.attributes else RunHeader()
         self.values = RunValues(self.context, self.attributes, self.header.status)
         self.now_ns: int = max(entity._cell.kernel.hlc, self.header.signals) & WALL_MASK  # it never goes back
+        traced = self.context.entries.values.get(RUN_TRACE)
+        self.trace: RunTrace | None = None if traced is None else read_trace(traced)
         self.execution: Execution | None = None
         self.failure: BaseException | None = None  # the error that has parked the run in this transaction
         self.sent: SentAmounts | None = None
 
     def load(self) -> Execution | None:
         """Return the execution in memory, or replay the history. None: the run differs, and is parked."""
+        cell = self.context.cell
+        if self.trace is not None or cell.kernel.current.trace is not None or cell.spans is not None:
+            enter_trace(self)
         execution: Execution | None = self.context.memory
         if execution is None or execution.is_for_queries:
             self.unload()
@@ -128,7 +145,7 @@ class RunState:
         self.header = RunHeader(nonce=self.header.nonce, signals=self.header.signals)
         self.values.forget()
 
-    def park(self, error: BaseException | None, because: str, place: str) -> None:
+    def park(self, error: BaseException | None, because: str, place: str, step_key: str = "") -> None:
         """Stop the run until a retry. The status, the log, `zactor lost` and waiting callers all get the reason."""
         header = self.header
         self.unload()
@@ -142,6 +159,7 @@ class RunState:
         is_own = not isinstance(error, RunDiffers)
         more = {"exc_info": error} if is_own and error is not None else {}
         self.log("error", "run_parked", error=header.error, place=place, **more)
+        report_parking(self, error, step_key)
         self.context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
         self.context.effect(self.context.wake_askers)
         self.context.cell.measured().count(f"runs_{PARKED}", 1)

@@ -69,7 +69,7 @@ def take_calls(
             continue
         chain = (*chain_of_call(bundle, call), (sender, number))
         ask = RemoteAsk(link.process, number, link.heard_ns + call.left_ns, chain, False, handler.message)
-        cell.mailbox.append(Mail(message, number, call.cause, call.root, letter.hlc, sender, ask, size))
+        cell.mailbox.append(Mail(message, number, call.cause, call.root, letter.hlc, sender, ask, size, call.trace))
         count += 1
         total_size += size
     cell.came += count

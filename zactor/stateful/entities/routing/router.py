@@ -81,7 +81,7 @@ class ShardRouter:
         cell.outstanding += 1
         if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
             kernel.waits.watch_deadline(deadline_ns)
-        mail = Mail(message, number, 0, number, kernel.hlc, cell, wait)
+        mail = Mail(message, number, 0, number, kernel.hlc, cell, wait, 0, kernel.current.trace)
         routed = RoutedMessage(mail, wait, node, place, slot_of(key), ASKED, ())
         wait.value = routed
         kernel.handled += 1

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec.structs import astuple
 
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Forbidden, Unhandled
 from zactor.kernel.addresses import (
@@ -34,7 +35,7 @@ from zactor.kernel.addresses import (
 from zactor.kernel.asking.numbered import ask_as
 from zactor.kernel.cell import Wait
 from zactor.kernel.connections.link import PeerLink
-from zactor.kernel.formats.wire import BUNDLE_BYTES, TOLD, Call, CallBundle, Chain
+from zactor.kernel.formats.wire import BUNDLE_BYTES, TOLD, Call, CallBundle, Chain, TracedCall
 from zactor.message import Opaque, Ref
 from zactor.stateful.entities.routing.bundling import bundling_link, encoded_call
 from zactor.stateful.entities.routing.routed import IN_SESSION, RoutedMessage
@@ -256,7 +257,7 @@ class ShardRoute:
         now_ns = kernel.world.now_ns()
         previous = next(reversed(self._flying), 0)
         answered = partial(self._answered, self._round)
-        calls: list[Call] = []
+        calls: list[Any] = []  # `Call`s, and a `TracedCall` for a message with a trace context
         size = 0
         for _ in range(count_max):
             routed = unsent[0]
@@ -300,7 +301,7 @@ class ShardRoute:
                 self._flying[previous] = None
             else:
                 call.previous = routed.run_mark
-            calls.append(call)
+            calls.append(call if mail.trace is None else TracedCall(*(*astuple(call), mail.trace)))
             routed.open += 1
         if not calls:
             return False

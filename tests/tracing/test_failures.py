@@ -1,0 +1,92 @@
+"""Failures reach the logger `zactor.failures` for those who turn it on, each once and masked."""
+
+from __future__ import annotations
+
+import logging
+import traceback
+
+import pytest
+
+from tests.tracing.traced import TRACE_ID, Back, Look, Traced, failure_records
+from zactor import ActorFailed, Refused, Secret
+from zactor.live import masking
+from zactor.tracing.failures import masked_copy
+
+PASSWORD = "hunter2-of-tracing"
+
+
+def test_a_failed_handler_is_one_record_and_one_event_and_a_refusal_is_neither(virtual):
+    traced = Traced(virtual)
+    virtual.add("back", Back)
+    with failure_records() as records:
+        with pytest.raises(Refused):
+            traced.ask("back", Look(where="forbidden"))
+        with pytest.raises(ActorFailed):
+            traced.ask("back", Look(where="nowhere"))
+
+    [record] = records
+    assert record.getMessage() == "back has failed on Look"
+    assert (record.failure, record.node, record.message_type) == ("handler_failed", "back", "Look")
+    assert (record.trace_id, record.levelno, record.exc_info[0]) == (TRACE_ID, logging.ERROR, LookupError)
+    assert traceback.extract_tb(record.exc_info[2])[-1].name == "look"
+    assert len(virtual.logged("handler_failed")) == 1
+    assert not virtual.logged("back has failed on Look")
+
+
+def test_there_is_no_record_until_the_logger_is_turned_on_and_none_in_a_simulation(virtual, caplog):
+    virtual.add("back", Back)
+    with failure_records() as records, pytest.raises(ActorFailed):
+        virtual.ask("back", Look(where="nowhere"))
+    virtual.kernel("back").hooks.reports_failures = True
+    with pytest.raises(ActorFailed):
+        virtual.ask("back", Look(where="nowhere"))
+
+    assert (records, caplog.records) == ([], [])
+
+
+def test_a_filter_that_raises_ends_no_process(virtual, monkeypatch):
+    traced = Traced(virtual)
+    virtual.add("back", Back)
+    monkeypatch.setattr(logging.getLogger("zactor.failures"), "filters", [lambda _record: 1 / 0])
+    with failure_records(), pytest.raises(ActorFailed):
+        traced.ask("back", Look(where="nowhere"))
+
+    assert "ZeroDivisionError" in virtual.logged("failure_not_reported")[0]["because"]
+
+
+class Detailed(Exception):
+    def __init__(self, url: str) -> None:
+        self.url = url
+
+    def __str__(self) -> str:
+        return f"cannot reach {self.url}"
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ValueError(f"bad {PASSWORD}"),
+        KeyError(PASSWORD),
+        OSError(2, "missing", PASSWORD),
+        UnicodeDecodeError("ascii", b"x", 0, 1, PASSWORD),
+        Detailed(PASSWORD),
+        Refused(PASSWORD),
+        ExceptionGroup(PASSWORD, [ValueError(PASSWORD)]),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+def test_a_copy_has_the_name_and_the_causes_and_no_secret(error, monkeypatch):
+    monkeypatch.setattr(Secret, "masked", masking.masked_text)
+    masking.hide(PASSWORD)
+    error.__cause__ = RuntimeError(f"because of {PASSWORD}")
+    error.__cause__.__context__ = error
+    error.add_note(f"note {PASSWORD}")
+
+    copy = masked_copy(error)
+
+    assert "".join(traceback.format_exception(copy)) == "".join(traceback.format_exception(error)).replace(
+        PASSWORD, "***"
+    )
+    assert PASSWORD not in repr(copy) + repr(vars(copy))
+    assert isinstance(copy, type(error)) or type(error) is Detailed
+    assert PASSWORD in str(error), "the original is as it was"

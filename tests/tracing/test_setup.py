@@ -1,0 +1,128 @@
+"""The variables that ask for spans, the key `setup`, and the span of a request. `test_live.py` has real processes."""
+
+from __future__ import annotations
+
+import os
+from contextvars import copy_context
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.trace import SpanKind, StatusCode
+
+from tests.tracing.traced import PARENT_ID, TRACE_ID, current
+from zactor import UserError
+from zactor.launchers.remote.sources import gathered
+from zactor.live import telemetry
+from zactor.plugins import libraries
+from zactor.servers.request_spans import beginning_for, end_http
+from zactor.topology.read import read
+from zactor.tracing.current import caller_trace
+from zactor.tracing.spans import SpanMaker
+from zactor.tracing.variables import asking_variable, exporter_names
+
+ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
+
+HELLO = "name: hello\nnodes: {greeter: {kind: hello.greeter}}\n"
+
+
+@pytest.fixture(autouse=True)
+def no_variables(monkeypatch):
+    for name in [each for each in os.environ if each.startswith("OTEL_")]:
+        monkeypatch.delenv(name)
+
+
+@pytest.mark.parametrize(
+    ("variables", "exporters"),
+    [
+        ({"OTEL_SERVICE_NAME": "shop"}, None),
+        (ENDPOINT, ["otlp_proto_http"]),
+        (ENDPOINT | {"OTEL_SDK_DISABLED": "TRUE"}, None),
+        (ENDPOINT | {"OTEL_TRACES_EXPORTER": "none"}, None),
+        (
+            {"OTEL_TRACES_EXPORTER": "console, otlp", "OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"},
+            ["console", "otlp_proto_grpc"],
+        ),
+    ],
+)
+def test_the_standard_variables_ask_for_spans_and_name_the_exporters(variables, exporters):
+    assert (exporter_names(variables) if asking_variable(variables) else None) == exporters
+
+
+def test_without_the_extra_a_topology_that_asks_is_refused_and_a_variable_of_the_shell_warns(monkeypatch):
+    def installed(library):
+        return None if "otel" in library.extras else ""
+
+    monkeypatch.setattr(telemetry, "installed_version", installed)
+    monkeypatch.setattr(libraries, "installed_version", installed)
+    assert telemetry.missing_sdk("shop", {}) == ""
+    with pytest.raises(
+        UserError, match=r"shop asks for spans by OTEL_EXPORTER_OTLP_ENDPOINT.* install 'opentelemetry-sdk"
+    ):
+        telemetry.missing_sdk("shop", ENDPOINT)
+
+    monkeypatch.setenv("OTEL_TRACES_EXPORTER", "otlp")
+
+    assert " install 'opentelemetry-sdk" in telemetry.missing_sdk("shop", {})
+
+
+def test_the_setup_is_called_once_in_a_program_and_is_shipped_to_hosts(tmp_path):
+    (tmp_path / "counting_setup.py").write_text(
+        "from pathlib import Path\n\ndef setup():\n    Path(__file__).with_name('called').mkdir()\n"
+    )
+    topology = read(HELLO + "setup: ./counting_setup.py:setup", tmp_path / "hello.yaml")
+    [process] = topology.processes
+    assert not (tmp_path / "called").exists(), "a command that reads the file calls nothing"
+
+    for _ in range(2):
+        telemetry.run_setup(process)
+
+    assert (tmp_path / "called").exists()
+    assert tmp_path / "counting_setup.py" in gathered(process.instances, topology).files
+
+
+@pytest.mark.parametrize(
+    ("written", "said"), [("./gone.py:setup", "there is no file"), ("./a.py", "expected a function")]
+)
+def test_a_wrong_setup_is_refused_with_its_place(written, said):
+    with pytest.raises(UserError, match=f"3:8: setup: {said}"):
+        read(HELLO + f"setup: {written}", Path("hello.yaml"))
+
+
+SCOPE = {
+    "type": "http",
+    "method": "POST",
+    "path": "/orders/17",
+    "query_string": b"access_token=secret",
+    "scheme": "http",
+    "http_version": "1.1",
+    "client": ("127.0.0.1", 5000),
+    "headers": [(b"traceparent", f"00-{TRACE_ID}-{PARENT_ID}-01".encode())],
+}
+
+
+@pytest.mark.parametrize(("status", "code"), [(404, StatusCode.UNSET), (503, StatusCode.ERROR)])
+def test_the_span_of_a_request_follows_the_conventions_for_http(status, code):
+    variables = copy_context()
+    opened = variables.run(beginning_for(object(), SpanMaker(TracerProvider(shutdown_on_exit=False))), SCOPE)
+    end_http(opened, SCOPE, "/orders/{id}", status)
+
+    span = opened.span
+    assert (span.name, span.kind, span.status.status_code) == ("POST /orders/{id}", SpanKind.SERVER, code)
+    assert (span.attributes["http.response.status_code"], span.attributes["url.path"]) == (status, "/orders/17")
+    assert (span.parent.span_id, variables.run(caller_trace)) == (int(PARENT_ID, 16), opened.trace)
+    assert "secret" not in span.to_json()
+
+
+@pytest.mark.parametrize(
+    ("marks", "seen"),
+    [({"_telemetry": {"tracing": True}}, TRACE_ID), ({"_is_instrumented_by_opentelemetry": True}, "")],
+)
+def test_an_app_that_makes_its_own_span_gets_no_second_one(marks, seen):
+    variables = copy_context()
+    wrapped = SimpleNamespace(app=SimpleNamespace(**marks))
+
+    assert variables.run(beginning_for(wrapped, SpanMaker(TracerProvider(shutdown_on_exit=False))), SCOPE) is None
+    assert variables.run(current) == seen
+    assert variables.run(caller_trace).hex().startswith(TRACE_ID)

@@ -1,0 +1,110 @@
+"""The trace context of the running code: makes a context current, and finds the current one.
+
+Libraries look for the current span in a context variable of OpenTelemetry. zactor sets that variable if the API of
+OpenTelemetry is installed. It also sets `entered`, so a context goes through a process that has no such library.
+
+The API is imported when the first context comes, since most processes never get one.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from contextvars import Context, ContextVar
+from typing import Any, NamedTuple, TypeAlias
+
+from zactor.tracing.w3c import FLAGS_AT, RANDOM, SAMPLED, SPAN_ID_AT, STATE_AT, checked_state, state_members
+
+entered: ContextVar[bytes | None] = ContextVar("entered_trace", default=None)
+"""The context that zactor has made current for a handler, a step or a request."""
+
+Bindings: TypeAlias = tuple[tuple[ContextVar[Any], Any], ...]
+"""Context variables, each with the value that makes a span current."""
+
+
+class _Api(NamedTuple):
+    """The parts of OpenTelemetry's API that a context needs. `variable` holds a mapping with the span at `span_key`."""
+
+    trace: Any
+    mapping: Any
+    variable: ContextVar[Any]
+    span_key: str
+
+
+@functools.cache
+def _api() -> _Api | None:
+    """Import the API. Its variable is used directly, since `attach` would add a tenth to an ask within a process."""
+    try:
+        from opentelemetry import context, trace
+    except ImportError:
+        return None
+    [span_key] = trace.set_span_in_context(trace.INVALID_SPAN, context.Context())
+    token = Context().run(context.attach, context.Context())
+    variable = getattr(token, "var", None)  # OTEL_PYTHON_CONTEXT may name a runtime without context variables
+    return None if variable is None else _Api(trace, context.Context, variable, span_key)
+
+
+def span_context_of(trace: bytes) -> Any:
+    """Return a context as a `SpanContext` of OpenTelemetry, whose API must be installed."""
+    api = _api()
+    assert api is not None, "the caller has seen the API"
+    state = None
+    if len(trace) > STATE_AT:
+        state = api.trace.TraceState()
+        state._dict = state_members(trace)  # its constructor drops keys that the standard allows, such as `a@b@c`
+    trace_id = int.from_bytes(trace[:SPAN_ID_AT])
+    span_id = int.from_bytes(trace[SPAN_ID_AT:FLAGS_AT])
+    return api.trace.SpanContext(trace_id, span_id, True, api.trace.TraceFlags(trace[FLAGS_AT]), state)
+
+
+def trace_of(span: Any) -> bytes | None:
+    """Return the context of a span of OpenTelemetry, or None for an invalid span."""
+    found = span.get_span_context()
+    if not found.is_valid:
+        return None
+    head: bytes = (found.trace_id << 72 | found.span_id << 8 | found.trace_flags & (SAMPLED | RANDOM)).to_bytes(
+        STATE_AT
+    )
+    state = found.trace_state
+    return head + checked_state(state.to_header().encode(errors="replace")) if state else head
+
+
+@functools.lru_cache(maxsize=256)
+def bindings(trace: bytes | None) -> Bindings:
+    """Return the variables that make a context current. With None they end the current context."""
+    api = _api()
+    if api is None:
+        return ((entered, trace),)
+    spans = {} if trace is None else {api.span_key: api.trace.NonRecordingSpan(span_context_of(trace))}
+    return (entered, trace), (api.variable, api.mapping(spans))
+
+
+def make_current(trace: bytes | None, span: Any = None) -> None:
+    """Make a context current for the rest of the running task or handler. `span` is its span, if that is open here."""
+    if span is None:
+        for variable, value in bindings(trace):
+            variable.set(value)
+        return
+    entered.set(trace)
+    if (api := _api()) is not None:
+        api.variable.set(api.mapping({api.span_key: span}))
+
+
+def caller_trace() -> bytes | None:
+    """Return the context of the program that calls a client: that of its current span, or else the entered one."""
+    if "opentelemetry.trace" in sys.modules and (api := _api()) is not None:
+        span = api.variable.get().get(api.span_key)
+        if span is not None and (trace := trace_of(span)) is not None:
+            return trace
+    return entered.get()
+
+
+def outgoing(trace: bytes) -> bytes:
+    """Return the context for a message or a log event that stems from a message with the context `trace`.
+
+    If the handler of that message has opened a span, that span is the parent. Code that acts for another message, as a
+    balancer does, keeps `trace`. So does a trace that is not sampled, in which nobody sees parents.
+    """
+    if trace[FLAGS_AT] & SAMPLED and entered.get() is trace:
+        return caller_trace() or trace
+    return trace
