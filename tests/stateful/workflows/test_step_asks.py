@@ -2,60 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from zactor import Actor, Attempt, Failure, Message, Ref, Refused, RunParked, Workflow, on
-
-
-class Add(Message[int]):
-    count: int = 1
-
-
-class Go(Message[None]):
-    node: str
-    is_async: bool = True
-    count: int = 1
-    has_key: bool = True
-
-
-class Counter(Actor):
-    def on_start(self) -> None:
-        self.total = 0
-
-    @on
-    def add(self, message: Add) -> int:
-        if message.count < 0:
-            raise Refused("no")
-        self.total += message.count
-        return self.total
-
-
-class DurableCounter(Counter, durable=True):
-    pass
-
-
-class Counters(Counter, durable=True, keyed=True):
-    pass
-
-
-def add(go: Go, attempt: Attempt) -> int:
-    return _second_time(attempt, attempt.ask(go.node, Add(count=go.count), 30, idempotency_key=attempt.key))
-
-
-async def add_async(go: Go, attempt: Attempt) -> int:
-    key = attempt.key if go.has_key else None
-    return _second_time(attempt, await attempt.ask_async(Ref(go.node), Add(count=go.count), 30, idempotency_key=key))
-
-
-def _second_time(attempt: Attempt, total: int) -> int:
-    if attempt.number == 1:
-        raise ConnectionError("after the ask")
-    return total
-
-
-class Adding(Workflow):
-    async def run(self, go: Go) -> int:
-        return await self.step(add_async if go.is_async else add, go, retries=1, pause_s=0.01)
+from tests.nodes.gateway.serving import served
+from tests.stateful.workflows import askers
+from tests.stateful.workflows.askers import Add, Adding, Counter, Counters, DurableCounter, Go
+from zactor import Attempt, Failure, Refused, RunParked
 
 
 def result_of(stage, key, **fields):
@@ -102,9 +56,11 @@ def test_an_attempt_of_a_test_has_no_topology():
 
 @pytest.mark.extra
 @pytest.mark.live
-def test_a_thread_and_a_coroutine_ask_over_real_sockets(live):
-    add_nodes(live)
-
-    assert result_of(live, 1, node="durable", is_async=False) == 1
-    assert result_of(live, 2, node="entities:ada", is_async=False) == 1
-    assert result_of(live, 3, node="entities:ada") == 2
+def test_a_thread_and_a_coroutine_ask_over_real_sockets():
+    kinds = {"durable": "DurableCounter", "entities": "Counters", "runs": "Adding"}
+    with served({node: {"kind": f"./askers.py:{kind}"} for node, kind in kinds.items()}, Path(askers.__file__)) as shop:
+        cases = (("durable", "false", "1"), ("entities:ada", "false", "1"), ("entities:ada", "true", "2"))
+        for key, (node, is_async, total) in enumerate(cases):
+            shop.zactor(f"workflow start runs:{key} Go node={node} is_async={is_async}")
+            assert shop.zactor(f"workflow result runs:{key} --timeout 60s") == total
+        assert "differs" not in shop.zactor("replay runs:0") + shop.zactor("replay durable")

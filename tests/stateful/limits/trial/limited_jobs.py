@@ -44,6 +44,9 @@ INTERVAL_EACH_NS = SECOND_NS // 2
 LATE_NS = INTERVAL_NS // 2
 """A start may be a quarter of an interval late, by a clock that is known within another quarter."""
 
+PAUSED_KEYS = (None, "a")
+"""The limit key that each of the first clients pauses. None is the whole limit."""
+
 RUN_KEYS = 6
 MAILS_MAX = 3
 
@@ -132,7 +135,6 @@ class Site(Workload):
 
     jobs: Keyed[Job | GetStatus]
     mailer: Ref[Job | CountMails]
-    crm: Ref[PauseLimit | GetLimitPause | ResumeLimit]
     last_client = "./limited_jobs.py:LastLook"
 
     async def run(self) -> None:
@@ -151,19 +153,19 @@ class Site(Workload):
             await self.sleep(0.18)
 
     async def _operate(self) -> None:
-        """Take the next step of a pause. One client pauses the whole limit, and the other a key."""
-        key = None if self.ref.name.endswith("0") else "a"
-        if self.now_ns() < self.pause_until_ns:
+        """Take the next step of a pause. A workload gets no link for built-in messages, so it names the limit."""
+        if self.number >= len(PAUSED_KEYS) or self.now_ns() < self.pause_until_ns:
             return
+        key = PAUSED_KEYS[self.number]
         if self.pause_stage == "resume":
             paused.pop(key, None)
-            await self.ask(self.crm, ResumeLimit(key=key), 0.3)
+            await self.ask(Ref("crm"), ResumeLimit(key=key), 0.3)
             self.pause_stage = "pause"
             self.pause_until_ns = self.now_ns() + self.rng.randrange((12 if key is None else 3) * SECOND_NS)
         elif self.pause_stage == "pause":
-            await self.ask(self.crm, PauseLimit(key=key), 0.3)
+            await self.ask(Ref("crm"), PauseLimit(key=key), 0.3)
             self.pause_stage = "recall"
-        elif not (await self.ask(self.crm, GetLimitPause(key=key), 0.3)).unrecalled:
+        elif not (await self.ask(Ref("crm"), GetLimitPause(key=key), 0.3)).unrecalled:
             paused[key] = self.ref.name
             self.log.info("pause_holds")
             self.pause_stage = "resume"
@@ -334,10 +336,10 @@ class LastLook(Site):
     async def run(self) -> None:
         """End the pauses, and ask each run until it no longer runs."""
         paused.clear()
-        limit_keys = [None, "a"]
+        limit_keys = list(PAUSED_KEYS)
         while limit_keys:
             with contextlib.suppress(Failure):
-                await self.ask(self.crm, ResumeLimit(key=limit_keys[-1]))
+                await self.ask(Ref("crm"), ResumeLimit(key=limit_keys[-1]))
                 limit_keys.pop()
             await self.sleep(0.1)
         for key in range(RUN_KEYS):
