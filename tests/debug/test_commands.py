@@ -1,0 +1,266 @@
+"""Traces, diagrams and `lost` show the commands of state machines, and mark only what has gone wrong."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from nodes.files import FilesClient
+from nodes.files import operations as files
+from nodes.files.metaserver.namespace import Namespace
+from nodes.kv import KvClient
+from nodes.paxos.configs import encode_quorums
+from nodes.paxos.messages import NO_OP
+from nodes.paxos.quorums import flexible
+from nodes.raft.log import members_entry
+from nodes.raft.members import Members
+from nodes.raft.messages import EntryType
+from zactor import Actor, Entry, Message, Refused, Replicated, Secret, SessionClient, on
+from zactor.cli.commands import lost, trace
+from zactor.debug.attempts import join_attempts
+from zactor.debug.commands import NO_MACHINE, batch_commands, opened, paxos_commands, raft_commands
+from zactor.debug.dead_letters import DeadLetter
+from zactor.debug.formatting import text_of_value
+from zactor.debug.hops import Hop
+from zactor.debug.run import RunFolder
+from zactor.debug.trace import Traces
+from zactor.errors import AskTimeout
+from zactor.kernel.addresses import NotServed, NotYet
+from zactor.message import encode, format_id
+from zactor.plugins import registry
+from zactor.recording.file import Mapped
+from zactor.recording.machines import shapes_of
+from zactor.recording.recorder import Recorder
+from zactor.replication import sessions
+from zactor.replication.batches import encode_records
+from zactor.replication.messages import Submit
+from zactor.sim.virtual import Virtual
+from zactor.topology.model import Instance
+from zactor.view.diagram import steps_of
+
+
+class Pay(msgspec.Struct, array_like=True, tag=0):
+    cents: int
+    pin: Secret | None = None
+
+
+class Close(msgspec.Struct, array_like=True, tag=1):
+    cents: int
+
+
+class Audit(msgspec.Struct, tag=True):
+    year: int
+
+
+class Till:
+    """A user's state machine."""
+
+    command_type = Pay | Close | Audit
+    answer_type = Close
+
+    def apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        return [encode(Close(7)) for _ in entries]
+
+    def query(self, body: bytes) -> bytes:
+        raise Refused("closed")
+
+    def snapshot(self) -> Iterator[bytes]:
+        return iter(())
+
+    def restore(self, parts: Iterable[bytes]) -> None: ...
+
+    def digest(self) -> int:
+        return 0
+
+    def end_session(self, session: int) -> None: ...
+
+    def events(self) -> list[Any]:
+        return []
+
+
+class Note(Message[None]):
+    how: str
+
+
+class Clerk(Actor):
+    store: Replicated
+
+    @on
+    async def note(self, message: Note) -> None:
+        if message.how == "kv":
+            client = KvClient(self, self.store)
+            await client.put(b"shelf", b"jasmine")
+            await client.get(b"shelf")
+        elif message.how == "files":
+            await FilesClient(self, self.store).put(io.BytesIO(), "/tea.txt")
+        else:
+            session = SessionClient(self, self.store)
+            await session.submit(encode(Pay(5, Secret("hunter2"))))
+            with pytest.raises(Refused):
+                await session.query(b"total")
+
+
+def record(folder: Path, kind: str, how: str, *, is_inline: bool = False, **settings: object) -> Traces:
+    """Record a `Note` to a clerk, whose store has no leader yet."""
+    virtual = Virtual(1)
+    peers = ["kv/0", "kv/1", "kv/2"]
+    recorders = []
+    for process, names in enumerate([[*peers, "clerk"]] if is_inline else [[each] for each in (*peers, "clerk")]):
+        kernel = virtual.add(f"p{process}")
+        about = {"instances": [Instance(name, name, "", "", {}, {}, None) for name in names]}
+        recorders.append(Recorder(kernel, Mapped(folder / f"p{process}.1.rec", 0, 0), about.copy))
+        for name in names:
+            if name == "clerk":
+                kernel.life.add(name, Clerk, links={"store": peers})
+            else:
+                links = {"peers": [each for each in peers if each != name]} | (
+                    {"servers": []} if how == "files" else {}
+                )
+                kernel.life.add(name, registry.find(kind, folder), settings=settings, links=links)
+    virtual.add("outside")
+    virtual.start()
+    virtual.run(seconds=0.01)
+    outside = virtual.outside("outside")
+    virtual.result(outside.ask(outside.to("clerk"), Note(how=how)))
+    virtual.run(seconds=0.01)
+    for recorder in recorders:
+        recorder.close()
+    return Traces(list(folder.glob("*.rec")))
+
+
+def traced(traces: Traces, capsys: pytest.CaptureFixture[str], *, as_json: bool = False) -> str:
+    number = traces.last_of("Note")
+    assert number is not None
+    trace._trace(traces, number, number, as_json)
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("kind", "carrier", "is_inline"),
+    [("raft.peer", "AppendEntries", False), ("paxos.peer", "AcceptSlots", False), ("raft.peer", "AppendEntries", True)],
+)
+def test_a_put_is_shown_in_each_message_and_a_redirection_is_no_failure(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], kind: str, carrier: str, is_inline: bool
+) -> None:
+    traces = record(tmp_path, kind, "kv", is_inline=is_inline, machine="kv.store")
+    text = traced(traces, capsys)
+    rows = [json.loads(line) for line in traced(traces, capsys, as_json=True).splitlines()]
+    run = RunFolder(tmp_path)
+    steps = steps_of(run, range(len(run.messages)))
+
+    for name in ("Submit", carrier):
+        assert f"{name}(commands=[Put(key=b'shelf', value=b'jasmine'" in text
+        assert any(step.text.startswith(f"{name}(commands=[Put(key=b'shelf'") for step in steps)
+    assert "Query(query=Get(key=b'shelf')" in text
+    assert any(step.text.startswith("[Written(revision=") for step in steps)
+    (submit,) = (row["fields"] for row in rows if row["message"] == Submit.wire)
+    assert (submit["commands"][0]["type"], len(submit["bodies"])) == ("Put", 1)  # programs may read the bytes
+    assert "redirected: kv/" in text
+    assert "FAILED" not in text
+    assert not any(row["failure"] for row in rows)
+    assert any(step.text.startswith("NotLeader: ") for step in steps)
+    assert not any(step.is_bad for step in steps)
+
+
+def test_the_commands_of_a_users_machine_are_shown_without_their_secrets(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry, "_machines_found", lambda: {"own.till": f"{__name__}:Till"})
+    traces = record(tmp_path, "raft.peer", "till", machine="own.till")
+    text = traced(traces, capsys)
+    number = traces.last_of("Submit")
+    assert number is not None
+    letter = DeadLetter(0, "cancelled", "Submit", format_id(number), "clerk", "kv/0", "p0")
+
+    assert "Submit(commands=[Pay(cents=5, pin=***)]" in text
+    assert "AppendEntries(commands=[Pay(cents=5, pin=***)]" in text
+    assert "REFUSED: closed" in next(line for line in text.splitlines()[::-1] if 'Query(query="total"' in line)
+    assert lost._with_commands([letter], tmp_path)[0].message.startswith("Submit(commands=[Pay(cents=5, pin=***)]")
+
+
+def test_the_commands_of_the_file_system_are_shown(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    dated = encode(files.GetDated(encode(files.GetContent("/tea.txt"))))
+
+    assert 'Submit(commands=[Create(path="/tea.txt"' in traced(record(tmp_path, "files.metadata", "files"), capsys)
+    assert (
+        text_of_value(opened(dated, shapes_of(Namespace).queries)) == 'GetDated(question=GetContent(path="/tea.txt"))'
+    )
+
+
+@pytest.mark.parametrize(
+    ("body", "declared", "plain"),
+    [
+        (encode(Close(5)), "Close(cents=5)", "[1, 5]"),
+        (encode((0, 5)), "Pay(cents=5)", "[0, 5]"),  # from before the field `pin`
+        (encode((2, 5)), "[2, 5]", "[2, 5]"),
+        (encode((0,)), "[0]", "[0]"),
+        (encode((1, 5, 6)), "[1, 5, 6]", "[1, 5, 6]"),
+        (msgspec.json.encode(Audit(9)), "Audit(year=9)", '{"type": "Audit", "year": 9}'),
+        (b"5", '"5"', '"5"'),
+        (b"{add 5", '"{add 5"', '"{add 5"'),
+        (b"\xff\x00", r"b'\xff\x00'", r"b'\xff\x00'"),
+        (encode(Secret("hunter2")) + b"\xff", r"b'\xd9L***\xff'", r"b'\xd9L***\xff'"),
+    ],
+)
+def test_a_body_has_names_only_if_it_fits_its_type(body: bytes, declared: str, plain: str) -> None:
+    assert text_of_value(opened(body, shapes_of(Till).commands)) == declared
+    assert text_of_value(opened(body, NO_MACHINE.commands)) == plain
+
+
+@pytest.mark.parametrize("value", [None, "add", 5, ["add"], {"add": len}, property(len)])
+def test_an_attribute_that_is_no_type_is_left_to_the_machine(value: object) -> None:
+    assert shapes_of(type("Older", (), {"command_type": value})) == NO_MACHINE
+
+
+def test_each_record_and_entry_is_read_as_its_class_writes_it() -> None:
+    submit = Submit(session=1, sequence=2, acknowledged_below=2, bodies=(b"a", b"b"))
+    records = [sessions.encode_open(), sessions.encode_change(submit), sessions.encode_end(1)]
+    records += [sessions.encode_own(b""), sessions.encode_own(b"c"), sessions.encode_skip(9)]
+    members = members_entry(1, Members(("a",), ("b",)))
+    batch = batch_commands(encode_records(17, tuple(records)), NO_MACHINE)
+    others = [raft_commands(EntryType.EMPTY, b"", NO_MACHINE), raft_commands(members.kind, members.body, NO_MACHINE)]
+    others += [paxos_commands(each, NO_MACHINE) for each in (NO_OP, encode_quorums(flexible(["a"])))]
+
+    assert batch.time_ns == 17
+    assert text_of_value(batch.commands) == (
+        '[OpenSession(), "a", "b", EndSession(session=1), AdvanceTime(), "c", SkipIndices(count=9)]'
+    )
+    assert [text_of_value(each.commands) for each in others] == [
+        "[NoOp()]",
+        '[Members(voters=["a"], learners=["b"], outgoing=[])]',
+        "[NoOp()]",
+        '[Quorums(acceptors=["a"], phase1=1, phase2=1)]',
+    ]
+
+
+def test_any_bytes_can_be_shown() -> None:
+    rng = random.Random(1)
+    bodies = [encode(Pay(5, Secret("hunter2"))), msgspec.json.encode(Audit(9)), encode([[0, {"a": [1]}]])]
+    for _ in range(2_000):
+        body = bytearray(rng.choice(bodies))
+        body[rng.randrange(min(6, len(body)))] = rng.randrange(256)
+
+        assert text_of_value(opened(bytes(body), shapes_of(Till).commands))
+
+
+@pytest.mark.parametrize(
+    ("last", "own", "ending"),
+    [(NotYet, "", "no result yet: wait"), (NotServed, "", "redirected: wait"), (NotServed, "late", "FAILED: late")],
+)
+def test_an_attempt_that_is_repeated_is_no_failure_until_its_sender_gives_up(
+    last: type[Refused], own: str, ending: str
+) -> None:
+    message = Hop(1, 0, 1, "a.Ask", "clerk", "runs:1", failure=own, error=AskTimeout.wire)
+    attempt = Hop(2, 1, 1, "a.Ask", "clerk", "runs", came=True, place=":1", failure="wait", error=last.wire)
+
+    join_attempts({1: message, 2: attempt})
+    message.explain_error()
+
+    assert trace._ending(message) == ending
