@@ -123,7 +123,7 @@ def record(folder: Path, kind: str, how: str, *, is_inline: bool = False, **sett
                 links = {"peers": [each for each in peers if each != name]} | (
                     {"servers": []} if how == "files" else {}
                 )
-                kernel.life.add(name, registry.find(kind, folder), settings=settings, links=links)
+                kernel.life.add(name, registry.find(kind, folder), settings, links=links)
     virtual.add("outside")
     virtual.start()
     virtual.run(seconds=0.01)

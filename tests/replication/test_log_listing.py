@@ -210,7 +210,7 @@ def test_a_group_is_found_by_its_links():
     assert group_of(instances, ["k"], "a") == group_of(instances, ["k"], "learner") == ["a/0", "a/1", "learner"]
     with pytest.raises(UserError, match="several groups; choose one with -n: a, b, learner"):
         group_of(instances, ["k"], None)
-    with pytest.raises(UserError, match="no peer lerner.*'learner'"):
+    with pytest.raises(UserError, match=r"no peer lerner.*'learner'"):
         group_of(instances, ["k"], "lerner")
 
 
@@ -278,10 +278,12 @@ def test_endless_candidacies_do_not_flood_the_log_of_a_voter(virtual):
             log.note("vote_granted", {"to": "a~1f", "term": 0})
 
     virtual.add("voter", Voter)
+    virtual.run(0)
+    virtual.kernel("voter").log_debug = False
     virtual.ask("voter", Write(keys=""))
 
-    assert len([each for each in virtual.logged("vote_refused") if each["level"] == "info"]) == LOUD_ANSWERS + 2
-    assert [(each["level"], each["to"]) for each in virtual.logged("vote_granted")] == [("info", "a")]
+    assert len(virtual.logged("vote_refused")) == LOUD_ANSWERS + 2
+    assert [each["to"] for each in virtual.logged("vote_granted")] == ["a"]
 
 
 # --- the commands

@@ -69,6 +69,11 @@ _Handler: TypeAlias = Callable[[Any, Entry], op.Outcome | None]
 class Namespace:
     """The state machine of a file system. Only `apply`, `end_session`, `rewound` and `restore` change the state."""
 
+    command_type = tuple[op.Operation, ...]
+    query_type = op.Question
+    answer_type = tuple[op.Outcome, ...] | op.Answer
+    _enclosing_types = (op.GetDated, op.Dated)  # see `zactor.recording.machines`
+
     def __init__(self) -> None:
         self._index = 0  # of the last entry
         self._pinned_chunks = 0  # how many chunks the outcomes of the present entry list so far
