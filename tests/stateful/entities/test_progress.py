@@ -60,10 +60,19 @@ def life(process: int, incarnation: int, sequences: list[int], hlc: int) -> list
     return list(zip(mails, [0, *ids], strict=False))
 
 
-@pytest.mark.parametrize("second_life", [(5, 2), (6, 1), (4, 1)], ids=str)
-def test_a_message_is_open_until_it_is_taken_also_across_a_restart_of_its_publisher(second_life) -> None:
-    process, incarnation = second_life
-    first, *others = life(5, 1, [1, 2, 3, 7, 8], 100) + life(process, incarnation, [1, 2, 5, 6], 200)
+LIVES = {
+    "restarted": (1, 5, 2, 200),
+    "moved up": (1, 6, 1, 200),
+    "moved down": (1, 4, 1, 200),
+    "restarted with its clock set back": (1, 5, 2, 50),
+    "restarted for the 4096th time": (4095, 5, 0, 200),
+}
+
+
+@pytest.mark.parametrize("lives", LIVES.values(), ids=LIVES)
+def test_a_message_is_open_until_it_is_taken_also_across_a_restart_of_its_publisher(lives) -> None:
+    before, process, incarnation, hlc = lives
+    first, *others = life(5, before, [1, 2, 3, 7, 8], 100) + life(process, incarnation, [1, 2, 5, 6], hlc)
     rng = Random(1)
 
     for _ in range(10):

@@ -92,8 +92,20 @@ def _is_later(mark: Mark, mail: Mail) -> bool:
     """Return whether a mark is of a later process of the publisher, and so has replaced the marks for this mail."""
     if mark.id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS:
         return False
-    is_same_process = mark.id >> SEQUENCE_BITS + INCARNATION_BITS == mail.id >> SEQUENCE_BITS + INCARNATION_BITS
-    return mark.id > mail.id if is_same_process else mark.hlc >= mail.hlc
+    return not is_of_later_life(mail.id, mail.hlc, mark)
+
+
+def is_of_later_life(number: int, hlc: int, mark: Mark) -> bool:
+    """Return whether a message is of a later life of its publisher than a mark, which is of another life.
+
+    Within one process the incarnations decide, since the clock may have been set back between two lives. They wrap
+    around, so they are compared as serial numbers (RFC 1982). Between processes only the stamps tell.
+    """
+    process, incarnation = divmod(number >> SEQUENCE_BITS, 1 << INCARNATION_BITS)
+    marked_process, marked_incarnation = divmod(mark.id >> SEQUENCE_BITS, 1 << INCARNATION_BITS)
+    if process != marked_process:
+        return hlc > mark.hlc
+    return (incarnation - marked_incarnation) % (1 << INCARNATION_BITS) < 1 << (INCARNATION_BITS - 1)
 
 
 def _covers(mark: Mark, mail: Mail) -> bool:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from zactor.kernel.cell import Mail
 from zactor.message import INCARNATION_BITS, SEQUENCE_BITS
 from zactor.stateful.durable.entries import PUBLISHED, Entries
-from zactor.stateful.durable.published import Mark, Publications
+from zactor.stateful.durable.published import Mark, Publications, is_of_later_life
 from zactor.stateful.entities.rows import PUBLISHED_GAPS
 
 GAPS_MAX = 1024
@@ -96,10 +96,10 @@ def is_same_life(one: int, other: int) -> bool:
 
 
 def _is_behind(mark: Mark, number: int, hlc: int) -> bool:
-    """Return whether a message was published after that of a mark. Between processes only the stamps tell."""
+    """Return whether a message was published after that of a mark."""
     if is_same_life(mark.id, number):
         return number > mark.id
-    return not mark.id or hlc > mark.hlc or (number >> _PROCESS_SHIFT == mark.id >> _PROCESS_SHIFT and number > mark.id)
+    return not mark.id or is_of_later_life(number, hlc, mark)
 
 
 def _between(last: int, number: int) -> list[tuple[int, int]]:
