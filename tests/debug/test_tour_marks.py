@@ -1,0 +1,95 @@
+"""No healthy request of the tour has a mark of failure or loss, while the tour runs and after `down`."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.cli.transcript import Place
+from tests.support.ports import free_port
+from zactor.debug.formatting import short_name
+from zactor.debug.hops import with_copies
+from zactor.debug.messages import REFUSED
+from zactor.debug.run import RunFolder
+from zactor.debug.trace import Traces
+
+CONFIGS = Path(__file__).parents[2] / "configs"
+
+TRACED_MAX = 4
+"""The most requests of one type that are traced."""
+
+REQUESTS = """
+zactor ask newspaper Publish section=news text=Hello --timeout 40s
+zactor balancer status
+zactor paxos status
+zactor kv get latest -n learner
+zactor kv get news -n kv
+zactor fs ls /news
+zactor workflow start review:1 Submit author=ada section=sport text=Goal
+zactor send review:1 Approve
+zactor workflow result review:1
+zactor ask author:ada Articles
+zactor raft transfer kv/0 -n kv
+zactor raft transfer kv/2 -n kv
+zactor ask newspaper Read section=news
+zactor ask tally Count section=news
+curl -sf localhost:{port}/v1/newspaper/Read --json '{{"section": "news"}}'
+zactor time status
+zactor time exchange
+zactor workflow start review:2 Submit author=ada section=sport text=Waits
+"""
+
+
+def marks_in(folder: Path, *, is_running: bool) -> list[object]:
+    """Return the marks in the diagram of all messages, and in the traces of the requests from outside."""
+    run = RunFolder(folder)
+    messages = run.messages
+    traces = Traces(list(folder.glob("*.rec")), is_running=is_running)
+    marks: list[object] = []
+    traced: Counter[str] = Counter()
+    for row in range(len(messages)):
+        if run.ending(row) or messages.flags[row] & REFUSED:
+            marks.append((messages.text(row), run.ending(row), messages.answer(row)))
+        name = short_name(messages.names[messages.kind[row]])
+        root = traces.root_of(messages.id.item(row)) if _is_request(run, row) and traced[name] < TRACED_MAX else None
+        if root is not None:
+            traced[name] += 1
+            hops = with_copies(traces.tree(root, messages.id.item(row)))
+            marks += [(hop.wire, hop.lost, hop.failure) for hop in hops if hop.lost or hop.failure or hop.refusal]
+    assert {"Publish", "Read", "Submit", "Approve", "Articles", "Count", "Query", "GetResult"} <= traced.keys()
+    return marks
+
+
+def _is_request(run: RunFolder, row: int) -> bool:
+    return run.messages.names[run.messages.sender[row]].startswith("@")
+
+
+@pytest.mark.extra
+@pytest.mark.live
+@pytest.mark.platform
+def test_no_healthy_request_has_a_mark() -> None:
+    place = Place()
+    port = free_port()
+    try:
+        for name in ("tour.yaml", "tour.py"):
+            shutil.copy(CONFIGS / name, place.folder)
+        up = f"zactor up -d tour.yaml --set http_port={port} --set zeromq_port={free_port()}"
+        for line in (up, *REQUESTS.format(port=port).strip().splitlines()):
+            done = place.shell(line)
+            assert done.code == 0, (line, done.err)
+        (folder,) = (each for each in (place.folder / ".zactor/tour/runs").iterdir() if not each.is_symlink())
+        waiting = place.start("zactor workflow result review:2")
+        assert place.shell("zactor trace Publish --json").code == 0
+        running = marks_in(folder, is_running=True)
+        place.shell("zactor send review:2 Approve")
+        waiting.communicate(timeout=60)
+        place.shell("zactor down")
+
+        assert running == []
+        assert marks_in(folder, is_running=False) == []
+        assert place.shell("zactor lost -t tour.yaml").out == "dead letters: none\n"
+    finally:
+        place.close()
