@@ -37,6 +37,7 @@ from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.retries import RetryAfter, fix_wait, hold_ns_of
 from zactor.stateful.durable.step_asks import begin_ask
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
+from zactor.stateful.durable.step_traces import StepTraces
 from zactor.stateful.durable.stored_errors import LostClass, stored_error
 from zactor.stateful.feeds.emitter import Emitter
 from zactor.stateful.feeds.recorded_batches import RecordedBatches
@@ -87,6 +88,7 @@ class StepRunner:
         self._hooks = hooks_of(cell.kind)
         self._has_pool = pool_size_of(cell) > 0
         self._gate: StepGate | None = None
+        self._traces = StepTraces(cell)
         self._of_node.add(self)
 
     @property
@@ -174,10 +176,14 @@ class StepRunner:
         if job is not None and job.attempt == attempt:
             del self._jobs[key]
             self._hold(self._uncommitted.discard, key)  # a drain may begin before the commit, and has to wait for it
+            if job.has_outcome:
+                self._hold(self._traces.finish, job)
 
     def withdraw(self, key: str) -> None:
         """Cancel a step. A function that runs hears of that through its `Attempt`, and goes on with its permit."""
         job = self._jobs.get(key)
+        if key in self._traces.open and (job is None or not job.has_outcome):
+            self._hold(self._traces.cancel, key)
         if job is None or job.target or job.ended is not None:
             return
         if job.deadline_ns:
@@ -401,11 +407,18 @@ class StepRunner:
         # Not the variables of the handler that has made the step: an attempt after a crash would lack them.
         variables = (self._cell.variables if job.variables is None else job.variables).copy()
         variables.run(step_owner.set, StepOwner(self._cell.name, job.owner))  # for its log events and prints
-        variables.run(kernel.world.begin, token, operation)
+        if self._cell.spans is None and (job.mail is None or job.mail.trace is None):
+            variables.run(kernel.world.begin, token, operation)
+        else:
+            mail = self._traces.begin_attempt(job, variables)
+            variables.run(kernel.run_for, mail, kernel.world.begin, token, operation)
         if not 0 < self._look_ns <= job.deadline_ns:
             self._look_at(job.deadline_ns)
 
     def _returned(self, job: StepJob, wait: Wait) -> None:
+        if job.span is not None:
+            job.span.end(wait.error)
+            job.span = None
         if job.batches is not None:
             job.batches.close()
             job.batches = None
@@ -521,6 +534,9 @@ class StepRunner:
                 self._log("warning", "error_class_not_found", job, fields, is_turn=False)
             if not (job.target or isinstance(error, Refused)):
                 self._log("warning", "step_failed", job, {"exc_info": error})
+        has_ended = is_final or job.is_last or error is None
+        if has_ended and not job.target and (error is not None or self._traces.open):
+            self._traces.note_last_attempt(job, error)
         ended = StepEnded(
             step=job.name, key=job.key, attempt=job.attempt, body=body, has_failed=error is not None, is_final=is_final
         )

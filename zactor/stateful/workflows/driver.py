@@ -87,6 +87,7 @@ from zactor.stateful.workflows.retrying import (
 )
 from zactor.stateful.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
 from zactor.stateful.workflows.run_state import RunState, new_execution
+from zactor.stateful.workflows.run_traces import begin_trace, end_trace, export_ended_spans, note_signal
 from zactor.stateful.workflows.turns import answer_turn, cancelled_step_turn, outcome_of, row_of, step_turn, time_turn
 from zactor.storage.disk import Disk
 
@@ -156,6 +157,7 @@ class RunDriver:
         run.header.started_ns = started_ns
         run.context.cell.measured().count("runs_started", 1)
         run.renew(seed)
+        begin_trace(run, run.context.cell.kernel.current.trace)
         self.take(BeginArrival(body))
         return True
 
@@ -167,6 +169,7 @@ class RunDriver:
         if header.status in ENDED:
             raise RunEnded(f"{run.context.name} has ended, so it takes no {name}")
         body = stored_value(message, name)
+        note_signal(run, message)
         waiting = run.attributes.get(SIGNALS, {})
         may_be_large = run.context.size + len(body) > SIGNALS_SIZE_MAX  # else nobody needs to add up the signals
         is_full = may_be_large and sum(map(len, waiting.values())) + len(body) > SIGNALS_SIZE_MAX
@@ -453,6 +456,8 @@ class RunDriver:
             del run.attributes[SIGNALS][signal.row_key]
         if run.context.cell.kernel.log_debug:
             log_commit(run, execution, turn)
+        if execution.spans is not None:
+            export_ended_spans(run, execution)
         if execution.loop.warnings:
             log_warnings(run, execution)
         if ended is not None:
@@ -523,7 +528,9 @@ class RunDriver:
         if FEED in run.context.entries.values:
             run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):
+            ended = end_trace(run, "continued")
             run.renew(next_seed(header.nonce))
+            begin_trace(run, None, link=ended)
             if has_got_cancel:
                 header.is_cancelled = False
             self._arrivals.clear()
@@ -536,6 +543,8 @@ class RunDriver:
         else:
             header.status = REFUSED if isinstance(error, Refused) else WITHDRAWN
         header.ended_ns = max(run.now_ns, header.started_ns)
+        if run.trace is not None:
+            end_trace(run, header.status)
         run.context.note_waiting(is_waiting=False)
         warn_of_signals(run)
         if header.status == REFUSED and error is not None:
@@ -570,7 +579,8 @@ class RunDriver:
         else:
             if is_full:
                 run.context.effect(run.context.step_runner().withdraw_waiting, run.context.name)
-            run.park(error, failure_text(execution, error), place_of_failure(execution, turn, error))
+            step_key = "" if cause is None else cause.key
+            run.park(error, failure_text(execution, error), place_of_failure(execution, turn, error), step_key)
 
     def _reload(self) -> None:
         """Go on in this handler, with a replay."""
