@@ -1,0 +1,84 @@
+"""`zactor fs mount`: shows the file system of a running topology as a local folder, from the command's own process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, seconds
+from zactor.errors import UserError
+from zactor.replication.client import GIVE_UP_S
+
+
+def mount(
+    local: Annotated[Path, typer.Argument(metavar="DIR", help="An empty local folder.")],
+    local_locks: Annotated[
+        bool, typer.Option("--local-locks", help="Allow locks, which hold only among the programs on this mount.")
+    ] = False,
+    call_timeout: Annotated[
+        str, typer.Option(metavar="DURATION", help="A call fails when no server has answered for this long.")
+    ] = f"{GIVE_UP_S:g}s",
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> None:
+    """Mount the files on a local folder, until Ctrl-C or `fusermount3 -u DIR`.
+
+    A written file is stored when it is closed or synced.
+    """
+    from zactor.live.net.openfiles import raise_limit
+    from zactor.live.process import calm_allocator
+
+    from ..clients.cli_transfers import text_of
+    from ..clients.connect import AsyncFiles
+    from . import serving
+    from .mount_point import MountPoint, require_fuse
+    from .remote import Remote
+
+    timeout_s = seconds(call_timeout)
+    if not 0 < timeout_s <= GIVE_UP_S:
+        raise UserError(f"--call-timeout {call_timeout}: expected more than 0s, and at most {GIVE_UP_S:g}s")
+    require_fuse()
+    point = MountPoint(local)
+    if point.remove_dead_mount():
+        say(f"removed the dead mount on {point.folder}")
+    home, _ = find_running(topology, folder)
+    drafts = serving.local_folder(home.name, home.folder)
+    point.check()
+    raise_limit()
+    calm_allocator()
+
+    async def serve() -> int:
+        caught: list[int] = []
+        stopping = asyncio.Event()
+
+        def stop(number: int) -> None:
+            caught.append(number)
+            stopping.set()
+
+        async with AsyncFiles(home) as files:
+            catch_signals(stop)  # before libfuse starts, which would take the signals that have no handler
+            await serving.serve(
+                Remote(files, say, timeout_s),
+                point,
+                drafts,
+                name=home.name,
+                has_local_locks=local_locks,
+                on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
+                stopping=stopping,
+            )
+        return INTERRUPTED if signal.SIGINT in caught else OK
+
+    try:
+        code = asyncio.run(serve())
+    except OSError as error:
+        raise UserError(text_of(error)) from error
+    if serving.is_libfuse_running():  # its threads must not call a Python that is shutting down
+        sys.stderr.flush()
+        os._exit(code)
+    raise typer.Exit(code)

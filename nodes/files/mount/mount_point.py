@@ -1,0 +1,135 @@
+"""The folder on which a file system is mounted: what Linux needs for that, and what it knows of the folder."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import re
+import shutil
+import stat
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.errors import UserError
+from zactor.plugins.libraries import require_libraries
+from zactor.system.support import require_linux
+
+from .binding import SUBTYPE, load_library
+
+DEVICE = Path("/dev/fuse")
+MOUNTS = Path("/proc/self/mountinfo")
+UNMOUNTER = "fusermount3"
+
+INSTALLERS = {
+    "apt-get": "apt-get install fuse3",
+    "dnf": "dnf install fuse3 fuse3-libs",
+    "zypper": "zypper install fuse3",
+    "pacman": "pacman -S fuse3",
+    "apk": "apk add fuse3",
+}
+"""The command that installs FUSE, by the system's installer. The first one is the default."""
+
+DESCRIPTORS_MAX = 1_024
+"""The most descriptors of a process that are searched at a `close`. With more, each `close` stores the file."""
+
+SEARCH_S = 1.0
+"""Seconds for that search. Linux may hide a process until its `exec` ends, which in turn waits for the `close`."""
+
+
+class _MountEntry(NamedTuple):
+    number: int
+    kind: str
+
+
+def require_fuse() -> None:
+    """Raise `UserError` with the command that installs what a mount needs, if something is missing."""
+    require_linux("zactor fs mount", "use `zactor fs s3` with `rclone mount`")
+    require_libraries("zactor fs mount", "mount")
+    try:
+        is_installed = load_library().fuse_version_major == 3 and shutil.which(UNMOUNTER) is not None
+    except OSError:
+        is_installed = False
+    if not is_installed:
+        command = next((each for name, each in INSTALLERS.items() if shutil.which(name)), INSTALLERS["apt-get"])
+        raise UserError(f"zactor fs mount needs FUSE 3, which is not installed: sudo {command}")
+    if not DEVICE.exists():
+        fix = f"sudo modprobe fuse; a container needs --device {DEVICE} --cap-add SYS_ADMIN"
+        raise UserError(f"zactor fs mount needs {DEVICE}, which is missing: {fix}")
+    if not os.access(DEVICE, os.R_OK | os.W_OK):
+        raise UserError(f"zactor fs mount needs {DEVICE}, which this user may not open; ask who runs this computer")
+
+
+class MountPoint:
+    """The folder of one mount."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = os.path.realpath(folder)
+        self._entry: _MountEntry | None = None
+
+    def remove_dead_mount(self) -> bool:
+        """Unmount what a killed `zactor fs mount` has left on the folder. Return whether there was something."""
+        entry = self._top_entry()
+        if entry is None or entry.kind != f"fuse.{SUBTYPE}":
+            return False
+        try:
+            os.statvfs(self.folder)
+        except OSError as error:
+            if error.errno in (errno.ENOTCONN, errno.ECONNABORTED):
+                self._unmount()
+                return True
+        raise UserError(f"{self.folder} is mounted already; to end that mount: {UNMOUNTER} -u {self.folder}")
+
+    def check(self) -> None:
+        """Raise `UserError` unless the folder exists and is empty."""
+        try:
+            names = os.listdir(self.folder)
+        except FileNotFoundError:
+            raise UserError(f"there is no folder {self.folder}; make it with: mkdir -p {self.folder}") from None
+        except OSError as error:
+            raise UserError(f"{self.folder}: {error.strerror}; a mount needs an empty folder") from None
+        if names:
+            raise UserError(f"{self.folder} is not empty, and a mount would hide its files; give an empty folder")
+
+    def note_mounted(self) -> None:
+        """Remember which mount is ours, so that `unmount` ends no later one."""
+        self._entry = self._top_entry()
+
+    def unmount(self) -> None:
+        """Take our mount off the folder, also if it is in use. Raises `UserError`."""
+        if self._entry is not None and self._entry == self._top_entry():
+            self._unmount()
+
+    async def still_writes(self, thread: int, path: str) -> bool:
+        """Return whether the process of a thread has a path of the mount open for writing. In doubt it has not."""
+        try:
+            return await asyncio.wait_for(asyncio.to_thread(_has_open, thread, self.folder + path), SEARCH_S)
+        except (OSError, TimeoutError):
+            return False
+
+    def _unmount(self) -> None:
+        command = [UNMOUNTER, "-u", "-z", self.folder]
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)  # noqa: S603
+        if done.returncode:
+            raise UserError(f"{self.folder} cannot be unmounted: {done.stderr.strip()}")
+
+    def _top_entry(self) -> _MountEntry | None:
+        """Return the latest mount on the folder. The columns are those of proc_pid_mountinfo(5)."""
+        escaped = re.sub(rb"[ \t\n\\]", lambda found: b"\\%03o" % ord(found[0]), os.fsencode(self.folder))
+        for line in reversed(MOUNTS.read_bytes().split(b"\n")[:-1]):
+            columns = line.split(b" ")
+            if columns[4] == escaped:
+                return _MountEntry(int(columns[0]), os.fsdecode(columns[columns.index(b"-") + 1]))
+        return None
+
+
+def _has_open(thread: int, file: str) -> bool:
+    """Search the descriptors of a process. Their links in /proc are writable if the file is open for writing."""
+    folder = f"/proc/{thread}/fd"
+    for name in os.listdir(folder)[:DESCRIPTORS_MAX]:
+        with suppress(FileNotFoundError):  # it was closed meanwhile
+            if os.readlink(f"{folder}/{name}") == file and os.lstat(f"{folder}/{name}").st_mode & stat.S_IWUSR:
+                return True
+    return False
