@@ -126,8 +126,7 @@ def take_picture(url: str, path: str) -> None:
 
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path="/usr/bin/chromium")
-        page = browser.new_page(viewport={"width": 1100, "height": 370})
-        page.add_init_script("localStorage.setItem('spanNameColumnWidth', '0.34')")
+        page = browser.new_page(viewport={"width": 1240, "height": 352})
         page.goto(url)
         page.wait_for_selector(".span-row")
         page.screenshot(path=path)
@@ -190,8 +189,9 @@ def test_a_collector_that_never_answers_delays_no_handler_and_no_stop():
             assert all(http.post("/v1/desk/Which").is_success for _ in range(100))
             stopped = topology.place.run("zactor down")
 
+            lost = topology.zactor("logs -t served.yaml --event spans_lost --json")
             assert (stopped.code, "kill" in stopped.out + stopped.err) == (0, False)
-            assert {each["process"] for each in topology.events("spans_lost")} == {"api", "desk"}
+            assert {each["process"] for each in map(json.loads, lost.splitlines())} == {"api", "desk"}
 
 
 @pytest.mark.parametrize(

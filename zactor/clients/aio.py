@@ -259,7 +259,8 @@ class AsyncClient(AsyncRunCalls):
                 task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
                 task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
                 return task
-            return self._answer(connection, connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s)))
+            wait = connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s))
+            return AskFuture(loop=self._loop).begin(connection, wait, self._unsettled)  # `_answer`, written out
         finally:
             if before is not None:
                 connection.caller.leave_trace(before)

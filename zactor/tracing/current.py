@@ -48,24 +48,25 @@ def span_context_of(trace: bytes) -> Any:
     """Return a context as a `SpanContext` of OpenTelemetry, whose API must be installed."""
     api = _api()
     assert api is not None, "the caller has seen the API"
-    state = None
-    if len(trace) > STATE_AT:
-        state = api.trace.TraceState()
-        state._dict = state_members(trace)  # its constructor drops keys that the standard allows, such as `a@b@c`
+    state = _trace_state(api.trace.TraceState, trace[STATE_AT:])
     trace_id = int.from_bytes(trace[:SPAN_ID_AT])
     span_id = int.from_bytes(trace[SPAN_ID_AT:FLAGS_AT])
     return api.trace.SpanContext(trace_id, span_id, True, api.trace.TraceFlags(trace[FLAGS_AT]), state)
 
 
+@functools.lru_cache(maxsize=64)
+def _trace_state(kind: Any, tracestate: bytes) -> Any:
+    state = kind()
+    state._dict = state_members(tracestate)  # its constructor drops keys that the standard allows, such as `a@b@c`
+    return state
+
+
 def trace_of(span: Any) -> bytes | None:
     """Return the context of a span of OpenTelemetry, or None for an invalid span."""
-    found = span.get_span_context()
-    if not found.is_valid:
+    trace_id, span_id, _, flags, state, is_valid = span.get_span_context()  # its properties would be five calls
+    if not is_valid:
         return None
-    head: bytes = (found.trace_id << 72 | found.span_id << 8 | found.trace_flags & (SAMPLED | RANDOM)).to_bytes(
-        STATE_AT
-    )
-    state = found.trace_state
+    head: bytes = (trace_id << 72 | span_id << 8 | flags & (SAMPLED | RANDOM)).to_bytes(STATE_AT)
     return head + checked_state(state.to_header().encode(errors="replace")) if state else head
 
 

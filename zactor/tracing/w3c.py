@@ -9,6 +9,7 @@ None stands for no context. Bytes need no encoder, and can be the key of a cache
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Iterable
 
@@ -60,6 +61,7 @@ def in_headers(headers: Iterable[tuple[bytes, bytes]]) -> bytes | None:
     return parse(parents[0], b",".join(states)) if len(parents) == 1 else None
 
 
+@functools.lru_cache(maxsize=64)
 def checked_state(tracestate: bytes) -> bytes:
     """Return a tracestate without blanks and repeated keys, cut to `STATE_LENGTH_MAX`. An invalid one becomes empty."""
     written = [member for each in tracestate.split(b",") if (member := each.strip(b" \t"))]
@@ -76,9 +78,9 @@ def checked_state(tracestate: bytes) -> bytes:
     return state
 
 
-def state_members(trace: bytes) -> dict[str, str]:
-    """Return the tracestate of a context by key. The context may come from a process that is not trusted."""
-    members = (each.partition("=") for each in checked_state(trace[STATE_AT:]).decode().split(",") if each)
+def state_members(tracestate: bytes) -> dict[str, str]:
+    """Return a tracestate by key. It may come from a process that is not trusted."""
+    members = (each.partition("=") for each in checked_state(tracestate).decode().split(",") if each)
     return {key: value for key, _, value in members}
 
 

@@ -2,6 +2,7 @@
 
 import json
 import logging
+from collections.abc import AsyncIterator
 from typing import Any
 
 import httpx
@@ -81,7 +82,7 @@ class Desk(Actor):
         return await self.in_thread(which)
 
     @on(interleave=True)
-    async def whiches(self, message: Whiches):
+    async def whiches(self, message: Whiches) -> AsyncIterator[str]:
         yield which()
 
     @on

@@ -25,7 +25,7 @@ def setup() -> None:
             dsn="http://key@127.0.0.1:1/1",
             transport=ToFile,
             auto_enabling_integrations=False,  # their imports take seconds
-            include_local_variables=False,
+            data_collection={"stack_frame_variables": False},
             integrations=[LoggingIntegration(event_level=logging.ERROR)],
         )
         logging.getLogger("zactor.failures").setLevel(logging.ERROR)
