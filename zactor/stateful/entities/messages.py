@@ -14,6 +14,9 @@ from zactor.message import BUILT_IN, Message
 PAGE_MAX = 10_000
 """Most keys in one answer."""
 
+FORMER_STATUS_MARK = "#2e211dfd"
+"""The mark of `RunStatus` in the recordings of 0.3.0, where it ends with `is_new`."""
+
 
 class NoSuchEntity(Refused):
     """Nothing is stored for this key."""

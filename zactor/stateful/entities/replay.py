@@ -36,10 +36,11 @@ from zactor.recording.entities import Deed, EntityInput, EntityStay
 from zactor.recording.objects import Needed
 from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.stateful.durable.delivery import KnownReceivers
-from zactor.stateful.durable.durable_asks import DurableAsk
+from zactor.stateful.durable.durable_asks import AskAnswered, DurableAsk
 from zactor.stateful.durable.entries import ATTRIBUTES, RNG, ROW, TIMER
 from zactor.stateful.durable.outbox import is_too_much
 from zactor.stateful.entities.entity import Entity
+from zactor.stateful.entities.messages import FORMER_STATUS_MARK
 from zactor.stateful.entities.recorded import RUN_STATE, EntityTap, is_run, without_line_numbers
 from zactor.stateful.entities.runtime import EntityRuntime
 from zactor.stateful.entities.shard import Shard, ShardParked
@@ -305,7 +306,8 @@ class EntityReplay(EntityTap):
             if self._is_shown:
                 self._unknown += len(deeds)
             return
-        if is_run(entity) and not any(deed.kind == RUN_STATE for deed in recorded):  # older versions had other rows
+        has_other_rows = not any(deed.kind == RUN_STATE for deed in recorded) or _has_former_status(self._mail.message)
+        if is_run(entity) and has_other_rows:  # those of an older version
             recorded = [deed for deed in recorded if deed.sort != "state"]
             deeds = [deed for deed in deeds if deed.sort != "state"]
         for old, new in zip_longest(_in_order(recorded), _in_order(deeds)):
@@ -434,6 +436,11 @@ def _error_of_run(text: str) -> str:
 def _is_run_status(kind: object) -> bool:
     """Return whether a type is zactor's `RunStatus`. Entities do not import workflows, and users use that name, too."""
     return isinstance(kind, type) and (kind.__module__, kind.__name__) == ("zactor.workflows.messages", "RunStatus")
+
+
+def _has_former_status(message: object) -> bool:
+    """Return whether a message brings a run the `RunStatus` of 0.3.0, which the run now stores with more fields."""
+    return isinstance(message, AskAnswered) and message.value is not None and message.value.mark == FORMER_STATUS_MARK
 
 
 def _status_of_run(body: bytes) -> dict[str, object]:

@@ -20,7 +20,7 @@ from zactor.message import Message
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run
 from zactor.stateful.workflows.history import PARKED, RUNNING
-from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RunStatus
+from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_runs
 from zactor.values.text import one_line
 
@@ -96,11 +96,18 @@ class ManyRuns:
 
     async def _do_batch(self, batch: list[FoundRun], total: int) -> None:
         began_s = time.monotonic()
-        asks = [self._client.ask(run.address, self._action.message(run.started_us), self._timeout_s) for run in batch]
-        answers = await asyncio.gather(*asks, return_exceptions=True)
+        answers = await asyncio.gather(*map(self._ask, batch), return_exceptions=True)
         took_s = time.monotonic() - began_s
         showing = asyncio.to_thread(self._show, batch, answers, total)  # a full pipe must not stop the heartbeats
         await asyncio.gather(showing, asyncio.sleep(min(REST_FACTOR * took_s, REST_S_MAX)))
+
+    async def _ask(self, run: FoundRun) -> RunStatus:
+        try:
+            return await self._client.ask(run.address, self._action.message(run.started_us), self._timeout_s)
+        except Unhandled:
+            if self._action is not RETRY:
+                raise
+        return await self._client.ask(run.address, RetryRun(), self._timeout_s)  # `retry --all` works on a node of 0.3
 
     def _show(self, batch: list[FoundRun], answers: list[RunStatus | BaseException], total: int) -> None:
         """Show and count the answers. Then raise an error that is not about one run, such as a timeout."""
