@@ -45,7 +45,7 @@ def samples(text: str) -> Samples:
             assert re.fullmatch(r"zactor_[a-z_]+", sample.name)
             assert sample.name.endswith("_total") == (family.type == "counter"), sample.name
             assert sample.labels["topology"]
-            kinds = ("process", "node", "reason")
+            kinds = ("process", "node", "reason", "message", "le")
             key = (sample.name, " ".join(sample.labels[kind] for kind in kinds if kind in sample.labels))
             assert key not in found, f"{key} twice"
             found[key] = sample.value
