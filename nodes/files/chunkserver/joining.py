@@ -93,5 +93,6 @@ async def _read_one(actor: Actor, state: ReadState, source: SourceChunk) -> byte
         return chunk
 
     chunk = Chunk(source.chunk, source.size, source.crc, source.servers)
-    await Download(actor, state, locate).run((chunk,), 0, source.size, take)
+    with state.window:
+        await Download(actor, state, locate).run((chunk,), 0, source.size, take)
     return b"".join(pieces)
