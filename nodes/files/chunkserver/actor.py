@@ -20,9 +20,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar
 
+from msgspec.structs import replace
+
 from zactor.actor import Actor, Down, NodeConfig, Up, Zone, on
 from zactor.errors import Corrupt
 from zactor.message import Envelope, Message
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.units import ByteSize, Duration, format_size
 
 from ..chunks import content_crc
@@ -352,6 +355,11 @@ class FileServer(Actor):
     @on(interleave=True)
     async def drop_chunks(self, message: DropChunks) -> None:
         """Delete chunks that the leader has found to be garbage."""
+        small = self._store.small_among(message.chunks)
+        if len(small) > 1 and not replays_rules_of_0_3(self.disk):  # after a merge there are hundreds
+            self._guard.check_fence(message)
+            await self._store.segments.drop_all(list(small))
+            message = replace(message, chunks=tuple([chunk for chunk in message.chunks if chunk not in small]))
         for chunk in message.chunks:
             self._guard.check_fence(message)  # for each chunk, since a new leader may arrive meanwhile
             await self._store.drop(chunk)

@@ -184,11 +184,14 @@ class SegmentStore:
     def _append(self, unsealed: UnsealedSegment, entry: SegmentRecord, stored: bytes) -> Awaitable[None]:
         """Begin to write a record at the end of the open segment. The record counts at once."""
         written = self._disk.write(self._file(unsealed.number), entry.offset, stored)
+        self._enter(unsealed, entry)
+        return written
+
+    def _enter(self, unsealed: UnsealedSegment, entry: SegmentRecord) -> None:
         self._usage.segments[unsealed.number].size += entry.record_size
         unsealed.entries.append(entry)
         self._note(unsealed.number, entry)
         self._usage.repaired(entry.chunk)
-        return written
 
     async def _durable(self, unsealed: UnsealedSegment) -> None:
         """Wait until a segment's records and its name are durable. Handlers that wait together share a sync."""
@@ -268,6 +271,22 @@ class SegmentStore:
             await self._append(unsealed, entry, tombstone_record(chunk))
         except DiskFull:
             self._actor.log.warning("tombstone_not_written", chunk=f"{chunk:016x}")
+
+    async def drop_all(self, chunks: list[int]) -> None:
+        """Drop small chunks as `drop` does, all before the first `await`, and with one write for each segment."""
+        runs: dict[int, tuple[int, list[bytes]]] = {}  # by segment: the first offset, and the tombstones
+        for chunk in chunks:
+            unsealed = self._open_for(OVERHEAD)
+            offset = self._usage.segments[unsealed.number].size
+            self._enter(unsealed, SegmentRecord(chunk, offset, size=0, crc=0, is_tombstone=True))
+            runs.setdefault(unsealed.number, (offset, []))[1].append(tombstone_record(chunk))
+        self._may_merge = True
+        writes = [self._disk.write(self._file(number), at, b"".join(run)) for number, (at, run) in runs.items()]
+        for write in writes:
+            try:
+                await write
+            except DiskFull:
+                self._actor.log.warning("tombstone_not_written", chunk=f"{chunks[0]:016x}", count=len(chunks))
 
     def lost(self, chunk: int) -> None:
         """Take a damaged small chunk out of the index.

@@ -13,6 +13,7 @@ the store is slow to give a chunk up (GFS 5.2):
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 
 from zactor.actor import Actor
@@ -180,6 +181,17 @@ class ChunkStore:
             await self._disk.remove(file)
         if is_damaged or (location is not None and location.segment):
             await self.segments.drop(chunk)
+
+    def small_among(self, chunks: Iterable[int]) -> dict[int, None]:
+        """Return those of the chunks that are in segments and nowhere else, so that a tombstone is all they need."""
+        return {
+            chunk: None
+            for chunk in chunks
+            if (location := self.holdings.get(chunk)) is not None
+            and location.segment
+            and chunk not in self.damaged
+            and chunk not in self.files.partials
+        }
 
     async def quarantine(self, chunk: int) -> None:
         """Move a sealed or partial chunk into the folder `aside`, and take the chunk out of the index."""
