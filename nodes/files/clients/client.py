@@ -175,11 +175,11 @@ class FilesClient:
         mtime_ns: int | None = None,
         progress: Progress | None = None,
     ) -> Stat:
-        """Add bytes to the end of a file, and return the `Stat` of the new version once they are on the disks.
+        """Add bytes to the end of a file, and return the `Stat` of the first version that has them on the disks.
 
-        The bytes appear in one piece or not at all, also while other clients append. They end at the `size` of the
-        result. A missing file is made, with `mode`. The file loses its attributes, as by any new content. The other
-        arguments and the errors are those of `put`.
+        The bytes appear in one piece or not at all, also while other clients append. A missing file is made, with
+        `mode`. The file loses its attributes, as by any new content. The other arguments and the errors are those of
+        `put`.
 
         Raises:
             NotUpgraded: A metadata server runs a version before 0.4.

@@ -23,6 +23,7 @@ from zactor.replication.messages import Level
 from ..operations import Chunk, Content, Operation, Outcome, Part, Problem, Snapshot, Space, Stat, Usage
 from . import trees
 from .client import FilesClient, Reader, Writable
+from .gathering import GatheringClient
 from .metadata import RENEW_S
 from .source import Source
 from .upload import Progress
@@ -417,7 +418,7 @@ class _Session:
         first, *_ = client.replicas("file system", hint, lambda each: each.kind == KIND or each.node == named, named)
         self._client = client
         self._node = node or first.name.partition("/")[0]
-        self.files = FilesClient(client, self._replicas(), level=level, bound_s=bound_s)
+        self.files: FilesClient = GatheringClient(client, self._replicas(), level=level, bound_s=bound_s)
         self._tasks = [asyncio.create_task(keep_renewing(self.files)), asyncio.create_task(self._follow())]
 
     def _replicas(self) -> list[Ref[Any]]:

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 
 from nodes.files.clients.client import FilesClient
+from nodes.files.clients.gathering import GatheringClient
 from nodes.files.operations import Create, Denied, Operation, Outcome, Remove
 from tests.bench.files.content import PIECE_BYTES, SMALL, Check, Source
 from tests.bench.worker import Case, serve
@@ -48,6 +49,7 @@ class Cases:
             "read": self.read,
             "through": self.through,
             "small": self.small,
+            "append": self.append,
             "create": self.create,
             "mkdir": self.mkdir,
             "batched": self.batched,
@@ -87,6 +89,16 @@ class Cases:
             raise RuntimeError("a small file has come back as another one")
         yield count
         await self._remove(count, _name)
+
+    async def append(self, count: int, width: int) -> AsyncIterator[float]:
+        """Durable appends of 200 bytes to one file, by so many tasks, each of which waits for one before the next."""
+        line = SMALL[:200]
+        yield 0
+        await _each(count, width, lambda _: self._files.append(line, _path(0), size=len(line)))
+        if await self._files.read(_path(0)) != line * count:
+            raise RuntimeError("the appended file has come back as another one")
+        yield count
+        await self._remove(1, _name)
 
     async def create(self, count: int, width: int) -> AsyncIterator[float]:
         """Empty files, one operation a request."""
@@ -176,7 +188,7 @@ async def _each(count: int, width: int, do: Callable[[int], Awaitable[object]]) 
 
 async def _main() -> None:
     async with AsyncClient(Path(sys.argv[1])) as client:
-        files = FilesClient(client, [client.ref(name) for name in client.book.nodes if name.startswith("metadata")])
+        files = GatheringClient(client, [client.ref(name) for name in client.book.nodes if name.startswith("metadata")])
         await files.mkdir(FOLDER, parents=True)
         cases = Cases(files)
         async for _ in cases.read(PIECE_BYTES):

@@ -69,6 +69,7 @@ def _workloads(scale: Scale) -> list[Workload]:
         Workload("write, 3 copies synced", "write", "B/s", stream, stream, plain),
         Workload("read, verified", "read", "B/s", stream, stream, ("bare ZeroMQ reader", stream)),
         Workload(f"durable 4 KiB files, {CLIENTS} tasks", "small", "1/s", small, theirs, ("the disk", small)),
+        Workload(f"durable appends of 200 B, {CLIENTS} tasks", "append", "1/s", small),
         Workload("create, pipelined", "create", "1/s", many, theirs),
         Workload("mkdir, one at a time", "mkdir", "1/s", {"count": 200 if scale.quick else 2_000}),
         Workload("create, 64 a request", "batched", "1/s", many | {"width": CLIENTS}),

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from nodes.files import operations as op
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.gathering import GatheringClient
 from nodes.files.invariants import is_whole
-from nodes.files.messages import IsAFolder, NoRoom, NotUpgraded
+from nodes.files.messages import SMALL_SIZE_MAX, IsAFolder, NoRoom, NotUpgraded
 from nodes.files.metaserver import merging
 from nodes.files.metaserver.actor import Metadata
 from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
+from zactor.message import Ref
 
 
 def line(number: int) -> bytes:
@@ -50,8 +55,36 @@ def test_concurrent_appends_all_arrive_each_in_one_piece_and_are_merged() -> Non
     assert len(whole) == sum(map(len, contents))
     assert system.content("/log").stat == stat
     assert len(system.content("/log").chunks) <= 5
+    assert not system.events("parts_not_merged")
     system.check_copies("/log")
     assert_whole(system)
+
+
+def test_appends_of_one_turn_travel_together_and_none_is_lost_or_repeated(monkeypatch) -> None:
+    sent = []
+
+    async def append(_client: FilesClient, content: bytes, path: str, **_options: object) -> None:
+        sent.append((path, content))
+        await asyncio.sleep(0)
+        if path == "/full":
+            raise NoRoom("full")
+
+    async def write() -> list[object]:
+        files = GatheringClient(None, Ref("metadata"))
+        appends = [("/a", b"1"), ("/full", b"2"), ("/a", b"3"), ("/full", b"4"), ("/a", bytes(SMALL_SIZE_MAX))]
+        tasks = [asyncio.create_task(files.append(content, path)) for path, content in appends]
+        tasks.append(asyncio.create_task(files.append(b"if", "/a", expected=7)))
+        await asyncio.sleep(0)
+        tasks[0].cancel()
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+        await files.append(b"5", "/full2")
+        await files.append(b"6", "/full2")
+        return [type(outcome) for outcome in outcomes[1:4]]
+
+    monkeypatch.setattr(FilesClient, "append", append)
+
+    assert asyncio.run(write()) == [NoRoom, type(None), NoRoom]
+    assert [content for _, content in sent] == [b"if", b"13", b"24", bytes(SMALL_SIZE_MAX), b"5", b"6"]
 
 
 def test_a_file_is_merged_while_appends_go_on(monkeypatch) -> None:
@@ -62,6 +95,21 @@ def test_a_file_is_merged_while_appends_go_on(monkeypatch) -> None:
         system.run(0.3)
 
     assert len(system.content("/log").chunks) == 3
+
+
+def test_a_merge_reads_large_parts_and_gets_past_a_damaged_copy() -> None:
+    system = System(servers=2, chunk_size=1 << 20)
+    parts = [bytes(70_000), b"a" * 9_000, b"b" * 9_000, b"c" * 9_000]
+    for part in parts:
+        system.append("/log", part)
+    for (server, name), stored in system.disk.files.items():
+        if name.endswith(".open"):
+            stored[stored.index(b"aaaa" if server == "store/0" else b"bbbb")] ^= 1
+
+    system.run(2)
+
+    assert (system.get("/log"), len(system.content("/log").chunks)) == (b"".join(parts), 1)
+    system.check_copies("/log")
 
 
 def test_an_append_of_nothing_makes_a_file_and_changes_none(system) -> None:
