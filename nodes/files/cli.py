@@ -329,7 +329,7 @@ def du(
 
     async def work(files: FilesClient) -> None:
         top = await path_there(files, path)
-        async for where, size, stored in cli_output.stored_sizes(files, top):
+        async for where, size, stored in cli_output.stored_sizes(files, top, await files.usage()):
             if not summary or where == top:
                 row = {"path": where, "size": size, "stored": stored}
                 _print_either(as_json, row, [cli_output.size_line(size, where, stored)])

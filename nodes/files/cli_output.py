@@ -167,14 +167,13 @@ async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]
 
     If `path` is a file, yield only that file and its size.
     """
-    async for where, size, _ in stored_sizes(files, path):
+    async for where, size, _ in stored_sizes(files, path, None):
         yield where, size
 
 
-async def stored_sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int, int]]:
+async def stored_sizes(files: FilesClient, path: str, usage: Usage | None) -> AsyncIterator[tuple[str, int, int]]:
     """Yield as `sizes` does, and also the bytes of each folder's content, in which shared content counts once."""
     top = await files.stat(path, follow=False)
-    usage = await files.usage()
     is_shared = usage is not None and usage.is_shared
     if top.kind != "folder":
         shares = await files.shares(path) if is_shared and top.kind == "file" else Shares(top.size, {}, b"")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.files.chunkserver import segmentstore
 from nodes.files.messages import SMALL_SIZE_MAX
 from nodes.files.operations import Remove, Rename
 from nodes.raft.messages import TakeSnapshotNow
@@ -43,6 +44,20 @@ def test_a_large_chunk_leaves_after_the_next_survey() -> None:
     system.run(5)
 
     assert nodes_with(system, TEXT) == []
+
+
+def test_a_small_chunk_leaves_a_quiet_server_within_a_day(monkeypatch) -> None:
+    monkeypatch.setattr(segmentstore, "ERASE_EVERY_NS", 10 * 10**9)
+    system = System(servers=2)
+    system.put("/a", TEXT)
+    system.put("/b", bytes(1_000))
+    system.change(Remove("/a"))
+    system.run(5)
+    assert nodes_with(system, TEXT) == list(system.servers)
+
+    system.run(10)
+
+    assert (nodes_with(system, TEXT), system.get("/b")) == ([], bytes(1_000))
 
 
 def test_a_small_chunk_stays_until_its_segment_is_full_and_half_deleted() -> None:

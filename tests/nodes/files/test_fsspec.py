@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gc
 import gzip
 import pickle
@@ -378,9 +379,41 @@ def test_an_exclusive_file_loses_against_one_that_came_meanwhile(fs: ZactorFileS
     assert fs.cat("/a") == b"theirs"
 
 
-def test_appending_is_refused_and_says_what_to_do(fs: ZactorFileSystem) -> None:
+def test_changing_stored_bytes_is_refused_and_says_what_to_do(fs: ZactorFileSystem) -> None:
     with pytest.raises(NotImplementedError, match="'wb'"):
-        fs.open("/a", "ab")
+        fs.open("/a", "r+b")
+
+
+def test_mode_a_adds_all_bytes_at_the_close_or_none(fs: ZactorFileSystem) -> None:
+    for text in ("one\n", "two\n"):
+        with fs.open("/new/a", "a", encoding="utf-16") as file:
+            file.write(text)
+    before = "one\ntwo\n".encode("utf-16")
+    with pytest.raises(OSError, match="only at the end"), fs.open("/new/a", "ab") as file:  # noqa: PT012
+        file.write(b"lost")
+        file.seek(0)
+
+    with fs.open("/new/a", "ab") as file:
+        file.write(LARGE)
+        assert (fs.cat("/new/a"), file.tell()) == (before, len(before + LARGE))
+
+    assert fs.cat("/new/a") == before + LARGE
+
+
+def test_a_copy_shares_its_content_and_a_snapshot_is_read_only(fs: ZactorFileSystem) -> None:
+    fs.pipe("/d/a", b"kept")
+    top = fs.files.snapshot("/d", "s").path
+    fs.rm("/d", recursive=True)
+
+    fs.cp_file(f"{top}/a", "/b")
+
+    assert fs.files.content("/b").chunks == fs.files.content(f"{top}/a").chunks
+    for change in (lambda: fs.pipe(f"{top}/a", b"new"), lambda: fs.rm(top, recursive=True)):
+        with pytest.raises(OSError, match="read-only") as raised:
+            change()
+        assert raised.value.errno == errno.EROFS
+    fs.files.remove_snapshot("s")
+    assert (fs.cat("/b"), fs.files.snapshots()) == (b"kept", ())
 
 
 def test_the_files_of_a_transaction_appear_at_its_end(fs: ZactorFileSystem) -> None:

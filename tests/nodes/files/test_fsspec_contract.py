@@ -45,9 +45,13 @@ def test_a_name_that_exists_is_that_name(fs: ZactorFileSystem, tmp_path: Path, o
     assert fs.find("/") == sorted(others)
 
 
-def test_a_missing_key_of_a_mapper_is_no_pattern(fs: ZactorFileSystem) -> None:
+@pytest.mark.parametrize("is_by_url", [False, True])
+def test_a_missing_key_of_a_mapper_is_no_pattern(fs: ZactorFileSystem, is_by_url: bool) -> None:
+    def get_mapper(root: str) -> Any:
+        return fsspec.get_mapper(f"zactor://fsspec{root}") if is_by_url else fs.get_mapper(root)
+
     content = {"a1": b"1", "a2": b"2", "b*": b"star", "b1": b"3"}
-    mapper = pickle.loads(pickle.dumps(fs.get_mapper("/map")))  # as dask sends it to a worker
+    mapper = pickle.loads(pickle.dumps(get_mapper("/map")))  # as dask sends it to a worker
     mapper.update(content)
 
     for use in (mapper.__getitem__, mapper.__delitem__, mapper.pop, lambda key: mapper.getitems([key])):
@@ -55,7 +59,7 @@ def test_a_missing_key_of_a_mapper_is_no_pattern(fs: ZactorFileSystem) -> None:
             use("a*")
     with pytest.raises(FileNotFoundError):
         mapper.delitems(["b1", "a?"])
-    fs.get_mapper("/m*").clear()
+    get_mapper("/m*").clear()
 
     assert mapper.get("a[12]") is None
     assert mapper.getitems(["a*", "b*"], on_error="omit") == {"b*": b"star"}

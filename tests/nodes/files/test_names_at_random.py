@@ -310,12 +310,12 @@ def test_the_namespace_says_what_the_model_says(seed: int) -> None:
         (NameTree, "remove", "        self._prune(resolved.parent, time_ns)\n", ""),
         (NameTree, "rename", "        self._prune(resolved.parent, time_ns)\n", ""),
         (NameTree, "_make_permanent", "folder.is_implied = False", "pass"),
-        (ContentChanges, "_prepare_path", " or change.expected is not None", ""),
+        (ContentChanges, "prepare_path", " or change.expected is not None", ""),
         (ContentChanges, "compose", "if resolved.inode in parts:", "if False:"),
         (ContentChanges, "compose", "self._lifetimes.file_count -= len(parts)", "pass"),
         (FileLifetimes, "_free", "self._free(part)", "pass"),
         (FileLifetimes, "count_restored_files", "self._tables.all_parts() | ", ""),
-        (Inodes, "pieces", "return [(part, ", "return [(inode, "),
+        (Inodes, "pieces", "self.pieces(part, ", "self.pieces(inode, "),
     ],
 )
 def test_mistakes_are_found(owner: type, function: str, before: str, after: str) -> None:

@@ -107,6 +107,9 @@ class Looks:
     async def space(self) -> Space:
         return self._spaces.pop(0)
 
+    async def usage(self) -> None:
+        return None
+
     async def health(self) -> Health | None:
         return None
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
 from random import Random
 from typing import Any
 
 import msgspec
 import pytest
 
+from nodes.files import cli_output
 from nodes.files import operations as op
 from nodes.files.chunks import file_checksum
+from nodes.files.clients import fsck
+from nodes.files.clients.client import FilesClient
 from nodes.files.invariants import _unfinished_snapshots, _unsound, content_stays, nothing_leaks
 from nodes.files.messages import (
     AlreadyExists,
@@ -24,7 +29,7 @@ from nodes.files.messages import (
     TooMany,
     inode_of,
 )
-from nodes.files.metaserver import folder_snapshots, sharing, snapshots
+from nodes.files.metaserver import folder_snapshots, queries, sharing, snapshots
 from nodes.files.metaserver.merging import choose_run
 from nodes.files.metaserver.tables import pack_parts
 from tests.nodes.files.machine import MIB, Machine
@@ -475,3 +480,58 @@ def test_the_stored_format_is_that_of_older_versions_until_content_is_shared(mac
     machine.do(op.CopyFile("/a", "/b"))
     machine.do(op.AllowSharing(), 0)
     assert stored_format() == 3
+
+
+# --- what `du`, `df` and `fsck` show
+class MachineFiles(FilesClient):
+    """A client that asks a `Machine`. Its file servers have the right checksums, but for the chunks in `wrong`."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._metadata = self
+        self._machine = machine
+        self.wrong: set[int] = set()
+        self.asked: list[int] = []
+
+    async def query(self, query: op.Question, _kind: type) -> Any:
+        return self._machine.ask(query)
+
+    async def content(self, path: str) -> op.Content:
+        return self._machine.ask(op.GetContent(path))
+
+    async def held(self, chunk: op.Chunk) -> dict[str, Any]:
+        self.asked.append(chunk.chunk)
+        return dict.fromkeys(chunk.servers, chunk.crc + (chunk.chunk in self.wrong))
+
+
+async def _all(items: AsyncIterator[Any]) -> list[Any]:
+    return [item async for item in items]
+
+
+def test_du_and_df_count_shared_content_once(machine, monkeypatch) -> None:
+    monkeypatch.setattr(queries, "PAGE_SIZE_MAX", 2)
+    for path, size in (("/d/one/a", 100), ("/d/one/own", 7), ("/d/one/own2", 1)):
+        machine.put(path, size, below="/")
+    machine.all(*(op.CopyFile("/d/one/a", path, below="/") for path in ("/d/one/z", "/d/two/a")))
+    machine.append("/d/two/a", 20)
+    usage = machine.ask(op.GetUsage())
+
+    sizes = asyncio.run(_all(cli_output.stored_sizes(MachineFiles(machine), "/d", usage)))
+
+    assert sizes == [("/d/one", 208, 108), ("/d/two", 120, 120), ("/d", 328, 128)]
+    assert cli_output.space_lines(machine.ask(op.GetSpace()), None, usage)[-1].startswith(
+        "128B stored for these files,"
+    )
+
+
+def test_fsck_reads_shared_content_once_and_names_each_file_of_a_bad_chunk(machine, monkeypatch) -> None:
+    monkeypatch.setattr(fsck, "AT_ONCE", 1)
+    for path in ("/bad", "/good"):
+        machine.put(path)
+    machine.snapshot("/", "s")
+    files = MachineFiles(machine)
+    files.wrong = set(machine.chunks("/bad"))
+
+    reports = asyncio.run(_all(fsck.check(files, "/")))
+
+    assert {path for report in reports for path, _, _ in report.problems} == {"/bad", "/.snapshots/s/bad"}
+    assert (sum(report.chunks for report in reports), len(files.asked)) == (2, 3)

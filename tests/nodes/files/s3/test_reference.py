@@ -406,7 +406,21 @@ def test_a_delete_with_an_etag_removes_only_that_version(door: Door, s3: Any, bu
     assert not any("deleted" in each.name for each in door.files.list("/.s3"))
 
 
-def test_a_copy_keeps_its_checksum_and_one_onto_itself_moves_no_byte(door: Door, s3: Any, bucket: str) -> None:
+def test_an_appended_file_is_one_part_and_no_key_reaches_a_snapshot(door: Door, s3: Any, bucket: str) -> None:
+    at = {"Bucket": bucket, "Key": "k"}
+    etag = s3.head_object(**at)["ETag"]
+    door.files.snapshot(f"/{bucket}", bucket)
+
+    door.files.append(LAST, f"/{bucket}/k")
+
+    got = s3.get_object(**at, PartNumber=1)
+    assert (got["Body"].read(), got["ETag"] == etag) == (OLD + LAST, False)
+    assert door.ask("GET", f"/.snapshots/{bucket}/k").status in (400, 404)
+    assert b"snapshots" not in door.ask("GET", "/").body
+    door.files.remove_snapshot(bucket)
+
+
+def test_a_copy_keeps_its_checksum_and_moves_no_byte(door: Door, s3: Any, bucket: str) -> None:
     at, copy = {"Bucket": bucket, "Key": "k"}, {"Bucket": bucket, "Key": "copy"}
     s3.put_object(**at, Body=OLD, ChecksumAlgorithm="SHA256", StorageClass="STANDARD_IA")
     chunks = door.files.content(f"/{bucket}/k").chunks
@@ -414,6 +428,13 @@ def test_a_copy_keeps_its_checksum_and_one_onto_itself_moves_no_byte(door: Door,
 
     assert s3.copy_object(**copy, CopySource=at)["CopyObjectResult"]["ChecksumSHA256"] == sha(OLD)
     assert "StorageClass" not in s3.head_object(**copy)
+    assert (door.files.content(f"/{bucket}/copy").chunks, s3.head_object(**copy)["ETag"]) == (
+        chunks,
+        s3.head_object(**at)["ETag"],
+    )
+    assert s3.copy_object(**copy, CopySource=at, ChecksumAlgorithm="CRC32")["CopyObjectResult"]["ChecksumCRC32"] == crc(
+        OLD
+    )
     with refused("InvalidRequest"):
         s3.copy_object(**at, CopySource=at)
     s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", Metadata={"a": "b"}, ChecksumAlgorithm="CRC32")
