@@ -46,6 +46,7 @@ from .clients.client import FilesClient
 from .clients.localfiles import no_parts_after_signals, progress_bar, whole_file
 from .clients.plans import plain_path
 from .metaserver.health import Health
+from .mount.cli import mount
 from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
 
@@ -537,6 +538,7 @@ def _print_totals(done: str, report: tar.ArchiveReport) -> int:
     return FAILED if report.problems else OK
 
 
+app.command()(mount)
 app.command()(s3)
 
 
