@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from tests.bench.costs import Disk, forget_peak, peak_bytes, temporary_disk
+from tests.bench.files.mount_rows import MountRows
 from tests.bench.files.replicas import Interrupted
 from tests.bench.files.start import ManyFiles
 from tests.bench.harness import Bench, Measure, Peer, Row, Scale, Unit
@@ -195,6 +196,7 @@ async def _open(scale: Scale) -> AsyncIterator[list[Row]]:
         bare = await stack.enter_async_context(worker(disk, *module("peers.baselines", folder(stack))))
         sides = Sides(stack, disk, client, bare)
         rows = [row for workload in _workloads(scale) for row in sides.rows(workload)]
+        rows += MountRows(stack, disk, folder(stack)).rows(scale)
         replicated, _ = await stack.enter_async_context(ours(disk, REPLICAS))
         for workload in _replicated(scale):
             rows.append(Row(workload.title, workload.unit, _measure(replicated, workload.case, workload.ours)))

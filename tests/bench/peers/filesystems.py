@@ -237,6 +237,29 @@ def seaweedfs(folder: Path) -> Store:
     return Filer(8888)
 
 
+def seaweedfs_mounted(folder: Path) -> Store:
+    """The same behind `weed mount`, without its cache of content. It has no flag for syncs on the servers."""
+    filer = seaweedfs(folder)
+    _until(lambda: _is_whole(filer))
+    mount = folder / "mount"
+    mount.mkdir()
+    flags = ["-filer=127.0.0.1:8888", f"-dir={mount}", f"-replication=00{COPIES - 1}", "-cacheCapacityMB=0"]
+    own = [f"-cacheDir={folder}", f"-localSocket={folder}/mount.socket", "-allowOthers=false"]
+    _in_background(folder, "mount", WEED, "-logtostderr=true", "mount", *flags, *own)
+    wait_for_mount(mount)
+    return Mounted(mount)
+
+
+def wait_for_mount(folder: Path) -> None:
+    """Wait until a file system is mounted on a folder, or else the cases would measure the local disk."""
+
+    def check() -> None:
+        if not folder.is_mount():
+            raise RuntimeError(f"nothing is mounted on {folder}")
+
+    _until(check)
+
+
 def moosefs(folder: Path) -> Store:
     """A master, three chunk servers that sync what they close, and a mount that caches no attributes; goal 3."""
     master, mount = folder / "master", folder / "mount"
@@ -312,12 +335,15 @@ SYSTEMS = {
     ),
 }
 
+MOUNTS = {"SeaweedFS, mounted": System(seaweedfs_mounted, (str(WEED), "fusermount3"), f"{WEED_MEND}; and fuse3")}
+"""The peers of `zactor fs mount`."""
+
 NAMESPACES = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
 def missing(name: str) -> str:
     """What is to be done before this peer can run here; nothing when it can."""
-    system = SYSTEMS[name]
+    system = (SYSTEMS | MOUNTS)[name]
     if any(shutil.which(program) is None for program in system.programs):
         return system.mend
     if subprocess.run([*NAMESPACES, "true"], capture_output=True).returncode:
@@ -361,7 +387,7 @@ def main() -> None:
     _run(folder, "mount", "--make-rprivate", "/")
     _run(folder, "ip", "link", "set", "lo", "up")
     _run(folder, "ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
-    store = SYSTEMS[name].start(folder)
+    store = (SYSTEMS | MOUNTS)[name].start(folder)
     _until(lambda: _is_whole(store))
     asyncio.run(serve(Cases(store).cases()))
 

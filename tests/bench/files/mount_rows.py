@@ -1,0 +1,88 @@
+"""The rows of `bench files` for `zactor fs mount`: beside the mount of SeaweedFS, and beside our own client."""
+
+from __future__ import annotations
+
+import importlib.util
+import shutil
+import subprocess
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import msgspec
+
+from tests.bench.costs import Disk
+from tests.bench.harness import Measure, Peer, Row, Scale, Unit, unmeasured
+from tests.bench.peers.filesystems import MOUNTS, NAMESPACES, missing
+from tests.bench.running import launched
+from tests.bench.worker import Worker, module, worker
+from zactor.live.world import Book
+
+NAME = "bench-files-mount"
+
+MOUNT = "mount"
+CLIENT = "our client"
+
+OWN_MOUNTS = ("unshare", "--mount")
+
+
+class MountRows:
+    """Starts each side at its first turn. Both of ours use one topology."""
+
+    def __init__(self, stack: AsyncExitStack, disk: Disk, folder: Path) -> None:
+        self._stack = stack
+        self._disk = disk
+        self._folder = folder
+        self._workers: dict[str, Worker] = {}
+        self._run: Path | None = None
+
+    def rows(self, scale: Scale) -> list[Row]:
+        """Large files and small ones. Without FUSE the rows say what is missing."""
+        stream = {"size_bytes": scale.size_bytes or ((32 if scale.quick else 512) << 20)}
+        small = {"count": 100 if scale.quick else 1_000, "width": 8}
+        cases: list[tuple[str, str, Unit, Mapping[str, int], list[str]]] = [
+            ("mount: write", "write", "B/s", stream, [CLIENT, *MOUNTS]),
+            ("mount: read", "read", "B/s", stream, [CLIENT, *MOUNTS]),
+            ("mount: durable 4 KiB files, 8 threads", "small", "1/s", small, [*MOUNTS]),
+        ]
+        no_mount = _why_no_mount()
+        rows = []
+        for title, case, unit, values, peers in cases:
+            for name in peers:
+                mend = no_mount or (missing(name) if name in MOUNTS else "")
+                peer = Peer(name, self._measure(name, case, values), missing=bool(mend), mend=mend)
+                rows.append(Row(title, unit, unmeasured if no_mount else self._measure(MOUNT, case, values), peer))
+        return rows
+
+    def _measure(self, side: str, case: str, values: Mapping[str, int]) -> Measure:
+        async def measure() -> float:
+            if side not in self._workers:
+                self._workers[side] = await self._start(side)
+            return await self._workers[side].measure(case, **values)
+
+        return measure
+
+    async def _start(self, side: str) -> Worker:
+        where = self._folder / str(len(self._workers))
+        where.mkdir()
+        if side in MOUNTS:
+            command = (*NAMESPACES, *module("peers.filesystems", side, where))
+            return await self._stack.enter_async_context(worker(self._disk, *command))
+        if self._run is None:
+            topology = launched(Path(__file__).with_name("files-mount.yaml"), NAME)
+            self._run = await self._stack.enter_async_context(topology)
+        book = self._run / "book.json"
+        mounting = (*OWN_MOUNTS, *module("files.mounted", NAME, where))
+        started = worker(self._disk, *(mounting if side == MOUNT else module("files.client", book)))
+        ours = await self._stack.enter_async_context(started)
+        processes = msgspec.json.decode(book.read_bytes(), type=Book).processes.values()
+        ours.beside = tuple(each.pid for each in processes if each.pid is not None)
+        return ours
+
+
+def _why_no_mount() -> str:
+    if importlib.util.find_spec("mfusepy") is None or shutil.which("fusermount3") is None:
+        return "pip install mfusepy; apt-get install fuse3"
+    if not Path("/dev/fuse").exists() or subprocess.run([*OWN_MOUNTS, "true"], capture_output=True).returncode:
+        return "be root, where there is /dev/fuse and unshare may make namespaces"
+    return ""
