@@ -19,12 +19,12 @@ NPM_PACKAGES = ("@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-reque
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(os.geteuid() != 0, reason="it takes root")]
 
 
-PACKAGES = {"aws": "awscli", "javac": "default-jdk", "node": "nodejs"}
+DEBIAN_PACKAGES = {"aws": "awscli", "javac": "default-jdk", "node": "nodejs"}
 """Debian's packages of the programs, where the name is another."""
 
 
 def needing(*programs: str) -> pytest.MarkDecorator:
-    packages = " ".join(PACKAGES.get(program, program) for program in programs)
+    packages = " ".join(DEBIAN_PACKAGES.get(program, program) for program in programs)
     return pytest.mark.skipif(not all(map(shutil.which, programs)), reason=f"apt-get install {packages}")
 
 
