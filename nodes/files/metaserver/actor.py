@@ -39,7 +39,6 @@ from ..messages import (
     COPIES_MAX,
     CopyChunk,
     DropChunks,
-    JoinChunks,
     ListBucket,
     SetAside,
     Survey,
@@ -84,9 +83,8 @@ class Metadata(RaftPeer):
     to emptier servers; 0B for none. The other settings are those of a Raft peer.
     """
 
-    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk | JoinChunks] = link(
-        overflow="drop", follow=True
-    )
+    # `JoinChunks` is left out, so that file servers of 0.3 may be upgraded last. Until then only merges fail.
+    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # a setting of a Raft peer, but fixed here
     takes_in_all: ClassVar[bool] = True
     chunk_size: ByteSize = CHUNK_SIZE_MAX
