@@ -55,7 +55,7 @@ from ..operations import (
     TakeSnapshot,
     Usage,
 )
-from .download import ReadState
+from .download import ReadState, replays_0_3
 from .metadata import MetadataClient, NewFile
 from .reader import Reader as Reader
 from .small_files import SmallFiles
@@ -326,6 +326,7 @@ class FilesClient:
         """Return the `Stat` and all bytes of a file with up to `READ_SIZE` bytes. Return None for a larger file.
 
         A small file needs no pin, which would cost two changes: if the file is replaced, the new version is read.
+        A log may be merged again during each attempt. So a file of several chunks gives None after the first.
         """
         while True:
             content = await self._metadata.content(path)
@@ -335,7 +336,9 @@ class FilesClient:
             try:
                 return content.stat, await reader.read(0, content.stat.size)
             except Replaced:
-                continue
+                can_pin = self._metadata.level == "linearizable" and not replays_0_3(self._caller)
+                if can_pin and len(content.chunks) > 1:
+                    return None
 
     async def content(self, path: str) -> Content:
         """Return a file's `Stat` and the list of its chunks with their servers, but no bytes. Raises `IsAFolder`."""

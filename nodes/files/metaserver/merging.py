@@ -160,6 +160,9 @@ class PartMerger:
             watched.inode = inode
             watched.since_ns = now_ns
         count = len(file.parts) // PART_ID_SIZE
+        if count < PARTS_LEAST:
+            del namespace.lifetimes.unmerged[log_id]
+            return None
         is_quiet = now_ns - watched.since_ns >= QUIET_NS
         if now_ns < watched.retry_ns or not (is_quiet or count - watched.settled >= BUSY_PARTS):
             return None
