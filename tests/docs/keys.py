@@ -47,6 +47,9 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "env": Key("env: {TZ: UTC}", "[Environment variables](#environment) of all processes.", "-"),
         "env_file": Key("env_file: .env", "Files with such variables.", "-"),
+        "setup": Key(
+            "setup: ./telemetry.py:setup", "A function that [each process calls](tracing.md#set-up-each-process) at its start."
+        ),
         "files": Key(
             'files: ["*.csv"]',
             "Data files, folders and patterns that [hosts and pods get](hosts.md#what-hosts-get) beside the code.",
@@ -193,6 +196,7 @@ FRAME: dict[str, Any] = {
 FILES = {
     ".env": "TZ=UTC\n",
     "prices.csv": "",
+    "telemetry.py": "",
     "base.yaml": "peer_timeout: 1s\n",
     "x.py": """\
 from zactor import Actor, Ref, Topic
