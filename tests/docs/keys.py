@@ -48,7 +48,8 @@ KEYS: dict[str, dict[str, Key]] = {
         "env": Key("env: {TZ: UTC}", "[Environment variables](#environment) of all processes.", "-"),
         "env_file": Key("env_file: .env", "Files with such variables.", "-"),
         "setup": Key(
-            "setup: ./telemetry.py:setup", "A function that [each process calls](tracing.md#set-up-each-process) at its start."
+            "setup: ./telemetry.py:setup",
+            "A function that [each process calls](tracing.md#set-up-each-process) at its start.",
         ),
         "files": Key(
             'files: ["*.csv"]',

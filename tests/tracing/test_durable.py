@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 import pytest
@@ -279,3 +280,35 @@ def test_a_parked_run_is_one_record_also_if_a_step_has_parked_it(virtual, what, 
     [record] = records
     assert (record.failure, record.node, record.key, record.message_type) == ("run_parked", "orders", "1", "Order")
     assert (record.trace_id, record.exc_info[0], getattr(record, "step", None)) == (TRACE_ID, kind, step)
+
+
+@pytest.mark.extra
+def test_an_agent_with_its_own_instrumentation_is_one_trace_through_a_crash_at_each_await(simulated, monkeypatch):
+    from pydantic_ai import Agent
+    from pydantic_ai.capabilities import Instrumentation
+    from pydantic_ai.models.instrumented import InstrumentationSettings
+
+    from zactor.workflows.agents import ZactorDurability
+
+    traced = Traced(simulated, spans=True)
+    monkeypatch.setattr(simulated, "guard", lambda: contextlib.nullcontext([]))  # its spans read the clock
+    spans = Instrumentation(InstrumentationSettings(tracer_provider=traced.provider))
+    agents[:] = [Agent("test", name="support", capabilities=[ZactorDurability(), spans])]
+    simulated.add("chats", Support, shards=1)
+    simulated.crash_at_every_await("chats")
+    traced.tell("chats:1", Start())
+    simulated.run(60)
+
+    tree = traced.tree()
+    assert tree[0] == "run Support"
+    assert not [each for each in tree if "?" in each]
+    assert len([each for each in tree if each.endswith("support")]) == 1, tree
+    assert len(tree) == len(traced.spans)
+
+
+agents: list[Any] = []
+
+
+class Support(Workflow):
+    async def run(self, start: Start) -> None:
+        await agents[0].run("Hello")

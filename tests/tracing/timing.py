@@ -29,6 +29,11 @@ NODES = {"far": {"kind": "./timed.py:Timed"}, "near": {"kind": "./timed.py:Timed
 async def measure(off: Path, on: Path) -> dict[tuple[str, str], float]:
     ping, cpu, asks, spans = (registry.load(f"./timed.py:{name}", off) for name in ("Ping", "Cpu", "Asks", "Spans"))
     least: dict[tuple[str, str], float] = defaultdict(lambda: float("inf"))
+
+    async def cpu_s(client: AsyncClient) -> float:
+        with api.use_span(_span(UNSAMPLED, 0)):  # the export of its own span would count
+            return await client.ask("near", cpu())
+
     async with AsyncClient(off / "served.yaml") as plain, AsyncClient(on / "served.yaml") as traced:
         cases = {"no tracing": (plain, None), "not sampled": (traced, UNSAMPLED), "with a span": (traced, SAMPLED)}
         for number in range(ROUNDS):
@@ -38,11 +43,11 @@ async def measure(off: Path, on: Path) -> dict[tuple[str, str], float]:
                 if trace is SAMPLED:
                     rows["a span of the SDK alone"] = [(each[0], spans(count=COUNT))]
                 for row, messages in rows.items():
-                    began_s = await client.ask("near", cpu()) + time.thread_time()
+                    began_s = await cpu_s(client) + time.thread_time()
                     for span, message in messages:
                         with api.use_span(span):
                             await client.ask("near", message, 60)
-                    spent_s = time.thread_time() + await client.ask("near", cpu()) - began_s
+                    spent_s = time.thread_time() + await cpu_s(client) - began_s
                     least[row, case] = min(least[row, case], spent_s / COUNT)
     return least
 

@@ -51,6 +51,7 @@ class Traced:
         self.stage = stage
         self._exporter = InMemorySpanExporter()
         provider = TracerProvider(sampler, shutdown_on_exit=False)
+        self.provider = provider
         provider.add_span_processor(SimpleSpanProcessor(self._exporter))
         maker = SpanMaker(provider) if spans else None
         tracers[1:] = [provider.get_tracer("user")] if spans else []

@@ -53,7 +53,7 @@ def enter(cell: Cell, function: Any, mail: Mail, variables: Context, message: ob
     spans = cell.spans
     if spans is not None and (trace is None or trace[FLAGS_AT] & SAMPLED or not spans.follows_parent):
         return _in_span(start_span(spans, cell, message or mail.message, mail.id, trace), function, mail, variables)
-    for variable, value in bindings(trace):
+    for variable, value in bindings(trace, True):
         variables.run(variable.set, value)
     return function
 

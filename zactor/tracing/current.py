@@ -29,6 +29,7 @@ class _Api(NamedTuple):
     mapping: Any
     variable: ContextVar[Any]
     span_key: str
+    carried_span: Any
 
 
 @functools.cache
@@ -41,9 +42,23 @@ def _api() -> _Api | None:
     [span_key] = trace.set_span_in_context(trace.INVALID_SPAN, context.Context())
     token = Context().run(context.attach, context.Context())
     variable = getattr(token, "var", None)  # OTEL_PYTHON_CONTEXT may name a runtime without context variables
-    return None if variable is None else _Api(trace, context.Context, variable, span_key)
+
+    class CarriedSpan(trace.NonRecordingSpan):  # type: ignore[misc]
+        """The span of a context that has come with a message. Most handlers never look at it, so it is decoded late."""
+
+        def __init__(self, carried: bytes) -> None:
+            self.carried = carried
+
+        def get_span_context(self) -> Any:
+            return span_context_of(self.carried)
+
+        def __repr__(self) -> str:
+            return f"CarriedSpan({self.carried[:STATE_AT].hex()})"
+
+    return None if variable is None else _Api(trace, context.Context, variable, span_key, CarriedSpan)
 
 
+@functools.lru_cache(maxsize=256)
 def span_context_of(trace: bytes) -> Any:
     """Return a context as a `SpanContext` of OpenTelemetry, whose API must be installed."""
     api = _api()
@@ -71,13 +86,19 @@ def trace_of(span: Any) -> bytes | None:
 
 
 @functools.lru_cache(maxsize=256)
-def bindings(trace: bytes | None) -> Bindings:
-    """Return the variables that make a context current. With None they end the current context."""
+def bindings(trace: bytes | None, is_for_handler: bool = False) -> Bindings:
+    """Return the variables that make a context current. With None they end the current context.
+
+    A handler's events have the context of its mail, so it needs `entered` only for `outgoing`, or without the API.
+    """
     api = _api()
     if api is None:
         return ((entered, trace),)
-    spans = {} if trace is None else {api.span_key: api.trace.NonRecordingSpan(span_context_of(trace))}
-    return (entered, trace), (api.variable, api.mapping(spans))
+    spans = {} if trace is None else {api.span_key: api.carried_span(trace)}
+    current = api.variable, api.mapping(spans)
+    if is_for_handler and trace is not None and not trace[FLAGS_AT] & SAMPLED:
+        return (current,)
+    return (entered, trace), current
 
 
 def make_current(trace: bytes | None, span: Any = None) -> None:
