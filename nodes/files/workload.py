@@ -22,6 +22,7 @@ from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, 
 
 from .clients import slips
 from .clients.client import FilesClient
+from .clients.sharing_user import SharingUser
 from .messages import (
     BLOCK_SIZE,
     AlreadyExists,
@@ -35,7 +36,6 @@ from .messages import (
     NotFound,
 )
 from .operations import SetMode
-from .workload_sharing import SharingUser
 
 CLIENTS_MAX = 64
 PUTS_MAX = 900

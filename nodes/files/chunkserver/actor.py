@@ -20,8 +20,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar
 
-from msgspec.structs import replace
-
 from zactor.actor import Actor, Down, NodeConfig, Up, Zone, on
 from zactor.errors import Corrupt
 from zactor.message import Envelope, Message
@@ -359,7 +357,8 @@ class FileServer(Actor):
         if len(small) > 1 and not replays_rules_of_0_3(self.disk):  # after a merge there are hundreds
             self._guard.check_fence(message)
             await self._store.segments.drop_all(list(small))
-            message = replace(message, chunks=tuple([chunk for chunk in message.chunks if chunk not in small]))
+            others = tuple([chunk for chunk in message.chunks if chunk not in small])
+            message = DropChunks(volume=message.volume, chunks=others, fence=message.fence)
         for chunk in message.chunks:
             self._guard.check_fence(message)  # for each chunk, since a new leader may arrive meanwhile
             await self._store.drop(chunk)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -75,6 +76,12 @@ class RepairEvent(msgspec.Struct, frozen=True):
 
 
 Action: TypeAlias = ListHeld | Drop | PutAside | Copy | ProposeChange | RepairEvent
+
+Job: TypeAlias = Callable[[], Awaitable[None]]
+"""Work of the leader beside that of the repair planner, such as a step of a merge."""
+
+RunLater: TypeAlias = Callable[[float, Job], None]
+"""A function that runs a job after so many seconds, unless the leadership has ended by then."""
 
 
 def relocation(chunk: Chunk, servers: tuple[str, ...]) -> ProposeChange:

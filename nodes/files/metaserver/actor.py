@@ -47,12 +47,11 @@ from ..operations import Change, Configure, Format, GetProblems, Lead, decode_qu
 from .actions import RepairSettings
 from .health import ASK_HEALTH
 from .leadership import Act, MetadataLeadership, Work
-from .merging import JoinParts, LookForMerges
 from .migrate import bring_over
 from .namespace import Namespace
 from .snapshots import FORMAT
 from .superblock import Sharing
-from .upgrading import ASK_SHARING, AskReplicas
+from .upgrading import ASK_SHARING
 
 SECOND_NS = 10**9
 BALANCE_RATE = 32 << 20
@@ -100,7 +99,6 @@ class Metadata(RaftPeer):
     _ended: set[str]
     _leadership: MetadataLeadership | None
     _is_claiming: bool  # this replica's `Lead` is proposed, and not applied yet
-    _is_marked: bool  # `MarkFolder` was sent
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
@@ -142,7 +140,6 @@ class Metadata(RaftPeer):
         self._stores = {server.name: server for server in self.servers}
         self._leadership = None
         self._is_claiming = False
-        self._is_marked = False
         self._ended = set()
         await bring_over(self.disk, self.machine, self.ref.name, self.rng, self.log)
         await super().on_start()
@@ -259,13 +256,13 @@ class Metadata(RaftPeer):
         """Have the leader delete the chunks that the namespace has freed, and handle the outcomes of its proposals."""
         if self._leadership is not None:
             self._leadership.on_events(events)
-        if not self._is_marked and self.namespace.superblock.sharing is Sharing.USED:
-            self._is_marked = True
-            if self.namespace.restored_format < FORMAT:
-                self.after(0.0, MarkFolder())
+        namespace = self.namespace
+        if namespace.superblock.sharing is Sharing.USED and namespace.stored_format < FORMAT:
+            namespace.stored_format = FORMAT
+            self.after(0.0, MarkFolder())
 
     @on(interleave=True)
-    async def mark_folder(self, message: MarkFolder) -> None:
+    async def _member_parts_mark_folder(self, message: MarkFolder) -> None:  # a name that no subclass has
         """Write a snapshot, whose format makes an older version refuse this folder.
 
         From the journal alone, an older version would skip the changes that it does not know, and delete their chunks.
@@ -283,29 +280,15 @@ class Metadata(RaftPeer):
         A new leader refuses queries about problems or health until its first surveys have ended.
         """
         if message.body == ASK_SHARING:
-            return self._answer_now(encode(self._why_not_sharing(is_from_peer=message.level == "eventual")))
+            return _answer_now(self, encode(_why_not_sharing(self, message)))
         is_early = self._leadership is None or not self._leadership.knows_servers
         is_health = message.body == ASK_HEALTH
         if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
             self.leading()  # raises on a follower
             raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
         if is_health and self._leadership is not None:
-            return self._answer_now(encode(self._leadership.health()))
+            return _answer_now(self, encode(self._leadership.health()))
         return super().query(message)
-
-    def _answer_now(self, answer: bytes) -> Later[bytes]:
-        later: Later[bytes] = self.later()
-        later.reply(answer)
-        return later
-
-    def _why_not_sharing(self, *, is_from_peer: bool) -> str:
-        """Return why shared content cannot be used yet, or "". To a peer, any answer shows this version."""
-        if is_from_peer or self.namespace.superblock.sharing is not Sharing.UNKNOWN:
-            return ""
-        if self._leadership is None:
-            self.leading()  # raises on a follower
-            raise Unavailable(f"{self.ref.name} has just begun to lead")
-        return self._leadership.upgrade.obstacle
 
     @on
     def down(self, message: Down) -> None:
@@ -399,25 +382,6 @@ class Metadata(RaftPeer):
         if self._leadership is not None and self._leadership.fence == message.fence:
             await self._leadership.act(message.number)
 
-    # --- shared content
-    @on(interleave=True)
-    async def ask_replicas(self, message: AskReplicas) -> None:
-        """Ask the other replicas whether they know shared content, unless the leadership has ended."""
-        if self._leadership is not None and self._leadership.fence == message.fence:
-            await self._leadership.upgrade.ask_now()
-
-    @on
-    def look_for_merges(self, message: LookForMerges) -> None:
-        """Begin the next merge of a file's parts that is due, unless the leadership has ended."""
-        if self._leadership is not None and self._leadership.fence == message.fence:
-            self._leadership.merger.look()
-
-    @on(interleave=True)
-    async def join_parts(self, message: JoinParts) -> None:
-        """Let the file servers write the chunk of the present merge, unless the leadership has ended."""
-        if self._leadership is not None and self._leadership.fence == message.fence:
-            await self._leadership.merger.join()
-
 
 _CHECKED = ("chunk_size", "copies", "lease", "survey_every", "repairs")
 
@@ -436,6 +400,22 @@ def _wrong_settings(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield name, f"expected at least {format_duration(least_ns)}, found {format_duration(settings[name])}"
     if settings["repairs"] < 1:
         yield "repairs", f"expected at least 1, found {settings['repairs']}"
+
+
+def _answer_now(actor: Metadata, answer: bytes) -> Later[bytes]:
+    later: Later[bytes] = actor.later()
+    later.reply(answer)
+    return later
+
+
+def _why_not_sharing(actor: Metadata, question: Query) -> str:
+    """Return why shared content cannot be used yet, or "". A peer asks at the level `eventual`, for any answer."""
+    if question.level == "eventual" or actor.namespace.superblock.sharing is not Sharing.UNKNOWN:
+        return ""
+    if actor._leadership is None:
+        actor.leading()  # raises on a follower
+        raise Unavailable(f"{actor.ref.name} has just begun to lead")
+    return actor._leadership.upgrade.obstacle
 
 
 def _is_about_problems(body: bytes) -> bool:

@@ -22,7 +22,7 @@ from zactor.replication.resizing import ResizeVerdict
 from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
 from ..operations import ContinueSnapshots, Drain, Report, decode_outcomes
 from . import draining
-from .actions import Action, Copy, Drop, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
+from .actions import Action, Copy, Drop, Job, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
 from .health import Health
 from .merging import PartMerger
 from .open_files import FreedChunk
@@ -75,8 +75,8 @@ class MetadataLeadership:
         superblock = actor.namespace.superblock
         self.planner = RepairPlanner(actor.namespace, list(stores), settings, actor.now_ns())
         self.fence = superblock.fence
-        self.upgrade = SharingUpgrade(actor, self.fence)
-        self.merger = PartMerger(actor, self.fence, self._ref)
+        self.upgrade = SharingUpgrade(actor, self._run_later)
+        self.merger = PartMerger(actor, self._run_later, self._ref)
         self.has_surveyed = False
         """Whether puts can begin: `copies` servers are up, or the first survey of each server has ended."""
         self._volume = superblock.volume
@@ -85,6 +85,7 @@ class MetadataLeadership:
         self._stores = dict(stores)  # the linked file servers, by name
         self._absent: set[str] = set()  # servers that did not run when they were last asked
         self._requests: dict[int, _Request] = {}  # by number, until `act` sends them
+        self._jobs: dict[int, Job] = {}  # likewise, until `act` runs them
         self._number = 0  # of the last request
         self._outcomes: list[tuple[ProposeChange, bytes]] = []  # until the next `on_events`
         self._surveying: dict[str, None] = {}
@@ -261,8 +262,17 @@ class MetadataLeadership:
         self._requests[self._number] = request
         self._actor.after(0.0, Act(fence=self.fence, number=self._number))
 
+    def _run_later(self, delay_s: float, job: Job) -> None:
+        """Have a job of the upgrade or of a merge run in a handler of its own, unless the leadership ends first."""
+        self._number += 1
+        self._jobs[self._number] = job
+        self._actor.after(delay_s, Act(fence=self.fence, number=self._number))
+
     async def act(self, number: int) -> None:
-        """Send the request with this number to its file server, and report the answer or failure to the planner."""
+        """Run the job with this number, or send that request to its file server and tell the planner the result."""
+        if number in self._jobs:
+            await self._jobs.pop(number)()
+            return
         request = self._requests.pop(number)
         answer = await self._ask(request)
         if isinstance(request, SurveyServer):

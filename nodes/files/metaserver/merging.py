@@ -19,11 +19,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.errors import Failure
-from zactor.message import Message, Ref, encode
+from zactor.message import Ref, encode
 from zactor.replication.sessions import LEADER_SESSION
 
 from .. import operations as op
 from ..messages import JOINED_SIZE_MAX, PAGE_SIZE_MAX, CopyChunk, JoinChunks, SourceChunk, chunk_id
+from .actions import RunLater
 from .sweeps import RETRY_NS
 from .tables import PART_ID_SIZE, SharedFileInode, chunks_of, unpack_parts
 
@@ -50,18 +51,6 @@ LOOKED_AT_ONCE = 256
 """The most files that one `look` considers."""
 
 JOIN_TIMEOUT_S = 60.0
-
-
-class LookForMerges(Message[None]):
-    """The metadata server's timer message: begin the next merge that is due, in the leadership with this `fence`."""
-
-    fence: int
-
-
-class JoinParts(Message[None]):
-    """The metadata server's message to itself: write the present merge's chunk, in the leadership with this `fence`."""
-
-    fence: int
 
 
 def choose_run(sizes: Sequence[int], size_max: int) -> range:
@@ -109,10 +98,10 @@ class _Merge(msgspec.Struct):
 class PartMerger:
     """A leader's merges, one at a time. `ref_of` returns the reference to a file server."""
 
-    def __init__(self, actor: Metadata, fence: int, ref_of: Callable[[str], Ref[Any]]) -> None:
+    def __init__(self, actor: Metadata, run_later: RunLater, ref_of: Callable[[str], Ref[Any]]) -> None:
         self._actor = actor
         self._namespace = actor.namespace
-        self._fence = fence
+        self._run_later = run_later
         self._ref_of = ref_of
         self._watched: dict[int, _WatchedFile] = {}  # by `log_id`
         self._merge: _Merge | None = None
@@ -128,10 +117,10 @@ class PartMerger:
         namespace = self._namespace
         if not self._is_awake and (namespace.lifetimes.unmerged or namespace.writes.of_session(LEADER_SESSION)):
             self._is_awake = True
-            self._actor.after(delay_s, LookForMerges(fence=self._fence))
+            self._run_later(delay_s, self.look)
 
     # --- choosing
-    def look(self) -> None:
+    async def look(self) -> None:
         """Abandon the puts of failed merges, or else begin the next merge that is due."""
         left_open = self._namespace.writes.of_session(LEADER_SESSION)
         if left_open:
@@ -190,11 +179,11 @@ class PartMerger:
         outcome = answer if isinstance(answer, Failure) else op.decode_outcomes(answer)[0]
         if isinstance(outcome, op.Begun):
             self._merge.begun = outcome
-            self._actor.after(0.0, JoinParts(fence=self._fence))
+            self._run_later(0.0, self._join)
         else:
             self._fail(outcome)
 
-    async def join(self) -> None:
+    async def _join(self) -> None:
         """Have the new chunk written on all its servers, and then propose that it replaces the parts."""
         merge = self._merge
         assert merge is not None, "a merge is in progress"

@@ -77,7 +77,7 @@ class Namespace:
     def __init__(self) -> None:
         self._index = 0  # of the last entry
         self._pinned_chunks = 0  # how many chunks the outcomes of the present entry list so far
-        self.restored_format = 0  # of the snapshot that was restored last; no part of the state
+        self.stored_format = 0  # of the snapshot that was restored, or that the actor has asked for; not replicated
         self._set_up(Superblock(), ServerTable())
 
     def _set_up(self, superblock: Superblock, servers: ServerTable) -> None:
@@ -233,7 +233,7 @@ class Namespace:
         head = snapshots.decode_head(next(remaining, b""))
         superblock = Superblock(head.volume, head.fence, head.copies, head.chunk_size, head.next_inode, head.sharing)
         self._index = head.index
-        self.restored_format = head.format
+        self.stored_format = head.format
         self._set_up(superblock, ServerTable(head.servers))
         snapshots.load(self, head, remaining)
 

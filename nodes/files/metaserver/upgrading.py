@@ -10,11 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Failure, Refused
-from zactor.message import Message, Ref, encode
+from zactor.message import Ref, encode
 from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.messages import Query
 
 from ..operations import AllowSharing
+from .actions import RunLater
 from .superblock import Sharing
 
 if TYPE_CHECKING:
@@ -26,19 +27,13 @@ ASK_SHARING = encode(("sharing",))
 ANSWER_TIMEOUT_S = 1.0
 
 
-class AskReplicas(Message[None]):
-    """The metadata server's message to itself: ask the other replicas, in the leadership with this `fence`."""
-
-    fence: int
-
-
 class SharingUpgrade:
     """A leader's attempts to allow shared content. `obstacle` says why the last attempt has not succeeded."""
 
-    def __init__(self, actor: Metadata, fence: int) -> None:
+    def __init__(self, actor: Metadata, run_later: RunLater) -> None:
         self.obstacle = "the metadata servers are being asked for their versions"
         self._actor = actor
-        self._fence = fence
+        self._run_later = run_later
         self._is_asking = False
 
     def ask(self) -> None:
@@ -48,9 +43,9 @@ class SharingUpgrade:
             return
         if not replays_rules_of_0_3(actor.disk):
             self._is_asking = True
-            actor.after(0.0, AskReplicas(fence=self._fence))
+            self._run_later(0.0, self._ask_now)
 
-    async def ask_now(self) -> None:
+    async def _ask_now(self) -> None:
         """Ask each other replica. If all of them know shared content, propose `AllowSharing`."""
         question = Query(body=ASK_SHARING, level="eventual")
         peers: list[Ref[Any]] = list(self._actor.peers)

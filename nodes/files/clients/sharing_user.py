@@ -10,15 +10,18 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from zactor.errors import Failure
-from zactor.judges.workload import Workload
 from zactor.replication.client import OutcomeUnknown
 
-from .clients.client import FilesClient
-from .clients.metadata import raise_if_denied
-from .messages import AlreadyExists, NotEmpty, NotFound, ReadOnly
-from .operations import SNAPSHOTS, Remove, TakeSnapshot
+from ..messages import AlreadyExists, NotEmpty, NotFound, ReadOnly
+from ..operations import SNAPSHOTS, Remove, TakeSnapshot
+from .client import FilesClient
+from .metadata import raise_if_denied
+
+if TYPE_CHECKING:
+    from zactor.judges.workload import Workload
 
 LOGS = 3
 """The number of shared logs. With so many, a log is often quiet for long enough to be merged."""
