@@ -22,6 +22,9 @@ from ..messages import BadPath, OtherVersion, Replaced, TooMany
 PROBE_S = 1.0
 """Seconds that a call waits for servers that did not answer the last call."""
 
+QUEUED_S = 0.1
+"""A call that comes within so many seconds of such a failure has waited in the kernel, and does not wait again."""
+
 _ERRNO: dict[type[Failure], int] = {
     OtherVersion: errno.ESTALE,
     Replaced: errno.ESTALE,
@@ -40,6 +43,7 @@ class Remote:
         self.say = say
         self._timeout_s = timeout_s
         self._is_away = False
+        self._failed_at_s = 0.0  # by the loop's clock
         self._probing: asyncio.Task[None] | None = None
 
     @asynccontextmanager
@@ -64,6 +68,7 @@ class Remote:
             if not self._is_away:
                 self.say(f"{path}: the servers do not answer, so calls fail with EIO: {cause}; see: zactor ps")
             self._is_away = True
+            self._failed_at_s = loop.time()
             raise OSError(errno.EIO, "the servers do not answer, and a change may or may not be made", path) from error
         except ZactorError as error:
             number = _ERRNO.get(type(error), errno_of(error)) if isinstance(error, Failure) else errno.EIO
@@ -75,7 +80,8 @@ class Remote:
         """Raise `TimeoutError` unless the servers answer soon. The probe goes on, or it might never pass a hung one."""
         if self._probing is None or self._probing.done():
             self._probing = asyncio.create_task(self._probe())
-        await asyncio.wait((self._probing,), timeout=min(PROBE_S, self._timeout_s))
+        is_queued = asyncio.get_running_loop().time() - self._failed_at_s < QUEUED_S
+        await asyncio.wait((self._probing,), timeout=0 if is_queued else min(PROBE_S, self._timeout_s))
         if self._is_away:
             raise TimeoutError
 

@@ -10,6 +10,7 @@ import random
 import pytest
 
 from nodes.files.messages import BLOCK_SIZE, READ_SIZE, NoRoom, ReadChunk, StoreSmall
+from nodes.files.mount import remote
 from nodes.files.mount.reading import AHEAD_SIZE_MAX
 from nodes.files.mount.reservations import clean_up
 from nodes.files.operations import Report
@@ -242,7 +243,8 @@ async def test_appends_of_two_mounts_all_arrive_and_fetch_nothing(m, old):
 
 
 @with_mounts
-async def test_an_append_without_an_answer_is_not_sent_again(m):
+async def test_an_append_without_an_answer_is_not_sent_again(m, monkeypatch):
+    monkeypatch.setattr(remote, "QUEUED_S", 0.0)
     await m.files.put(b"old ", "/log")
     handle = await written(m.a, "/log", b"once ", APPEND)
     other = await written(m.a, "/log", b"too ", APPEND)
@@ -515,7 +517,8 @@ async def test_a_full_local_disk_stores_no_part_of_a_file(m, flags, monkeypatch)
 
 
 @with_mounts
-async def test_calls_fail_while_the_servers_are_away_and_work_afterwards(m):
+async def test_calls_fail_while_the_servers_are_away_and_work_afterwards(m, monkeypatch):
+    monkeypatch.setattr(remote, "QUEUED_S", 0.0)
     await m.files.put(LARGE, "/large")
     reader = await m.a.open("/large", os.O_RDONLY)
     writer = await written(m.a, "/f", b"kept")
@@ -552,6 +555,16 @@ async def test_a_call_to_silent_servers_ends_and_the_next_only_probes(m):
     assert await errno_of(mount.make_folder("/d", 0o755)) == errno.EIO
     assert await errno_of(mount.status("/f")) == errno.EIO
     assert [type(message) for message in asked] == [Query, Query], "one probe goes on for all calls"
+
+
+@with_mounts
+async def test_a_call_that_was_queued_behind_a_failed_one_does_not_wait_again(m, monkeypatch):
+    monkeypatch.setattr(remote, "QUEUED_S", 60.0)
+    m.cluster.before = cut_off
+    assert await errno_of(m.a.status("/")) == errno.EIO
+    reconnect(m)
+
+    assert await errno_of(m.a.status("/")) == errno.EIO, "it would have succeeded, had it waited for the probe"
 
 
 @with_mounts
