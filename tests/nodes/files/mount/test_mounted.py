@@ -43,11 +43,15 @@ zactor up -d disk.yaml > /dev/null
 REAL_PROGRAMS = r"""
 used() { zactor fs df --json | grep -o '"used":[0-9]*'; }
 is_as_before() { [ "$(used)" = "$used_before" ] && [ "$(df a)" = "$df_before" ]; }
-kill_some() {
-    zactor kill "$1"
-    zactor kill "$(zactor raft status --json | python -c "$LEADER")"
+find_leader() { leader=$(zactor raft status --json | python -c "$LEADER") && [ -n "$leader" ]; }
+kill_some() { soon find_leader; zactor kill "$1" "$leader"; }
+append() {
+    for ((number = 1; ; number++)); do
+        echo "$1 $number" >> "$1/work/log"
+        echo "$1 $number" >> "$1.lines"
+        [ ! -e killed ] || [ $((++afterwards)) -lt 20 ] || return 0
+    done
 }
-append() { for number in $(seq 100); do echo "$1 $number" >> "$1/work/log"; done; }
 
 mount_on a
 mount_on b
@@ -82,10 +86,11 @@ append b &
 second=$!
 soon test -s a/work/log
 kill_some store/1
+touch killed
 wait $first
 wait $second
-for each in a b; do diff <(grep "^$each " a/work/log) <(seq -f "$each %g" 100); done
-[ "$(wc -l < b/work/log)" = 200 ]
+for each in a b; do diff <(grep "^$each " a/work/log) $each.lines; done
+diff <(sort b/work/log) <(sort a.lines b.lines)
 
 sums() { (cd "$1" && find . -type f -print0 | sort -z | xargs -0 cksum && find . -printf '%p %y %m %l\n' | sort); }
 sums b/work > before
@@ -108,7 +113,8 @@ soon is_as_before
 
 LEADER = """
 import json, sys
-print(*(row["node"] for row in map(json.loads, sys.stdin) if row.get("role") == "leader"))
+leaders = [row for row in map(json.loads, sys.stdin) if row.get("role") == "leader"]
+print(max(leaders, key=lambda row: row["term"])["node"] if leaders else "")
 """
 
 SYSTEM_CALLS = """
