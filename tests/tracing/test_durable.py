@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import Any
 
 import pytest
@@ -28,6 +27,7 @@ from zactor import Actor, Attempt, Message, Ref, Refused, Workflow, link, on
 from zactor.stateful.durable.entries import RUN_TRACE
 from zactor.stateful.durable.timers import Timer
 from zactor.stateful.entities import rows
+from zactor.testing import Simulated
 
 pytestmark = pytest.mark.platform
 
@@ -56,6 +56,8 @@ class Account(Actor, durable=True):
                 self.after(20, Look(where="timer"))
             case "every":
                 self.every(20, Look(where="timer"))
+            case "asking step":
+                self.step(ask_back, self.back, then=Charged)
             case "step" | "failing step" | "refused step":
                 fails = {"step": 1, "failing step": 9, "refused step": -1}[message.what]
                 self.step(charge, fails, then=Charged, retries=1, pause_s=20)
@@ -111,6 +113,18 @@ def test_told_messages_timers_and_steps_keep_their_context_through_a_kill_and_ev
         ("timer", ""),
         ("timer", OURS),
     ]
+
+
+async def ask_back(back: Ref[Any], attempt: Attempt) -> None:
+    await attempt.ask_async(back, Look())
+
+
+def test_the_ask_of_a_step_is_below_its_attempt(virtual):
+    traced = Traced(virtual, spans=True)
+    traced.ask(add_account(virtual, Account), Do(what="asking step"))
+    virtual.run(1)
+
+    assert traced.tree()[-1].endswith("attempt ask_back > process back/Look")
 
 
 def test_a_timer_with_a_context_has_no_field_that_older_versions_lack():
@@ -283,15 +297,15 @@ def test_a_parked_run_is_one_record_also_if_a_step_has_parked_it(virtual, what, 
 
 
 @pytest.mark.extra
-def test_an_agent_with_its_own_instrumentation_is_one_trace_through_a_crash_at_each_await(simulated, monkeypatch):
+def test_an_agent_with_its_own_instrumentation_is_one_trace_through_a_crash_at_each_await():
     from pydantic_ai import Agent
     from pydantic_ai.capabilities import Instrumentation
     from pydantic_ai.models.instrumented import InstrumentationSettings
 
     from zactor.workflows.agents import ZactorDurability
 
+    simulated = Simulated(1)  # it is not entered: its guard would refuse the clock that these spans read
     traced = Traced(simulated, spans=True)
-    monkeypatch.setattr(simulated, "guard", lambda: contextlib.nullcontext([]))  # its spans read the clock
     spans = Instrumentation(InstrumentationSettings(tracer_provider=traced.provider))
     agents[:] = [Agent("test", name="support", capabilities=[ZactorDurability(), spans])]
     simulated.add("chats", Support, shards=1)

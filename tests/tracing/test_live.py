@@ -93,6 +93,7 @@ def test_a_request_is_one_trace_through_a_kill_and_a_failure_is_one_event_of_sen
                 assert http.post("/v1/desk/Break", headers={"traceparent": "00-malformed"}).status_code == 500
             [failed] = topology.events("handler_failed")
             errors = topology.zactor("logs --level error --node desk --json").splitlines()
+            assert "differs" not in topology.zactor("replay carts:ada") + topology.zactor("replay checkout:ada")
             topology.zactor("down")
 
     [event] = map(json.loads, events.read_text().splitlines())

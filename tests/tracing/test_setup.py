@@ -7,11 +7,13 @@ from contextvars import copy_context
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgpack
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, StatusCode
 
-from tests.tracing.traced import PARENT_ID, TRACE_ID, current
+from nodes.gateway.zeromq import protocol
+from tests.tracing.traced import PARENT_ID, SAMPLED, TRACE_ID, current
 from zactor import UserError
 from zactor.launchers.remote.sources import gathered
 from zactor.live import telemetry
@@ -88,6 +90,15 @@ def test_the_setup_is_called_once_in_a_program_and_is_shipped_to_hosts(tmp_path)
 def test_a_wrong_setup_is_refused_with_its_place(written, said):
     with pytest.raises(UserError, match=f"3:8: setup: {said}"):
         read(HELLO + f"setup: {written}", Path("hello.yaml"))
+
+
+@pytest.mark.parametrize(
+    ("parent", "wanted"), [(f"00-{TRACE_ID}-{PARENT_ID}-01", SAMPLED), ("00-bad", None), (7, None)]
+)
+def test_a_request_by_zeromq_has_its_context_in_the_options(parent, wanted):
+    request = protocol.parse(msgpack.packb(["desk", "Which", {}, {"traceparent": parent, "tracestate": "vendor=7"}]))
+
+    assert request.trace == wanted
 
 
 SCOPE = {

@@ -24,7 +24,8 @@ from zactor.values.words import to_json
 
 DIFFERENCES_KEPT = 5
 
-_NOT_COMPARED = STAMPS | {"level", "node", "process", "event", "true_ns", "traceback", BY_USER}
+_OF_TRACING = {"trace_id", "span_id"}  # a replay has no trace context
+_NOT_COMPARED = STAMPS | _OF_TRACING | {"level", "node", "process", "event", "true_ns", "traceback", BY_USER}
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 
 
