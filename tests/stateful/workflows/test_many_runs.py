@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +11,7 @@ from zactor import Message, Refused, UserError, Workflow
 from zactor.cli.common import FAILED, OK
 from zactor.cli.selection import TimeSpan
 from zactor.stateful.workflows import cli, cli_many
-from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns
+from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWork
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 
 broken: set[str] = set()
@@ -42,6 +43,13 @@ class StagedClient:
     def __init__(self, stage, after_search=lambda: None):
         self.stage = stage
         self.after_search = after_search
+        self.book = SimpleNamespace(nodes={"jobs": "jobs"})
+
+    def names(self, node):
+        return [node]
+
+    async def inspect(self, process, timeout_s):
+        return {"actors": [{"name": process, "handled": self.stage.kernel(process).cells[process].handled}]}
 
     async def query(self, sql, timeout_s):
         loop = asyncio.get_running_loop()
@@ -68,6 +76,7 @@ def act(client, action, selection, *, is_dry_run=False):
 @pytest.fixture
 def jobs(virtual, monkeypatch):
     monkeypatch.setattr(cli_many, "REST_FACTOR", 0)
+    monkeypatch.setattr(cli_many, "QUIET_S", 0)
     monkeypatch.setattr(cli_many, "BATCH_RUNS", 2)
     broken.clear()
     broken.add("bad")
@@ -126,6 +135,19 @@ def test_a_cancel_leaves_a_later_run_of_the_key_alone_says_what_stays_parked_and
     capsys.readouterr()
     assert act(jobs, CANCEL, wanted(error="down")) == OK
     assert "no run of jobs is running or parked and fits the filter" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("calls", [0, 9])
+def test_the_command_rests_only_while_the_node_has_other_work(jobs, calls):
+    inspect = jobs.inspect
+
+    async def inspect_between_calls(process, timeout_s):
+        for _ in range(calls):
+            jobs.stage.status("jobs:waits")
+        return await inspect(process, timeout_s)
+
+    jobs.inspect = inspect_between_calls
+    assert asyncio.run(OtherWork(jobs, ["jobs"]).exists()) == bool(calls)
 
 
 def test_an_error_ends_the_command_with_the_count_of_what_is_left(jobs, capsys):

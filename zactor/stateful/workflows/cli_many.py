@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import FAILED, OK, print_json, say
-from zactor.errors import ActorFailed, Refused, Unhandled
+from zactor.errors import ActorFailed, Failure, Refused, Unhandled
 from zactor.message import Message
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run
@@ -27,9 +27,14 @@ from zactor.values.text import one_line
 BATCH_RUNS = 32
 """The calls in flight. They share commits, and other calls wait for no more than these."""
 
-REST_FACTOR = 1.5
+REST_FACTOR = 2.0
 REST_S_MAX = 1.0
-"""After a batch the command rests for so many times the batch's time. So other calls keep over half of their rate."""
+"""While the nodes have other work, the command rests for so many times the time of each batch."""
+
+LOOK_S = 1.0
+QUIET_S = 0.05
+QUIET_MESSAGES_MAX = 4
+"""Every `LOOK_S` the command is quiet for `QUIET_S`. Nodes that handle more messages meanwhile have other work."""
 
 SEARCH_S_MIN = 300.0
 """The least time for the search of one node, as for `state query`."""
@@ -51,6 +56,34 @@ class RunAction(NamedTuple):
 
 CANCEL = RunAction("cancel", (RUNNING, PARKED), lambda started_us: CancelFoundRun(started_us=started_us))
 RETRY = RunAction("retry", (PARKED,), lambda started_us: RetryFoundRun(started_us=started_us))
+
+
+class OtherWork:
+    """Finds out whether some nodes handle other messages than those of this command. In doubt, they do."""
+
+    def __init__(self, client: TopologyClient, nodes: Collection[str]) -> None:
+        self._client = client
+        self._nodes = nodes
+        self._look_s = 0.0
+        self._exists = True
+
+    async def exists(self) -> bool:
+        """Return whether the nodes were busy at the last look. Call this while no call of the command is in flight."""
+        if time.monotonic() >= self._look_s:
+            try:
+                before = await self._handled()
+                await asyncio.sleep(QUIET_S)
+                self._exists = await self._handled() - before > QUIET_MESSAGES_MAX
+            except Failure:
+                self._exists = True
+            self._look_s = time.monotonic() + LOOK_S
+        return self._exists
+
+    async def _handled(self) -> int:
+        client = self._client
+        names = {name for node in self._nodes for name in client.names(node)}
+        reports = [await client.inspect(process, 1.0) for process in {client.book.nodes[name] for name in names}]
+        return sum(actor["handled"] for report in reports for actor in report["actors"] if actor["name"] in names)
 
 
 class ManyRuns:
@@ -79,9 +112,11 @@ class ManyRuns:
         if is_dry_run:
             await asyncio.to_thread(self._name, found)
             return OK
+        other_work = OtherWork(self._client, nodes)
         try:
             for start in range(0, len(found), BATCH_RUNS):
-                await self._do_batch(found[start : start + BATCH_RUNS], len(found))
+                rest_factor = REST_FACTOR if await other_work.exists() else 0.0
+                await self._do_batch(found[start : start + BATCH_RUNS], len(found), rest_factor)
         finally:
             self._sum_up(len(found))
         stays_parked = self._action is RETRY and self._outcomes[PARKED]
@@ -94,12 +129,12 @@ class ManyRuns:
             else:
                 print(one_line(run.address))
 
-    async def _do_batch(self, batch: list[FoundRun], total: int) -> None:
+    async def _do_batch(self, batch: list[FoundRun], total: int, rest_factor: float) -> None:
         began_s = time.monotonic()
         answers = await asyncio.gather(*map(self._ask, batch), return_exceptions=True)
         took_s = time.monotonic() - began_s
         showing = asyncio.to_thread(self._show, batch, answers, total)  # a full pipe must not stop the heartbeats
-        await asyncio.gather(showing, asyncio.sleep(min(REST_FACTOR * took_s, REST_S_MAX)))
+        await asyncio.gather(showing, asyncio.sleep(min(rest_factor * took_s, REST_S_MAX)))
 
     async def _ask(self, run: FoundRun) -> RunStatus:
         try:
