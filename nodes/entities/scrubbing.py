@@ -28,7 +28,7 @@ RATE = 4 << 20
 QUICK_SIZE = 256 << 10
 """Bytes of each pass that a copy reads at the full rate."""
 
-CALM_RATE = 128 << 10
+CALM_RATE = 32 << 10
 """Bytes a second for the rest of a pass, for the copies of one process together."""
 
 PASS_S = 3600
