@@ -8,8 +8,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from zactor import Actor, Attempt, Message, RetryAfter, RunStatus, Secret, Workflow, on
+from zactor.stateful.durable import retries
 from zactor.stateful.durable.retries import WAIT_S_MAX, hold_ns_of
-from zactor.stateful.workflows import gateway
+from zactor.stateful.workflows import failing, gateway
 from zactor.stateful.workflows.messages import FAILING_TEXT, GetStatus
 
 errors: list[Exception] = []
@@ -153,6 +154,18 @@ def test_the_step_with_most_attempts_is_shown_without_secrets_while_the_run_want
     assert seen[1][1].startswith("ConnectionError: ")
     assert "hunter2" not in seen[1][1]
     assert virtual.status("runs:1").attempt == 0
+
+
+def test_the_replay_of_a_recording_of_0_3_has_the_old_pauses_and_the_old_state(simulated, monkeypatch):
+    for module in (retries, failing):
+        monkeypatch.setattr(module, "replays_rules_of_0_3", lambda _disk: True)
+    begin(simulated, Retrying, RetryAfter(100))
+    simulated.start("runs:1", Go())
+    simulated.run(0.5)
+    assert simulated.status("runs:1").attempt == 0
+
+    simulated.run(1)
+    assert len(began["job"]) == 2
 
 
 def test_a_gateway_keeps_the_last_error_from_its_callers():

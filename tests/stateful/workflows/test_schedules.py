@@ -115,6 +115,21 @@ def test_a_repeated_time_has_its_old_keys_and_other_numbers_and_a_run_by_hand_ha
     assert number != number_again
 
 
+@pytest.mark.extra
+def test_each_time_starts_one_run_through_failovers(simulated):
+    simulated.add("bills", Billing, shards=2, copies=3, at=Cron("*/10 * * * * *"))
+    for _ in range(4):
+        simulated.run(9.9 - simulated.now_ns / 1e9 % 10)
+        leader = simulated.leader("bills:hourly")
+        simulated.kill(leader)
+        simulated.run(5)
+    simulated.run(5)
+
+    times = [datetime.fromisoformat(key.removeprefix("hourly-")).timestamp() for key in simulated.keys("bills")]
+    assert times == [times[0] + 10 * index for index in range(len(times))]
+    assert len(times) >= 4
+
+
 def test_the_entry_of_a_schedule_follows_its_slot_to_new_shards():
     assert rows.deal(rows.OWN + f"{rows.SCHEDULE}17hourly".encode(), b"") == 17
 

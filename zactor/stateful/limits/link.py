@@ -52,7 +52,7 @@ class Limit(Ref[Any]):
     ahead. In a restart, a step that has waited for less than a few seconds may lose its place.
 
     To rename the node of a limit, keep the names of its links, and write no `was`. The steps that wait follow their
-    links, and the limit begins without state.
+    links, and the limit begins without state, and so without its pauses.
 
     A limit can be exceeded in these cases:
 
