@@ -73,6 +73,14 @@ CASES = {
     "ZactorCopyBehind": AlertCase(
         {"zactor_copy_behind_entries": "0+200x30"}, {"zactor_copy_behind_entries": "5x17 9000x2 5x9"}
     ),
+    "ZactorSaveIsOld": AlertCase(
+        {"zactor_save_age_seconds": "93000+60x30"},
+        {
+            'zactor_save_age_seconds{topology="daily"}': "86000+60x30",
+            'zactor_save_age_seconds{topology="pods",pod="old"}': "10+60x5 stale",
+            'zactor_save_age_seconds{topology="pods",pod="new"}': "_x6 1e18x24",
+        },
+    ),
     "ZactorRunParked": AlertCase(
         {'zactor_runs_total{outcome="parked"}': "0x15 1x15"},
         {'zactor_runs_total{outcome="parked"}': "1x30", 'zactor_runs_total{outcome="done"}': "0+5x30"},

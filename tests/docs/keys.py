@@ -30,6 +30,9 @@ KEYS: dict[str, dict[str, Key]] = {
             "The node that tells all processes the [time](../../nodes/ntp/README.md): one of kind `ntp.server`. "
             "`step_max` limits the steps of their clocks.",
         ),
+        "list_purges": Key(
+            "list_purges: true", "Keep a list of purges, which [`restore` repeats](restoring.md#keep-purges)."
+        ),
         "peer_timeout": Key("peer_timeout: 2s", "A process that is silent for this time counts as lost. 100ms to 1h."),
         "include": Key("include: base.yaml", "Files to read first. Keys in this file [override](#includes) theirs."),
         "vars": Key("vars: {servers: 3}", "Values for [`${servers}`](#variables) elsewhere in the file."),

@@ -17,8 +17,11 @@ def requirements_of(group: str) -> list[str]:
     return list(tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"][group])
 
 
-def installed_group(group: str) -> Path:
-    """Return the folder with the packages of a group. The first process of pytest installs them, and others wait."""
+def installed_group(group: str, *, is_pinned: bool = True) -> Path:
+    """Return the folder with the packages of a group. The first process of pytest installs them, and others wait.
+
+    Without `is_pinned`, the group may have other versions than the environment: it is for other processes.
+    """
     folder = Path(sys.prefix, group)
     stamp = folder / ".ready"
     wanted = requirements_of(group)
@@ -26,8 +29,8 @@ def installed_group(group: str) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists() or stamp.read_text().splitlines() != wanted:
             pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--upgrade"]
-            pins = ROOT / "bin" / "constraints.txt"
-            subprocess.run([*pip, "--target", folder, "--constraint", pins, *wanted], check=True)
+            pins = ["--constraint", ROOT / "bin" / "constraints.txt"] if is_pinned else []
+            subprocess.run([*pip, "--target", folder, *pins, *wanted], check=True)
             stamp.write_text("\n".join(wanted))
     return folder
 

@@ -88,6 +88,7 @@ class IdleFlags(NamedTuple):
 
 _NAMED_RUN = IdleFlags("-t", beside="-r=*/*")
 _END = IdleFlags("end", beside="--prefix")
+_SAVE_EVERY = IdleFlags("--save-every", without="--save-to", is_refused=True)
 _BOUND = IdleFlags("--bound", without="--read=bounded")
 
 IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
@@ -102,7 +103,8 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
     "state query": (IdleFlags("-t", beside="--save"),),
     "workflow check": (IdleFlags("--timeout", beside="--runs"),),
-    "export kubernetes": (IdleFlags("--yes", beside="--offline"),),
+    "export kubernetes": (IdleFlags("--yes", beside="--offline"), _SAVE_EVERY),
+    "export systemd": (_SAVE_EVERY,),
     "fs put": (IdleFlags("--resume", beside="local=-"),),
     "fs get": (IdleFlags("--resume", beside="local=-"),),
     "kv get": (IdleFlags("-o=[!-]*", beside="--json", is_refused=True), _BOUND),

@@ -64,6 +64,7 @@ def run_launcher(file: Path) -> None:
     from zactor.kubernetes.inside import inside
     from zactor.kubernetes.launcher import launch
     from zactor.kubernetes.layout import STATUS_PORT
+    from zactor.kubernetes.saves import SaveJobs
     from zactor.launchers.launcher import occupied
     from zactor.live.http import listening, serving
 
@@ -72,9 +73,10 @@ def run_launcher(file: Path) -> None:
 
     async def serve() -> None:
         asked = asyncio.Event()
+        saves = SaveJobs(home, given.keys.token, answering(home, given.keys.token))
         catch_signals(lambda _number: asked.set())
         async with (
-            serving(listening(given.address, STATUS_PORT), answering(home, given.keys.token)),
+            serving(listening(given.address, STATUS_PORT), saves.answer),
             serving(listening(LOOPBACK, STATUS_PORT), answering(home)),  # for `kubectl port-forward`
         ):
             await launch(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hmac
 import itertools
+import math
 import socket
 from collections.abc import Callable, Container, Coroutine, Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
@@ -19,6 +20,7 @@ from zactor.clients.node_states import states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
+from zactor.launchers.backup.ages import save_age_s
 from zactor.live import http as status
 
 LOOPBACK = "127.0.0.1"
@@ -35,16 +37,22 @@ class Metric(NamedTuple):
     samples: Iterable[tuple[Mapping[str, str], float]]
 
 
-def exposition(topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]]) -> str:
+def exposition(
+    topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]], save_age_s: float = math.inf
+) -> str:
     """Return the text of all metrics. `rows` and `answers` come from `zactor.clients.node_states.states`."""
     lines = []
     rows = list(rows)
     answers = list(answers)
-    for metric in (*_metrics(rows, answers), *_for_alerts(rows, answers), *_own(answers)):
+    about_age = "The age of the last whole save; +Inf if none is known."
+    age = Metric("zactor_save_age_seconds", "gauge", about_age, [({}, save_age_s)])
+    for metric in (*_metrics(rows, answers), *_for_alerts(rows, answers), age, *_own(answers)):
         if metric.type:  # else these are further series of the histogram before
             lines.append(f"# HELP {metric.name} {metric.help}")
             lines.append(f"# TYPE {metric.name} {metric.type}")
-        lines += [f"{metric.name}{_labels({'topology': topology, **own})} {value}" for own, value in metric.samples]
+        lines += [
+            f"{metric.name}{_labels({'topology': topology, **own})} {_number(value)}" for own, value in metric.samples
+        ]
     return "\n".join(lines) + "\n"
 
 
@@ -222,6 +230,10 @@ def _histogram(
         yield Metric(f"{name}_count", "", "", [(labels, sum(each["buckets"]))])
 
 
+def _number(value: float) -> str:
+    return "+Inf" if value == math.inf else str(value)
+
+
 def _labels(labels: Mapping[str, str]) -> str:
     return "{" + ",".join(f'{name}="{_escaped(value)}"' for name, value in labels.items()) + "}"
 
@@ -270,7 +282,7 @@ def answering(home: Home, token: str | None = None) -> status.Answer:
         except (ZactorError, OSError) as problem:  # the topology is starting or stopping
             return status.verdict(str(problem))
         if path == PATH:
-            return HTTPStatus.OK, exposition(home.name, rows, answers)
+            return HTTPStatus.OK, exposition(home.name, rows, answers, save_age_s(home))
         return status.verdict("\n".join(f"{row['node']}: {row['state']}" for row in rows if row["state"] != "ready"))
 
     return answer

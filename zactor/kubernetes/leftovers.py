@@ -9,7 +9,7 @@ from typing import NamedTuple
 from zactor.kubernetes.kubectl import Kubectl
 from zactor.kubernetes.manifests import COMPONENT, INSTANCE, Manifests, Object
 
-KINDS = "statefulsets,services,poddisruptionbudgets,configmaps,secrets"
+KINDS = "statefulsets,services,poddisruptionbudgets,configmaps,secrets,cronjobs"
 """The kinds of objects that an export may have or lack."""
 
 _HEAD = re.compile(

@@ -43,9 +43,13 @@ from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.layout import LAUNCHER, name_of
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
+from zactor.kubernetes.saves import add_cron_job
 from zactor.kubernetes.scaling import going_instances, why_not_drained
 from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
+from zactor.launchers.backup.places import check_packages
+from zactor.launchers.backup.schedule import schedule_of
+from zactor.launchers.backup.timer_units import SaveUnits
 from zactor.launchers.changes import is_named
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
@@ -65,6 +69,12 @@ FolderOption = Annotated[Path | None, typer.Option("-o", metavar="DIR", help="Wr
 SetOption = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
+]
+SaveToOption = Annotated[
+    str | None, typer.Option("--save-to", metavar="URL", help="Also save on a schedule, into the folder at this URL.")
+]
+SaveEveryOption = Annotated[
+    str, typer.Option("--save-every", metavar="DURATION", help="The time between two saves; 1d is at 03:00.")
 ]
 
 
@@ -97,6 +107,8 @@ def kubernetes(
     ] = None,
     set_: SetOption = None,
     folder: DirOption = None,
+    save_to: SaveToOption = None,
+    save_every: SaveEveryOption = "1d",
 ) -> None:
     """Write manifests for `kubectl apply`.
 
@@ -116,6 +128,7 @@ def kubernetes(
     hide_overrides()
     output = _folder(output)
     _refuse(_wrong_flags(namespace, image, storage_class))
+    schedule = schedule_of(save_to, save_every)
     topology = load_file(file, overrides=set_ or ())
     home = home_for(topology, folder)
     target = f"kubernetes-{namespace}".rstrip("-")
@@ -143,6 +156,9 @@ def kubernetes(
     kept = home.folder / f"kubernetes-{namespace}.yaml"
     keys = _keys(made, kubectl, kept if output is None else output / SECRET_FILE)
     files = made.files(keys)
+    if schedule is not None:
+        secret = add_cron_job(files, schedule, made.name(KEYS))
+        notes.append(f"saves need the packages for their URL in the image, and its variables in the Secret {secret}")
     objects = [each for some in files.values() for each in some]
     texts = {name: as_yaml(some) for name, some in files.items()}
     place = ManifestFiles(topology.name, kept, output)
@@ -285,10 +301,17 @@ def systemd(
     ] = None,
     set_: SetOption = None,
     folder: DirOption = None,
+    save_to: SaveToOption = None,
+    save_every: SaveEveryOption = "1d",
 ) -> None:
-    """Write a systemd unit that runs a topology as a service."""
+    """Write a systemd unit that runs a topology as a service, and with --save-to a timer for its saves."""
     hide_overrides()
     output = _folder(output)
+    schedule = schedule_of(save_to, save_every)
+    if schedule is not None:
+        if output is None:
+            raise UserError("a timer has files of its own; name a folder, such as -o ~/.config/systemd/user")
+        check_packages(schedule.url)
     if file == STANDARD:
         raise UserError("a unit reads its topology at each start, so it needs a file: name one")
     given = given_file(file, set_ or ())
@@ -313,8 +336,13 @@ def systemd(
             write_all(home.folder, secret, secret)
         sys.stdout.write(text)
     else:
-        write_all(output, secret | {name: text}, secret)
-        typer.echo("\n  ".join([f"{topology.name}: wrote {name}; start it with:", *service.steps()]))
+        saves = None if schedule is None else SaveUnits(topology, service, schedule)
+        of_saves = {} if saves is None else saves.files(output.absolute(), place)
+        write_all(output, secret | of_saves | {name: text}, [*secret, *([saves.environment] if saves else [])])
+        steps = [*service.steps(), *(saves.steps() if saves else [])]
+        typer.echo("\n  ".join([f"{topology.name}: wrote {name}; start it with:", *steps]))
+        if saves is not None and saves.variables:
+            warnings.append(f"{output / saves.environment} has {', '.join(saves.variables)} for the saves")
     if secret:
         warnings.append(f"{shown(place)} has {', '.join(service.variables)} for the unit; it must stay there")
     elif output is not None:

@@ -275,8 +275,10 @@ def _download(url: str, folder: Path) -> Path:
 
 
 # --- fsspec
-def _file_system(url: str, reaching: Callable[[], Any]) -> tuple[Any, str]:
-    """Return the file system of a URL, and the path there. Raises `UserError` for a missing package."""
+def check_packages(url: str) -> None:
+    """Raise `UserError` if a package for a URL is missing. Nothing is reached."""
+    if local_path(url) is not None:
+        return
     require_libraries(masked(url), "fsspec")
     import fsspec
 
@@ -291,6 +293,13 @@ def _file_system(url: str, reaching: Callable[[], Any]) -> tuple[Any, str]:
         except ValueError:
             if f"{protocol}://" in url:
                 raise UserError(f"fsspec knows no {protocol}://; correct the URL, or install its package") from None
+
+
+def _file_system(url: str, reaching: Callable[[], Any]) -> tuple[Any, str]:
+    """Return the file system of a URL, and the path there. Raises `UserError` for a missing package."""
+    check_packages(url)
+    import fsspec
+
     with reaching():
         system, path = fsspec.core.url_to_fs(url)
     return system, path

@@ -1,0 +1,125 @@
+"""`export --save-to` writes a timer for systemd, and a CronJob whose job has the launcher save."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from http import HTTPStatus
+from pathlib import Path
+
+import pytest
+
+from tests.kubernetes.exported import Project
+from zactor.errors import UserError
+from zactor.home.folders import Home
+from zactor.kubernetes import saves
+from zactor.launchers.backup.schedule import schedule_of
+from zactor.live.http import listening, serving
+
+GREETER = "name: t\nnodes: {greeter: {kind: hello.greeter}}"
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+    project = Project(tmp_path, monkeypatch)
+    project.put("t.yaml", GREETER)
+    return project
+
+
+@pytest.mark.parametrize(
+    ("every", "cron", "calendar"),
+    [
+        ("1d", "0 3 * * *", "*-*-* 03:00:00"),
+        ("6h", "0 */6 * * *", "*-*-* 00/6:00:00"),
+        ("1h", "0 */1 * * *", "*-*-* 00/1:00:00"),
+        ("15m", "*/15 * * * *", "*-*-* *:00/15:00"),
+    ],
+)
+def test_both_schedulers_get_the_same_times(every: str, cron: str, calendar: str) -> None:
+    schedule = schedule_of("s3://b/shop", every)
+
+    assert (schedule.url, schedule.cron, schedule.calendar) == ("s3://b/shop/", cron, calendar)
+
+
+@pytest.mark.parametrize(
+    ("target", "every", "text"),
+    [
+        *(("saves", each, "a part of an hour or a day") for each in ("7m", "90m", "5h", "2d", "61s", "0s")),
+        ("-", "1d", "expected a folder"),
+        ("sftp://me:hunter2@host/saves", "1d", r"sftp://me:\*\*\*@host/saves has a secret"),
+    ],
+)
+def test_a_schedule_that_would_not_work_is_refused(target: str, every: str, text: str) -> None:
+    with pytest.raises(UserError, match=text):
+        schedule_of(target, every)
+
+
+def test_the_timer_starts_a_save_whose_keys_only_its_user_can_read(project: Project) -> None:
+    project.patch.setenv("AWS_SECRET_ACCESS_KEY", "planted-key")
+
+    said = project.zactor("export", "systemd", "t.yaml", "-o", "units", "--save-to", "zactor://100%/saves")
+
+    assert "systemctl --user enable --now zactor-t.save.timer" in said.out
+    assert project.holders("planted-key") == {("units/zactor-t.save.env", 0o600)}
+    assert "OnCalendar=*-*-* 03:00:00" in Path("units/zactor-t.save.timer").read_text()
+    (line,) = re.findall("^ExecStart=(.*)", Path("units/zactor-t.save.service").read_text(), re.MULTILINE)
+    assert shlex.split(line)[4:8] == ["save", "zactor://100%%/saves/", "-t", str(project.folder / "t.yaml")]
+
+
+@pytest.mark.extra
+def test_systemd_accepts_the_units_and_a_system_unit_may_write_its_folder(project: Project) -> None:
+    analyze = shutil.which("systemd-analyze") or pytest.skip("systemd-analyze is missing: apt-get install systemd")
+    project.zactor(*shlex.split("export systemd t.yaml -o units --system nobody --save-to saves --save-every 15m"))
+
+    done = subprocess.run(
+        [analyze, "verify", *project.folder.glob("units/*.[st]*[er]")], capture_output=True, text=True
+    )
+
+    assert done.returncode == 0, done.stderr
+    assert [line for line in done.stderr.splitlines() if "zactor" in line and "nobody" not in line] == []
+    assert f"ReadWritePaths=-{project.folder}/saves\n" in Path("units/zactor-t.save.service").read_text()
+
+
+def test_the_cron_job_asks_the_launcher_which_alone_knows_the_target(project: Project) -> None:
+    assert "end with it" in project.export("t.yaml", "--save-to", "saves").err[0]
+    assert project.export("t.yaml", "--save-to", "s3://nightly/t").code == 0
+
+    objects = project.objects()
+    job = objects["CronJob", "t-save"]["spec"]
+    (asking,) = job["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    (launcher,) = objects["Deployment", "t-launcher"]["spec"]["template"]["spec"]["containers"]
+    assert (job["schedule"], job["concurrencyPolicy"]) == ("0 3 * * *", "Forbid")
+    assert asking["command"][-1] == "zactor.kubernetes.saves"
+    assert ("Service", asking["env"][0]["value"]) in objects
+    assert "token" in objects["Secret", asking["env"][2]["valueFrom"]["secretKeyRef"]["name"]]["data"]
+    assert {"name": saves.TARGET, "value": "s3://nightly/t/"} in launcher["env"]
+    assert "delete cronjob/t-save" in "".join(project.export().err)
+
+
+@pytest.mark.parametrize(
+    ("token", "code", "text"), [("right", 0, "saved"), ("right", 1, "full"), ("wrong", 1, "token")]
+)
+def test_a_job_ends_as_its_one_save_does(token, code, text, tmp_path, monkeypatch, capsys) -> None:
+    program = tmp_path / "python"
+    program.write_text(f'#!/bin/sh\necho "$5" >> {tmp_path}/calls; echo {text}; exit {code}')
+    program.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(program))
+    monkeypatch.setattr(saves, "POLL_S", 0.001)
+    monkeypatch.setenv(saves.TARGET, "s3://nightly/t/")
+
+    async def others(_path: str, _token: str) -> tuple[HTTPStatus, str]:
+        raise AssertionError
+
+    async def main() -> int:
+        bound = listening("127.0.0.1", 0)
+        async with serving(bound, saves.SaveJobs(Home(tmp_path / "t", "t"), "right", others).answer):
+            return await asyncio.to_thread(saves.ask_for_save, f"127.0.0.1:{bound.getsockname()[1]}", "job-1", token)
+
+    assert asyncio.run(main()) == code
+    assert text in "".join(capsys.readouterr())
+    calls = (tmp_path / "calls").read_text() if (tmp_path / "calls").exists() else ""
+    assert calls == ("s3://nightly/t/\n" if token == "right" else "")

@@ -1,0 +1,85 @@
+"""The units of systemd that save a topology on a schedule: a timer, and the service that it starts."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from zactor.home.folders import file_of
+from zactor.launchers import systemd
+from zactor.launchers.backup.places import local_path
+from zactor.launchers.backup.schedule import SaveSchedule
+from zactor.topology.model import Topology
+
+CREDENTIALS = ("AWS_", "AZURE_STORAGE_", "FSSPEC_", "GOOGLE_APPLICATION_CREDENTIALS")
+"""The beginnings of the variables by which the file systems of fsspec get their endpoints and keys."""
+
+SAVE_S_MAX = 12 * 3600
+"""Seconds after which systemd ends a save. A target that hangs would otherwise prevent all later saves."""
+
+
+class SaveUnits:
+    """The timer and the service that save the topology of `service`.
+
+    `variables` are the credentials of this environment, for a URL.
+    """
+
+    def __init__(self, topology: Topology, service: systemd.SystemdService, schedule: SaveSchedule) -> None:
+        self._topology = topology
+        self._service = service
+        self._schedule = schedule
+        self._local = local_path(schedule.url)
+        stem = f"zactor-{topology.name}.save"  # no topology has a dot in its name
+        self.timer = f"{stem}.timer"
+        self.unit = f"{stem}.service"
+        self.environment = f"{stem}.env"
+        found = {name: value for name, value in os.environ.items() if name.startswith(CREDENTIALS)}
+        self.variables = dict(sorted(found.items())) if self._local is None else {}
+
+    def steps(self) -> list[str]:
+        """Return the commands that start the timer, after those that start the topology's unit."""
+        user = self._service.user
+        made = [systemd.making(user, [str(self._local)])] if user and self._local is not None else []
+        return [*made, f"systemctl{'' if user else ' --user'} enable --now {self.timer}"]
+
+    def files(self, folder: Path, of_topology: Path) -> dict[str, str]:
+        """Return the text of each file for `folder`. `of_topology` is the file with the topology's own variables."""
+        texts = {self.timer: self._timer(), self.unit: self._unit(folder / self.environment, of_topology)}
+        return texts | ({self.environment: systemd.environment_text(self.variables)} if self.variables else {})
+
+    def _timer(self) -> str:
+        lines = [
+            "# Written by `zactor export systemd`.",
+            "[Unit]",
+            f"Description=The times of the saves of {self._topology.name}",
+            "\n[Timer]",
+            f"OnCalendar={self._schedule.calendar}",
+            "# A time that was missed while the computer was off is made up.",
+            "Persistent=true",
+            "\n[Install]",
+            "WantedBy=timers.target",
+        ]
+        return "\n".join(lines) + "\n"
+
+    def _unit(self, credentials: Path, of_topology: Path) -> str:
+        service = self._service
+        save = [sys.executable, "-P", "-m", "zactor.cli.main", "save", self._schedule.url]
+        save += ["-t", file_of(self._topology), f"--dir={service.folder}"]
+        lines = [
+            "# Written by `zactor export systemd`.",
+            "[Unit]",
+            f"Description=A save of the topology {self._topology.name} of zactor",
+            "# The save of a stopped topology keeps it from starting.",
+            f"After={systemd.name_of(self._topology)}",
+            "\n[Service]",
+            "Type=oneshot",
+            *service.surroundings(of_topology),
+            systemd.environment_line(credentials, is_optional=True),
+            f"ExecStart={systemd.command_line(save)}",
+            f"TimeoutStartSec={SAVE_S_MAX}",
+            "# SIGINT lets a save remove what it has begun.",
+            "KillSignal=SIGINT",
+            *service.hardening([] if self._local is None else [str(self._local)]),
+        ]
+        return "\n".join(lines) + "\n"
