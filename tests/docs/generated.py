@@ -115,7 +115,7 @@ def _type(written: Mapping[str, Any]) -> str:
         return "list"
     if "pattern" in written and ".." in written["pattern"].replace(r"\.", "."):
         return "range"
-    return {"string": "text", "object": "mapping", "number": "number"}[written["type"]]
+    return {"string": "text", "object": "mapping", "number": "number", "boolean": "true or false"}[written["type"]]
 
 
 def _faults() -> Iterator[str]:

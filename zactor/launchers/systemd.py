@@ -11,7 +11,7 @@ import shlex
 import socket
 import stat
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
@@ -100,8 +100,8 @@ class SystemdService:
 
     def __init__(self, topology: Topology, folder: Path, user: str, overrides: Overrides, piped: str = "") -> None:
         self._topology = topology
-        self.folder = folder.absolute()
-        self.user = user
+        self._folder = folder.absolute()
+        self._user = user
         self._here = [name for name, host in topology.hosts.items() if connection.is_this_computer(host)]
         self._overrides = [self._anywhere(line, piped) for lines in overrides.values() for line in lines]
         is_secret = any(name in node.settings for node in topology.nodes.values() for name in node.secrets)
@@ -136,20 +136,20 @@ class SystemdService:
             for name, value in self.variables.items()
             if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or re.search("[\ud800-\udfff\ufeff]", value)
         ]
-        if not re.fullmatch(r"(\w[\w.-]*)?", self.user):
-            found.append(f"--system: expected the name of a user, found {self.user!r}")
+        if not re.fullmatch(r"(\w[\w.-]*)?", self._user):
+            found.append(f"--system: expected the name of a user, found {self._user!r}")
         return found
 
     def warnings(self) -> list[str]:
         """Return warnings about the user of a system unit: missing, root, or unable to enter a needed folder."""
-        if not self.user:
+        if not self._user:
             return []
         try:
-            user = pwd.getpwuid(int(self.user)) if self.user.isdecimal() else pwd.getpwnam(self.user)
+            user = pwd.getpwuid(int(self._user)) if self._user.isdecimal() else pwd.getpwnam(self._user)
         except (KeyError, OverflowError):
-            return [f"there is no user {self.user} here; create it first: useradd --system {self.user}"]
+            return [f"there is no user {self._user} here; create it first: useradd --system {self._user}"]
         if user.pw_uid == 0:
-            return [f"--system {self.user} lets all nodes run as root; name a user that has no other rights"]
+            return [f"--system {self._user} lets all nodes run as root; name a user that has no other rights"]
         groups = os.getgrouplist(user.pw_name, user.pw_gid)
 
         def is_closed(folder: Path) -> bool:
@@ -161,46 +161,32 @@ class SystemdService:
         paths = [Path(each) for each in (os.path.realpath(sys.executable), file_of(self._topology), *self._written())]
         closed = {each: None for path in paths for each in path.parents if os.path.isdir(each) and is_closed(each)}
         return [
-            f"{self.user} cannot enter {each}, so the unit would not start; open it, or use another" for each in closed
+            f"{self._user} cannot enter {each}, so the unit would not start; open it, or use another" for each in closed
         ]
 
     def steps(self) -> list[str]:
         """Return the commands that start the unit now and at each boot."""
-        command = "systemctl" if self.user else "systemctl --user"
+        command = "systemctl" if self._user else "systemctl --user"
         first = "loginctl enable-linger"
-        if self.user:  # once, and not at each start: root would follow a link that the user has put there since
-            first = making(self.user, self._written())
+        if self._user:  # once, and not at each start: root would follow a link that the user has put there since
+            first = shlex.join(["install", "-d", "-m", "700", "-o", self._user, *self._written()])
         return [first, f"{command} daemon-reload", f"{command} enable --now {name_of(self._topology)}"]
 
     def environment_file(self) -> str:
         """Return the content of the unit's `EnvironmentFile=` (systemd.exec(5))."""
-        return environment_text(self.variables)
-
-    def surroundings(self, environment_file: Path) -> list[str]:
-        """Return the lines of a service with the folder and the variables in which the topology's file can be read."""
-        path = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
-        return [
-            f"WorkingDirectory={_escaped(self._topology.folder)}",
-            *([f"Environment={_quoted('PYTHONPATH=' + os.pathsep.join(path))}"] if path else []),
-            *([environment_line(environment_file)] if self.variables else []),
-        ]
-
-    def hardening(self, more_written: Sequence[str] = ()) -> list[str]:
-        """Return the lines of a service that limit its rights. A system unit may write only the topology's folders."""
-        if not self.user:
-            return [f"\n{HARDENING}"]
-        written = (f"ReadWritePaths={_quoted('-' + each)}" for each in (*self._written(), *more_written))
-        return [f"\n{HARDENING}", f"User={self.user}", OF_THE_SYSTEM, *written]
+        quoted = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in self.variables.items()}
+        return "".join(f'{name}="{value}"\n' for name, value in quoted.items())
 
     def unit(self, flags: Sequence[str], environment_file: Path) -> str:
         """Return the text of the unit file. `flags` are for the start, and not for a reload. Raises `UserError`."""
         topology = self._topology
-        user = self.user
-        up = [sys.executable, "-P", "-m", "zactor.cli.main", "up", file_of(topology), f"--dir={self.folder}"]
+        user = self._user
+        up = [sys.executable, "-P", "-m", "zactor.cli.main", "up", file_of(topology), f"--dir={self._folder}"]
         up += self._flags
         asked = resources_of(topology, [each for each in topology.processes if each.host in ("", *self._here)])
         weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))
         stop_s = stop_seconds(topology.processes)
+        path = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
         lines = [
             f"# Written by `zactor export systemd` for {'/etc/systemd/system' if user else '~/.config/systemd/user'}:",
             *(f"#   {_escaped(step)}" for step in self.steps()),
@@ -210,9 +196,11 @@ class SystemdService:
             "\n[Service]",
             "# The unit is active when all nodes are ready, but those of hosts that do not answer.",
             "Type=notify",
-            *self.surroundings(environment_file),
-            f"ExecStart={command_line([*up, *flags, *(['--take', '--yes'] if topology.hosts else [])])}",
-            f"ExecReload={command_line(up)}",
+            f"WorkingDirectory={_escaped(topology.folder)}",
+            *([f"Environment={_quoted('PYTHONPATH=' + os.pathsep.join(path))}"] if path else []),
+            *([f"EnvironmentFile={_pattern(str(environment_file))}"] if self.variables else []),
+            f"ExecStart={_command([*up, *flags, *(['--take', '--yes'] if topology.hosts else [])])}",
+            f"ExecReload={_command(up)}",
             "# SIGTERM is for the launcher, which stops its processes in order. Those of hosts outlive its crash.",
             f"KillMode={'process' if topology.hosts else 'mixed'}",
             f"TimeoutStopSec={int(stop_s) + GRACE_S}",
@@ -225,7 +213,9 @@ class SystemdService:
             "LimitNOFILE=65536",
             *([f"MemoryMax={(asked.memory_bytes + LAUNCHER_BYTES) >> 20}M"] if asked.memory_bytes else []),
             *([f"CPUWeight={weight}"] if asked.millicores else []),
-            *self.hardening(),
+            f"\n{HARDENING}",
+            *([f"User={user}", OF_THE_SYSTEM] if user else []),
+            *(f"ReadWritePaths={_quoted('-' + each)}" for each in (self._written() if user else ())),
             "\n[Install]",
             f"WantedBy={'multi-user' if user else 'default'}.target",
         ]
@@ -233,25 +223,9 @@ class SystemdService:
 
     def _written(self) -> list[str]:
         """Return the folders in which the launcher and the agents of this topology write on this computer."""
-        above = [str(self.folder), *filter(None, (self._topology.hosts[name].folder for name in self._here))]
-        own = (os.path.expanduser(re.sub(r"^~(?=/|$)", f"~{self.user}", each)) for each in above)
+        above = [str(self._folder), *filter(None, (self._topology.hosts[name].folder for name in self._here))]
+        own = (os.path.expanduser(re.sub(r"^~(?=/|$)", f"~{self._user}", each)) for each in above)
         return list(dict.fromkeys(os.path.join(self._topology.folder, each, self._topology.name) for each in own))
-
-
-def making(user: str, folders: Sequence[str]) -> str:
-    """Return the command that makes private folders for a user."""
-    return shlex.join(["install", "-d", "-m", "700", "-o", user, *folders])
-
-
-def environment_text(variables: Mapping[str, str]) -> str:
-    """Return the content of an `EnvironmentFile=` (systemd.exec(5))."""
-    quoted = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in variables.items()}
-    return "".join(f'{name}="{value}"\n' for name, value in quoted.items())
-
-
-def environment_line(file: Path, *, is_optional: bool = False) -> str:
-    """Return the line of a service that reads its variables from a file."""
-    return f"EnvironmentFile={'-' if is_optional else ''}{_pattern(str(file))}"
 
 
 def _pattern(path: str) -> str:
@@ -271,8 +245,7 @@ def _quoted(word: str) -> str:
     return '"' + _escaped(word).replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def command_line(words: Sequence[str]) -> str:
-    """Return the words of a command as `ExecStart=` takes them."""
+def _command(words: Sequence[str]) -> str:
     return " ".join([_quoted(words[0]), *(_quoted(word).replace("$", "$$") for word in words[1:])])
 
 

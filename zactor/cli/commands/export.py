@@ -336,8 +336,8 @@ def systemd(
             write_all(home.folder, secret, secret)
         sys.stdout.write(text)
     else:
-        saves = None if schedule is None else SaveUnits(topology, service, schedule)
-        of_saves = {} if saves is None else saves.files(output.absolute(), place)
+        saves = None if schedule is None else SaveUnits(topology, home.folder.parent, system, schedule)
+        of_saves = {} if saves is None else saves.files(output.absolute(), text)
         write_all(output, secret | of_saves | {name: text}, [*secret, *([saves.environment] if saves else [])])
         steps = [*service.steps(), *(saves.steps() if saves else [])]
         typer.echo("\n  ".join([f"{topology.name}: wrote {name}; start it with:", *steps]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from pathlib import Path
 
@@ -18,35 +19,39 @@ CREDENTIALS = ("AWS_", "AZURE_STORAGE_", "FSSPEC_", "GOOGLE_APPLICATION_CREDENTI
 SAVE_S_MAX = 12 * 3600
 """Seconds after which systemd ends a save. A target that hangs would otherwise prevent all later saves."""
 
+_SURROUNDINGS = ("WorkingDirectory=", "Environment=", "EnvironmentFile=")
+"""The lines of the topology's unit that the save of a stopped topology needs, to read the topology's file."""
 
-class SaveUnits:
-    """The timer and the service that save the topology of `service`.
+
+class SaveUnits(systemd.SystemdService):
+    """The timer and the service that save a topology whose state is below `folder`, as the user of its own unit.
 
     `variables` are the credentials of this environment, for a URL.
     """
 
-    def __init__(self, topology: Topology, service: systemd.SystemdService, schedule: SaveSchedule) -> None:
-        self._topology = topology
-        self._service = service
+    def __init__(self, topology: Topology, folder: Path, user: str, schedule: SaveSchedule) -> None:
+        super().__init__(topology, folder, user, {})
         self._schedule = schedule
         self._local = local_path(schedule.url)
         stem = f"zactor-{topology.name}.save"  # no topology has a dot in its name
         self.timer = f"{stem}.timer"
-        self.unit = f"{stem}.service"
+        self.service = f"{stem}.service"
         self.environment = f"{stem}.env"
         found = {name: value for name, value in os.environ.items() if name.startswith(CREDENTIALS)}
         self.variables = dict(sorted(found.items())) if self._local is None else {}
 
     def steps(self) -> list[str]:
         """Return the commands that start the timer, after those that start the topology's unit."""
-        user = self._service.user
-        made = [systemd.making(user, [str(self._local)])] if user and self._local is not None else []
+        user = self._user
+        made = (
+            [shlex.join(["install", "-d", "-m", "700", "-o", user, str(self._local)])] if user and self._local else []
+        )
         return [*made, f"systemctl{'' if user else ' --user'} enable --now {self.timer}"]
 
-    def files(self, folder: Path, of_topology: Path) -> dict[str, str]:
-        """Return the text of each file for `folder`. `of_topology` is the file with the topology's own variables."""
-        texts = {self.timer: self._timer(), self.unit: self._unit(folder / self.environment, of_topology)}
-        return texts | ({self.environment: systemd.environment_text(self.variables)} if self.variables else {})
+    def files(self, folder: Path, of_topology: str) -> dict[str, str]:
+        """Return the text of each file for `folder`. `of_topology` is the text of the topology's own unit."""
+        texts = {self.timer: self._timer(), self.service: self._service(folder / self.environment, of_topology)}
+        return texts | ({self.environment: self.environment_file()} if self.variables else {})
 
     def _timer(self) -> str:
         lines = [
@@ -62,10 +67,12 @@ class SaveUnits:
         ]
         return "\n".join(lines) + "\n"
 
-    def _unit(self, credentials: Path, of_topology: Path) -> str:
-        service = self._service
+    def _service(self, credentials: Path, of_topology: str) -> str:
+        written = [*self._written(), *([] if self._local is None else [str(self._local)])]
+        of_system = [f"User={self._user}", systemd.OF_THE_SYSTEM]
+        of_system += [f"ReadWritePaths={systemd._quoted('-' + each)}" for each in written]
         save = [sys.executable, "-P", "-m", "zactor.cli.main", "save", self._schedule.url]
-        save += ["-t", file_of(self._topology), f"--dir={service.folder}"]
+        save += ["-t", file_of(self._topology), f"--dir={self._folder}"]
         lines = [
             "# Written by `zactor export systemd`.",
             "[Unit]",
@@ -74,12 +81,13 @@ class SaveUnits:
             f"After={systemd.name_of(self._topology)}",
             "\n[Service]",
             "Type=oneshot",
-            *service.surroundings(of_topology),
-            systemd.environment_line(credentials, is_optional=True),
-            f"ExecStart={systemd.command_line(save)}",
+            *(line for line in of_topology.splitlines() if line.startswith(_SURROUNDINGS)),
+            f"EnvironmentFile=-{systemd._pattern(str(credentials))}",
+            f"ExecStart={systemd._command(save)}",
             f"TimeoutStartSec={SAVE_S_MAX}",
             "# SIGINT lets a save remove what it has begun.",
             "KillSignal=SIGINT",
-            *service.hardening([] if self._local is None else [str(self._local)]),
+            f"\n{systemd.HARDENING}",
+            *(of_system if self._user else []),
         ]
         return "\n".join(lines) + "\n"
