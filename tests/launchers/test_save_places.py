@@ -270,6 +270,11 @@ def test_the_secrets_of_a_url_are_masked(url: str, shown: str) -> None:
     assert masked(url) == shown
 
 
+def test_a_secret_that_a_library_has_split_or_decoded_is_masked() -> None:
+    assert masked("no bucket KEY:se, no key cr+et", "s3://KEY:se/cr+et@bucket/x") == "no bucket KEY:***, no key ***"
+    assert masked("wrong password a@b:c", "sftp://me:a%40b%3Ac@host/x") == "wrong password ***"
+
+
 @pytest.mark.parametrize(
     "line",
     [

@@ -43,8 +43,12 @@ def masked(text: str, url: str = "") -> str:
 
     for pattern in _SECRETS if "://" in text else ():
         text = pattern.sub(rf"\1{MASK}", text)
+    for found in _PASSWORD.finditer(url):  # s3fs takes all before the first slash for the name of a bucket
+        user = found[1].removeprefix("://")
+        if beginning := found[2].partition("/")[0]:
+            text = text.replace(user + beginning, user + MASK)
     for secret in (found[2] for pattern in _SECRETS for found in pattern.finditer(url)):
-        # A library may decode the secret, encode it again, or take a part before a slash for the name of a bucket.
+        # A library may decode the secret, encode it again, or split it as a path.
         for form in (secret, unquote(secret), quote(secret, safe=""), *secret.split("/")):
             if len(form) >= SECRET_LENGTH_MIN:
                 text = text.replace(form, MASK)

@@ -50,7 +50,10 @@ nodes:
   stock: {{kind: ./shop.py:Stock, shards: 1}}
   orders: {{kind: ./shop.py:Order, shards: 1}}
   checkouts: {{kind: ./shop.py:Checkout, shards: 1, links: {{stock: stock, orders: orders}}}}
-  bills: {{kind: ./billing.py:Billing, shards: 1, settings: {{payments: "{payments}", at: {{line: "{at}", zone: UTC}}}}}}
+  bills:
+    kind: ./billing.py:Billing
+    shards: 1
+    settings: {{payments: "{payments}", at: {{line: "{at}", zone: UTC}}}}
   mailer: {{kind: ./billing.py:Mailer}}
 processes:
   all: {{nodes: [carts, stock, orders, checkouts, bills]}}

@@ -314,6 +314,8 @@ def _reaching(what: str, url: str) -> Iterator[None]:
         if isinstance(problem, UserError) and masked(url) in str(problem):  # of this module
             raise
         raise Refused(f"{what}: {masked(str(problem), url)}") from None
+    except NotImplementedError:
+        raise Refused(f"{what}: its file system cannot do that as a stream; use - and a pipe") from None
     except Exception as problem:
         reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"
         raise Refused(f"{what}: {masked(str(reason), url)}") from None
