@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+from pathlib import Path
 from typing import Any, cast
 
 import msgspec
@@ -13,6 +14,7 @@ import pytest
 from zactor.cli.client import TopologyClient
 from zactor.cli.commands import ps
 from zactor.errors import AskTimeout, Failure
+from zactor.home.folders import Home
 from zactor.live.world import Book, BookEntry
 
 BOOKS = {"sent": 1, "received": 1, "handled": 2, "queued": 0, "outbox": 0}
@@ -27,6 +29,7 @@ class Answers:
         self.answers = answers
         processes = {name: BookEntry(1, 1, f"ipc://{name}", None, os.getpid()) for name in answers}
         self.book = Book(1, "r", {name: name for name in answers}, processes, stopped or {})
+        self.home = Home(Path("/nowhere"), "t")
 
     async def inspect(self, process: str, _timeout_s: float) -> dict[str, Any]:
         answer = self.answers[process]

@@ -13,6 +13,7 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli import apply, checks
 from zactor.cli.commands import key, lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK, USAGE
+from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.exportfiles import IGNORE, ManifestFiles, write_all
 from zactor.cli.main import run
 from zactor.errors import Refused, UserError
@@ -182,7 +183,7 @@ class Running:
     """Takes the place of a launcher and of the checks of state. `done` has all requests that would change something."""
 
     def __init__(self, patch: pytest.MonkeyPatch, topology: Any = SHOP) -> None:
-        self.home: Any = SimpleNamespace(name="t", read_run=lambda _run: topology)
+        self.home: Any = SimpleNamespace(name="t", folder=Path("/nowhere"), read_run=lambda _run: topology)
         self.plan = ChangePlan((NodeChange("~", "carts/0"), NodeChange("~", "shop")), (), (), True, True)
         self.outcome = RequestOutcome()
         self.refusal = ""
@@ -191,7 +192,8 @@ class Running:
         self.reloads: list[NodeChange] = []
         patch.setattr(apply, "ask_launcher", self._ask)
         patch.setattr(apply, "hide_overrides", lambda: None)
-        patch.setattr(apply, "warn", lambda *_given: None)
+        patch.setattr(apply, "check_messages", lambda *_given: None)
+        patch.setattr(apply, "survey_code", lambda *_given: None)
         patch.setattr(apply, "new_code", lambda *_given: (self.reloads, ""))
         patch.setattr(checks, "state_checks", lambda: self)
 
@@ -227,7 +229,7 @@ def test_up_changes_nothing_unless_the_new_code_takes_each_state_that_is_not_giv
     running.refusal = "it cannot load its state"
 
     with pytest.raises(Refused, match="cannot load"):
-        apply.change_running(SHOP, running.home, LOCK, 1, consent=consent)
+        apply.change_running(WantedRelease(SHOP), running.home, LOCK, 1, consent=consent)
 
     assert (running.tried, running.done) == ([(tried, False)], [])
 
@@ -248,7 +250,7 @@ def test_an_older_launcher_gets_no_change_by_which_it_would_lose_state(
     running.plan = ChangePlan((NodeChange("-", "shop"),), keeps_state=keeps_state)
 
     with pytest.raises(UserError, match=f"too old for .*{purpose}"):
-        apply.change_running(wanted, running.home, LOCK, 1)
+        apply.change_running(WantedRelease(wanted), running.home, LOCK, 1)
 
     assert running.done == []
 
@@ -263,7 +265,7 @@ def test_up_loads_new_code_only_after_a_change_that_has_worked(
     running.outcome = RequestOutcome(failed=failed, late=late)
     running.reloads = [NodeChange("~", "carts/0")]
 
-    assert apply.change_running(SHOP, running.home, LOCK, 1, may_erase=True) == code
+    assert apply.change_running(WantedRelease(SHOP), running.home, LOCK, 1, may_erase=True) == code
     assert (len(running.done), running.tried) == (1 if failed else 2, [({"carts/0", "shop"}, True)])
 
 

@@ -91,7 +91,8 @@ def test_a_unit_weighs_no_less_than_others_and_waits_for_its_nodes(project: Proj
 
     assert value(unit, "CPUWeight") == "100"
     assert int(value(unit, "TimeoutStopSec")) > 122
-    assert shlex.split(value(unit, "ExecReload"))[-1] == "--set=greeter.salutation=Hi"
+    assert shlex.split(value(unit, "ExecReload"))[-2:] == ["--set=greeter.salutation=Hi", "--code"]
+    assert "--accepted" in shlex.split(value(unit, "ExecStart"))
 
 
 def test_each_problem_has_a_line_and_nothing_is_written(project: Project) -> None:

@@ -261,7 +261,7 @@ def test_a_typo_that_is_saved_during_the_checks_is_not_loaded(place: Place) -> N
 
     said = watching.edit("teller.py", "import os", "import os; print('x', file=open(__file__, 'a'))", is_loaded=False)
 
-    assert "teller.py has changed again" in said
+    assert "nothing was changed" in said
     assert said_by(place) == "one."
 
 

@@ -14,6 +14,7 @@ from zactor.errors import UserError
 from zactor.kernel.addresses import NODE_LENGTH_MAX, Sharding
 from zactor.launchers.changes import differences
 from zactor.launchers.control import ChangePlan
+from zactor.launchers.state.memory import NO_CONSENT
 from zactor.topology import build, graph
 from zactor.topology.costs import costs
 from zactor.topology.resizes import Resize, placed, resizes, widened
@@ -131,7 +132,7 @@ def test_up_gives_an_older_launcher_no_node_with_copies(shop: Path, monkeypatch:
     monkeypatch.setattr(apply, "ask_launcher_of", lambda *given: given[-1](ChangePlan((), keeps_state=True)))
 
     with pytest.raises(UserError, match="too old for the keys or copies of ledger; bring it down first"):
-        apply.change_running(topology, SimpleNamespace(name="t"), None, 1.0)
+        apply.preview(topology, SimpleNamespace(name="t"), None, 1.0, NO_CONSENT)
 
 
 def test_a_subscriber_hears_every_process_of_a_keyed_node(shop: Path) -> None:

@@ -32,6 +32,7 @@ from zactor.kernel.asking.retries import AskRetries, is_passing, until_answered
 from zactor.kernel.queries.describing import Describe, Encoded, Question, Show, Write
 from zactor.kernel.queries.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.message import Message, Opaque, decoder
+from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, apart, only_shipped, quietly
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance
@@ -205,7 +206,11 @@ class NodeAsker:
         try:
             with only_shipped():
                 self._classes[first.kind] = self._kind_of(first.name)
-        except ForeignCode:
+        except (ForeignCode, UserError) as problem:
+            if isinstance(problem, UserError) and not registry.is_file(
+                first.kind
+            ):  # else only its kept code has the file
+                raise
             try:
                 return await self._answer(instances, Describe(node=""))
             except TooOld:

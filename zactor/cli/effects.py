@@ -33,7 +33,7 @@ DESTRUCTIVE = _commands(
 )
 """Commands that delete, replace or stop something. If the topology is in doubt, they refuse and ask for `-t`."""
 
-DESTRUCTIVE_WITH = {"workflow start": "--again"}
+DESTRUCTIVE_WITH = {"workflow start": "--again", "state timers": "--remove"}
 """Commands that replace something only with this flag."""
 
 HARMLESS_WITH = ("--dry-run", "--check")
@@ -44,7 +44,7 @@ HARMLESS = _commands(
     "export: perfetto",
     "hold: list",
     "key: new list",
-    "state: list get follow query save",
+    "state: list get follow query save timers",
     "workflow: start result follow status list retry resume export",
     "lost: retry",
     "fault: resume heal",
@@ -95,7 +95,11 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     "up": (
         IdleFlags("--dry-run", beside="--take --pods", is_refused=True),
         IdleFlags("--hold", beside="--take --pods", is_refused=True),
-        IdleFlags("-d --watch --inline --record --set --http --metrics --discard-state --adopt-state", beside="--pods"),
+        IdleFlags(
+            "-d --watch --code --back --drop-field --accepted --inline --record --set --http --metrics"
+            " --discard-state --adopt-state",
+            beside="--pods",
+        ),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
     "restore": (IdleFlags("--yes --purges", beside="--check"),),

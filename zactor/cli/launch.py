@@ -29,6 +29,7 @@ from zactor.launchers.changes import NodeChange
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed
+from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
@@ -132,6 +133,7 @@ def run_up(
     yes: bool = False,
     consent: Consent = NO_CONSENT,
     watcher: ProjectWatcher | None = None,
+    release: LaunchRelease | None = None,
 ) -> int:
     """Start a topology, wait until it is down again, and return the exit code.
 
@@ -149,7 +151,7 @@ def run_up(
             announce(f"  metrics  http://{LOOPBACK}:{topology.metrics}{PATH}")
         if topology.hosts and apart is None:
             announce(f"  hosts  {', '.join(topology.hosts)}; their processes stop {ALONE_S:g} s after this launcher")
-        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent, watcher)
+        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent, watcher, release)
         with asyncio.Runner(loop_factory=NodeLoop) as runner:
             return runner.run(while_serving(topology.metrics, home, work))
 
@@ -224,7 +226,7 @@ async def _apply(
         announce(f"these changes of the file were not applied; apply them with: {command_name()} up")
         return OK
     try:
-        outcome = await launcher.run.change(wanted, lambda _changes: None, timeout_s, consent)
+        outcome = await launcher.change(wanted, timeout_s, consent)
     except UserError as problem:  # the run that was taken over goes on
         announce(str(problem))
         return FAILED
@@ -244,6 +246,7 @@ async def _serve(
     wanted: Topology | None,
     consent: Consent,
     watcher: ProjectWatcher | None,
+    release: LaunchRelease | None,
 ) -> int:
     started_s = time.monotonic()
 
@@ -263,6 +266,7 @@ async def _serve(
         alone_s=alone_s,
         take=left is not None or wanted is not None,
         consent=consent,
+        release=release,
     )
     if is_inline(topology):
         calm_allocator()

@@ -1,6 +1,7 @@
 """Finds and imports the user's code for a replay, and restores the code's environment variables and event loop.
 
 A replay runs today's code: the files beside the topology's file or its `.zactor`, even if the project was moved.
+With `--recorded-code` it runs the kept code that each recording names.
 """
 
 from __future__ import annotations
@@ -17,16 +18,20 @@ from typing import Self
 import msgspec
 
 from zactor.actor import Actor
+from zactor.cli.common import say
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
-from zactor.home.folders import FILE_SUFFIXES
+from zactor.home.folders import FILE_SUFFIXES, Home
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.moved.main_names import MAIN
-from zactor.plugins import main_file, registry
+from zactor.plugins import kept_code, kept_imports, main_file, registry
 from zactor.plugins.apart import quietly
+from zactor.plugins.kept_code import KeptCode
 from zactor.recording.file import Recording
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Topology, file_and_class
+from zactor.values import dropped_fields
 
 
 def instances_of(recording: Recording) -> list[Instance]:
@@ -50,8 +55,10 @@ def _script_with(name: str, folders: list[Path]) -> Path:
 class Project:
     """A context in which the code of a recorded run can be imported. `topology` is the value of `-t`."""
 
-    def __init__(self, topology: str | None, run: Path) -> None:
+    def __init__(self, topology: str | None, run: Path, *, has_recorded_code: bool = False) -> None:
         self._run = run
+        self._has_recorded_code = has_recorded_code
+        self._recorded: tuple[str, Path] | None = None  # the id of the last recording's code, and its folder
         self._folders: list[Path] = []  # where the project may be now, the likeliest first
         named = file_and_class(Path(os.path.abspath(topology or "")))[0]
         self._script = named if topology and named.suffix == ".py" else None
@@ -67,6 +74,7 @@ class Project:
         loop.set_exception_handler(lambda _loop, _context: None)
         self._stack.callback(asyncio._set_running_loop, None)
         self._stack.enter_context(capture.listening(InTurns(is_simulated=False)))
+        self._stack.callback(self._use_code, None)
         self._loop = loop
         return self
 
@@ -81,6 +89,8 @@ class Project:
         for instance in instances_of(recording):
             if node == instance.name or node.startswith(instance.name + "/"):
                 os.environ.update(self._environment(recording.head[2]))
+                dropped_fields.accepted.update(instance.dropped_fields or ())
+                self._choose_code(recording, instance)
                 with quietly():
                     is_of_script = instance.kind.startswith(f"{MAIN}:")
                     kind = self._of_script(instance) if is_of_script else registry.find(*self._moved(instance))
@@ -88,6 +98,43 @@ class Project:
                 if node == instance.name:
                     return kind, None if instance.restart is None else instance.restart.supervision()
         return None, None
+
+    def has_other_code(self) -> bool:
+        """Return whether the replay has run present files, which differ from the recorded code that is still kept."""
+        if self._has_recorded_code or self._recorded is None:
+            return False
+        with contextlib.suppress(UserError):
+            code = self._kept(*self._recorded)
+            return any(
+                not os.path.isfile(path) or Path(path).read_bytes() != code.content_of(path) for path in code.files
+            )
+        return False
+
+    def _choose_code(self, recording: Recording, instance: Instance) -> None:
+        """Import from the code of a recording from now on, if that is wanted. Raises `UserError` if it is not kept."""
+        name = recording.head[4].get("kept_code", "")
+        before = Path(instance.folder)
+        folder = (*self._folders, before)[0]
+        self._recorded = (name, folder) if name else None
+        if not self._has_recorded_code:
+            return
+        if not name and registry.is_by_class(instance.kind):
+            raise UserError(
+                f"no code was kept for {recording.name}: it ran inline, simulated, in a pod, or by an older zactor"
+            )
+        if name and (kept_code.imported is None or kept_code.imported.id != name):
+            self._use_code(self._kept(name, folder))
+
+    def _kept(self, name: str, folder: Path) -> KeptCode:
+        file = ReleaseStore(Home(self._run.parent.parent, ""), say).code_file(name)
+        if not file.exists():
+            raise UserError(f"the recorded code is no longer kept here: there is no {file}")
+        return KeptCode.read_from(file, folder)
+
+    def _use_code(self, code: KeptCode | None) -> None:
+        if kept_code.imported is not None:
+            kept_imports.forget_modules(kept_code.imported)
+        kept_imports.use(code)
 
     def _of_script(self, instance: Instance) -> type[Actor]:
         """Import a class that a script has run inline as `__main__:Class`, and give it the names of that time."""
@@ -112,8 +159,8 @@ class Project:
             return instance.kind, (*self._folders, before)[0]  # its settings may name files
         if Path(file).is_relative_to(before):
             file = f"./{Path(file).relative_to(before)}"
-        folder = next((each for each in self._folders if (each / file).is_file()), before)
-        if folder == before and not (before / file).is_file() and self._folders:
+        folder = next((each for each in self._folders if kept_code.is_file(each / file)), before)
+        if folder == before and not kept_code.is_file(before / file) and self._folders:
             folder = self._folders[0]  # so that the error names the expected place
         elif folder.name != before.name and ".." not in Path(file).parts and (folder / "__init__.py").is_file():
             # The project is a package, so the names of its modules and messages contain the old folder's name.

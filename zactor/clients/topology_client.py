@@ -8,6 +8,7 @@ from typing import Any
 
 from zactor.actor import describe
 from zactor.clients.aio import AsyncClient
+from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.message import Message
 from zactor.plugins import registry
@@ -37,6 +38,11 @@ class TopologyClient(AsyncClient):
         )
 
     @property
+    def home(self) -> Home:
+        """The folder of the topology."""
+        return self._home
+
+    @property
     def topology(self) -> Topology:
         """The topology, as its launcher runs it."""
         return self._home.read_run(self.book.run)
@@ -55,7 +61,8 @@ class TopologyClient(AsyncClient):
         topology = self.topology
 
         def handles(instance: Instance) -> bool:
-            with suppress(ForeignCode), only_shipped():  # the topology has no node for the clocks of processes
+            # The topology has no node for the clocks of processes. A user's file may be gone, while its kept code runs.
+            with suppress(ForeignCode, UserError), only_shipped():
                 return message in describe(registry.find(instance.kind, Path(instance.folder))).messages.values()
             return instance.node in topology.nodes and message.wire in topology.nodes[instance.node].handles
 

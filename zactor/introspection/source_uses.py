@@ -15,6 +15,7 @@ import inspect
 import sys
 from collections.abc import Iterator
 from functools import cache, partial
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple, Protocol
@@ -280,7 +281,7 @@ class _SourceSearch(ast.NodeVisitor):
 
 @cache
 def _source(file: str) -> tuple[list[str], ast.Module]:
-    text = importlib.util.decode_source(Path(file).read_bytes())
+    text = importlib.util.decode_source(SourceFileLoader("", file).get_data(file))  # the source that was imported
     return text.split("\n"), ast.parse(text, file)
 
 

@@ -52,6 +52,12 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
         and _code(running, before[name].instance) != _code(wanted, instance)
         and before[name].instance.kind == instance.kind
     }
+    done = {process.name: process.reload for process in running.processes}
+    reloads = {
+        each.name: [each.reload.because]
+        for each in wanted.processes
+        if each.reload and each.reload != done.get(each.name)
+    }
     of_processes: dict[tuple[str, str], tuple[list[str], list[str]]] = {}  # computed once for all nodes of a process
     following: dict[NodeChange, None] = {}
     for name, (process, instance) in after.items():
@@ -65,7 +71,11 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
         common, recording = of_processes[pair]
         nodes = (each.nodes.get(instance.node) for each in (running, wanted))
         secrets = {setting for node in nodes if node is not None for setting in node.secrets}
-        texts = [*common, *(() if old == instance else _of_instance(old, instance, secrets))]
+        texts = [
+            *reloads.get(process.name, ()),
+            *common,
+            *(() if old == instance else _of_instance(old, instance, secrets)),
+        ]
         texts = texts or list(recording or reloaded.get(process.name, []))
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))

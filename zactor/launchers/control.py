@@ -77,6 +77,18 @@ class Nodes(msgspec.Struct, frozen=True, tag="nodes", forbid_unknown_fields=True
     timeout_s: Seconds
     renewed: tuple[Process, ...] = ()
     """The processes with the instances of this request, if their `env_file`s or secrets have changed."""
+    code: str | None = None
+    """The id of the kept code for each process that starts. Only for a run with releases."""
+
+
+class UseCode(msgspec.Struct, frozen=True, tag="code", forbid_unknown_fields=True, omit_defaults=True):
+    """A request to give running processes other kept code, by process name. Only for a run with releases.
+
+    The files that a process has imported must be the same in both. Without `codes`, this only waits for its turn.
+    """
+
+    codes: dict[str, str]
+    timeout_s: Seconds
 
 
 class FaultRequest(msgspec.Struct, frozen=True, tag="fault", forbid_unknown_fields=True, omit_defaults=True):
@@ -149,7 +161,7 @@ class DownRequest(msgspec.Struct, frozen=True, tag="down", forbid_unknown_fields
     """A request to stop the topology. The reply comes at once; the stop is complete when the lock is free."""
 
 
-Request = Nodes | FaultRequest | Heal | Apply | TakeImage | Admit | RevokeRequest | ReleaseHold | DownRequest
+Request = Nodes | UseCode | FaultRequest | Heal | Apply | TakeImage | Admit | RevokeRequest | ReleaseHold | DownRequest
 
 
 class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
@@ -255,6 +267,8 @@ class Control:
         try:
             if isinstance(request, Apply):
                 return await self._apply(request, writer)
+            if isinstance(request, UseCode):
+                return ControlDone(await self._run.use_code(request.codes, request.timeout_s))
             if isinstance(request, TakeImage):
                 return await self._take_image(request, reader, writer)
             if isinstance(request, Admit | RevokeRequest):
@@ -290,11 +304,11 @@ class Control:
         verb = request.verb
         because = f"{_PAST[verb]} by zactor {verb}"
         if verb == "start":
-            return await run.start_nodes(names, timeout_s, request.renewed)
+            return await run.start_nodes(names, timeout_s, request.renewed, request.code)
         if verb == "stop":
             return await run.stop_nodes(names, because, timeout_s)
         if verb == "restart":
-            return await run.restart_nodes(names, because, timeout_s, request.renewed)
+            return await run.restart_nodes(names, because, timeout_s, request.renewed, request.code)
         return await run.kill_nodes(names, because, timeout_s)
 
     async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> ControlDone:

@@ -15,6 +15,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.local import Engine, Handle, OnExit, OnReport
+from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
@@ -104,6 +105,9 @@ class InlineProcess:
     def stop_node(self, name: str, because: str) -> None:
         if self._host is not None:
             self._host.stop_node(name, because)
+
+    def use_code(self, code: CodePlace) -> None:
+        """Do nothing: no code is kept for an inline process."""
 
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         if self._host is not None:

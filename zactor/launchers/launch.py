@@ -27,11 +27,16 @@ from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
+from zactor.launchers.releases.dropped import with_dropped_of, without_revived
+from zactor.launchers.releases.gathering import present_code
+from zactor.launchers.releases.running import LaunchRelease
+from zactor.launchers.releases.store import ReleaseStore, with_code
 from zactor.live.loop import NodeLoop
 from zactor.moved.main_names import MAIN, present_module
 from zactor.plugins import main_file
 from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
+from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
 
 _log = logging.getLogger("zactor.launch")
@@ -195,7 +200,15 @@ class Launched:
             self._settle()
 
     async def _serve(self, run: str) -> None:
-        launcher = Launcher(self._topology, self._home, run, _tell, self._asked)
+        topology = self._topology
+        release = None
+        if not is_inline(topology):
+            present = present_code(topology)
+            before = ReleaseStore(self._home, _log.warning).accepted_if_whole()
+            with _reading:
+                topology = with_code(without_revived(with_dropped_of(before, topology), is_imported=True), present.id)
+            release = LaunchRelease(present, "zactor.launch")
+        launcher = Launcher(topology, self._home, run, _tell, self._asked, release=release)
         try:
             if await launcher.start(self._timeout_s):
                 self._settle()

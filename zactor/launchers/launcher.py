@@ -20,10 +20,12 @@ from zactor.launchers.control import Control
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.inline import Inline
 from zactor.launchers.local import Engine, Local
+from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.processes import StartFailed, Tell
+from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.run import Run
-from zactor.launchers.state.custodian import StateCustodian, StateUnreadable
+from zactor.launchers.state.custodian import Launch, StateCustodian, StateUnreadable
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.book import Book
 from zactor.topology.model import Topology
@@ -58,7 +60,8 @@ class Launcher:
     """Runs a topology whose home is locked. After `start`, call `stop`, even if `start` failed.
 
     Local processes are forked from the fork server `prepared`, or from a new fork server. Processes on hosts go on for
-    `alone_s` without their launcher. With `take`, the launcher takes over the processes of another launcher. Raises
+    `alone_s` without their launcher. With `take`, the launcher takes over the processes of another launcher.
+    `release` has the code that the topology's processes name. Raises
     `UserError` if the topology's memory of state cannot be read.
     """
 
@@ -74,6 +77,7 @@ class Launcher:
         alone_s: float | None = ALONE_S,
         take: bool = False,
         consent: Consent = NO_CONSENT,
+        release: LaunchRelease | None = None,
     ) -> None:
         self._hosts: Hosts | None = None
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
@@ -82,6 +86,7 @@ class Launcher:
         self._custodian = StateCustodian(home)
         self.run = Run(topology, home, run, engine, tell, self._custodian)
         self._consent = consent
+        self._release = release
         self._alone_s = alone_s
         self._take = take
         self._control = Control(self.run, home, asked.set)
@@ -96,6 +101,8 @@ class Launcher:
         Raises `StartFailed`, and `UserError` where state would be lost.
         """
         self.run.prepared.clear()
+        if self._release is not None:
+            self._release.keep(self._home, self.run.warn_of_code)
         await self._control.open()
         self._announce()
         if self._hosts is None:
@@ -125,6 +132,7 @@ class Launcher:
             self._custodian.use(self.run.topology)
             self.run.prepared.set()
             await self.run.resume(newest.book, startup_s)
+            self.run.code.accept(self.run.topology)
             nodes = self.run.nodes
             for name, (process, instance) in placed(self.run.topology).items():
                 if nodes[name].state == "ready" and nodes[name].keeps:  # the state may have no stamp
@@ -142,6 +150,13 @@ class Launcher:
             launch = await asyncio.to_thread(custodian.plan_launch, wanted, self._consent, away)
         except StateUnreadable as problem:
             raise StartFailed(str(problem)) from None
+        with self._starting(wanted):
+            await self._start_nodes(wanted, launch, startup_s, away)
+            run.code.accept(run.topology)
+
+    async def _start_nodes(self, wanted: Topology, launch: Launch, startup_s: float, away: Mapping[str, str]) -> None:
+        run = self.run
+        custodian = self._custodian
         forced = custodian.named(self._consent.discard, launch.first)
         for text in launch.state.notes:
             run.note(text)
@@ -166,6 +181,18 @@ class Launcher:
             for text in texts:
                 run.note(text)
         custodian.flush()
+
+    async def change(self, wanted: Topology, timeout_s: float, consent: Consent) -> RequestOutcome:
+        """Change a run that was taken over to `wanted`, as the launcher's release. Raises `UserError`."""
+        with self._starting(wanted) as failures:
+            outcome = await self.run.change(wanted, lambda _changes: None, timeout_s, consent)
+            failures |= outcome.failed
+        return outcome
+
+    def _starting(self, topology: Topology) -> contextlib.AbstractContextManager[dict[str, str]]:
+        if self._release is None:
+            return contextlib.nullcontext({})
+        return self._release.starting(self._home, topology, self.run.warn_of_code)
 
     def _warn(self, text: str) -> None:
         self.run.say("hosts", "@launcher", "warning", text)

@@ -19,6 +19,7 @@ import msgspec
 
 from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
 from zactor.launchers.output import Output
+from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
@@ -59,6 +60,9 @@ class Handle(Protocol):
     def stop_node(self, name: str, because: str) -> None:
         """Stop one node, while the process goes on."""
 
+    def use_code(self, code: CodePlace) -> None:
+        """Have the process make its later imports from other kept code."""
+
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         """Replace the faults of the process. The process confirms by reporting `number`."""
 
@@ -95,6 +99,9 @@ class SignalledProcess(Handle, Protocol):
 
     def stop_node(self, name: str, because: str) -> None:
         self.tell(Command(stop_node=name, because=because))
+
+    def use_code(self, code: CodePlace) -> None:
+        self.tell(Command(code=code))
 
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         self.tell(Command(faults=faults, number=number, because=because))

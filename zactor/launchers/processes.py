@@ -33,6 +33,7 @@ from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
+from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.restarter import FREE_SPACE_S as FREE_SPACE_S
 from zactor.launchers.restarter import Restarter
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
@@ -104,6 +105,7 @@ class Processes:
         self._restarter = Restarter(home, self._log, self._launch, self._start_again)
         self._faults = RunFaults(self._until, self._log.tell, self._log.say)
         self._stops = Stops(self._until, self._is_away, self._kill)
+        self.code = RunningCode(home, self.warn_of_code)
         self.images = Images(home.state, lambda: self._members.values(), self._until, lambda: self._away)
 
     @property
@@ -288,13 +290,25 @@ class Processes:
         for process in renewed:
             if (member := self._members.get(process.name)) is not None:
                 going = () if restarts else {name for name, node in member.nodes.items() if node.runs}
-                settings = {each.name: each.settings for each in process.instances if each.name not in going}
+                given = {each.name: each for each in process.instances if each.name not in going}
                 instances = tuple(
-                    msgspec.structs.replace(each, settings=settings.get(each.name, each.settings))
+                    msgspec.structs.replace(each, settings=new.settings, dropped_fields=new.dropped_fields)
                     for each in member.process.instances
+                    for new in [given.get(each.name, each)]
                 )
-                environment = process.environment if member.runs_only(settings) else member.process.environment
+                environment = process.environment if member.runs_only(given) else member.process.environment
                 member.install(msgspec.structs.replace(member.process, instances=instances, environment=environment))
+        self._note_processes()
+
+    def _install_process(self, member: LaunchedProcess, process: Process) -> None:
+        """Give a process a new definition. If it goes on with other code, that counts for its later imports."""
+        has_other_code = (process.code or "") != (member.process.code or "")
+        member.install(process)
+        if has_other_code and member.handle is not None and member.ending is None:
+            member.handle.use_code(self.code.place_for(process))
+
+    def _note_processes(self) -> None:
+        """Put the present definitions of the processes into the topology, and write `run.json` if any has changed."""
         processes = tuple(self._members[each.name].process for each in self._topology.processes)
         if processes != self._topology.processes:
             self._topology = msgspec.structs.replace(self._topology, processes=processes)
@@ -341,6 +355,10 @@ class Processes:
     def say(self, event: str, name: str, state: str, because: str, **fields: int) -> None:
         """Report a change on the terminal and in the launcher's log."""
         self._log.say(event, name, state, because, **fields)
+
+    def warn_of_code(self, text: str) -> None:
+        """Print and log a warning about kept code or releases."""
+        self.say("code", LAUNCHER, "warning", text)
 
     # --- single processes
     async def _until(self, condition: Callable[[], object]) -> None:
@@ -398,6 +416,8 @@ class Processes:
                 lambda report: self._on_report(member, incarnation, report),
                 lambda code: self._on_exit(member, incarnation, code),
             )
+            if (member.process.code or "") != (assignment.code.id if assignment.code else ""):
+                member.handle.use_code(self.code.place_for(member.process))
             if member.inside() != assignment.faults:
                 self._faults.renew(member, "something was changed while it was being started")
             self.images.renew(member, assignment.image)
@@ -434,6 +454,7 @@ class Processes:
             programs=dict(self.programs),
             environment=process.environment,
             is_on_hold=self.is_on_hold,
+            code=self.code.place_for(process) if process.code else None,
         )
 
     def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:

@@ -88,15 +88,18 @@ class Run(Processes):
         }
 
     async def start_nodes(
-        self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = ()
+        self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = (), code: str | None = None
     ) -> RequestOutcome:
-        """Start stopped nodes, and wait until they are ready. A process that starts counts its restarts from 0."""
+        """Start stopped nodes, and wait until they are ready.
+
+        A process that starts counts its restarts from 0, and gets the kept `code` if that is given.
+        """
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_startable(names)
             self._renew(renewed, restarts=False)
             nodes = self.nodes
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
-            return (await self._start(names, deadline_s)).and_then(self._refusal_of_held(names)).with_words(words)
+            return (await self._start(names, deadline_s, code)).and_then(self._refusal_of_held(names)).with_words(words)
 
     async def stop_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Stop nodes in order. The nodes stay stopped until a command starts them."""
@@ -105,22 +108,30 @@ class Run(Processes):
             return stopped.with_words(dict.fromkeys(names, "stopped"))
 
     async def restart_nodes(
-        self, names: Collection[str], because: str, timeout_s: float, renewed: Collection[Process] = ()
+        self,
+        names: Collection[str],
+        because: str,
+        timeout_s: float,
+        renewed: Collection[Process] = (),
+        code: str | None = None,
     ) -> RequestOutcome:
-        """Stop nodes in order, and start them again. Processes with shards or workers restart one at a time."""
+        """Stop nodes in order, and start them again. Processes with shards or workers restart one at a time.
+
+        Each process gets the kept `code` only in its turn, so that after a failure the others still have the old code.
+        """
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_startable(names)
             self._renew(renewed)
-            outcome = await self._restart_in_turns(names, because, timeout_s, deadline_s)
+            outcome = await self._restart_in_turns(names, because, timeout_s, deadline_s, code)
             return outcome.and_then(self._refusal_of_held(names)).with_words(dict.fromkeys(names, "restarted"))
 
     async def _restart_in_turns(
-        self, names: Collection[str], because: str, timeout_s: float, deadline_s: float
+        self, names: Collection[str], because: str, timeout_s: float, deadline_s: float, code: str | None = None
     ) -> RequestOutcome:
         turns = turns_of(self, names, self._topology)
         held = {name for turn in turns.values() for name in turn}
-        outcome = await self._restart([name for name in names if name not in held], because, deadline_s)
-        return outcome.and_then(await self._take_turns(turns, because, timeout_s)) if turns else outcome
+        outcome = await self._restart([name for name in names if name not in held], because, deadline_s, code)
+        return outcome.and_then(await self._take_turns(turns, because, timeout_s, code)) if turns else outcome
 
     def _refusal_of_held(self, names: Collection[str]) -> RequestOutcome:
         return RequestOutcome(failed={name: ON_HOLD for name in self.held_nodes() if name in names})
@@ -147,11 +158,14 @@ class Run(Processes):
             words = dict.fromkeys(again, "restarted") | dict.fromkeys(held, "started")
             return started.and_then(restarted).with_words(words)
 
-    async def _restart(self, names: Collection[str], because: str, deadline_s: float) -> RequestOutcome:
+    async def _restart(
+        self, names: Collection[str], because: str, deadline_s: float, code: str | None
+    ) -> RequestOutcome:
         stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
-        return stopped.and_then(await self._start([name for name in names if name not in stopped.failed], deadline_s))
+        coming = [name for name in names if name not in stopped.failed]
+        return stopped.and_then(await self._start(coming, deadline_s, code))
 
-    async def _take_turns(self, turns: Turns, because: str, timeout_s: float) -> RequestOutcome:
+    async def _take_turns(self, turns: Turns, because: str, timeout_s: float, code: str | None) -> RequestOutcome:
         resizer = Resizer(lambda: self.book, lambda _node: {}, self.note, timeout_s, ())
         try:
             for process in list(turns):
@@ -159,12 +173,22 @@ class Run(Processes):
                 if not outcome.failed:
                     async with resizer.drained(balancers_of(self, turns[process]), drain_s(process, self._topology)):
                         deadline_s = asyncio.get_running_loop().time() + timeout_s
-                        outcome = await self._restart(turns.pop(process), because, deadline_s)
+                        outcome = await self._restart(turns.pop(process), because, deadline_s, code)
                 if outcome.failed:
                     return not_restarted(turns, outcome)
             return RequestOutcome()
         finally:
             await resizer.close()
+
+    async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
+        """Give processes other kept code without a restart, when all earlier operations have ended."""
+        async with self._one_at_a_time(timeout_s):
+            for name in codes.keys() & self._members.keys():
+                member = self._members[name]
+                self._install_process(member, msgspec.structs.replace(member.process, code=codes[name]))
+            self._note_processes()
+            self.code.accept(self._topology)
+            return RequestOutcome()
 
     async def kill_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Kill the processes of nodes, and wait for their end. The restart policies decide what follows."""
@@ -406,7 +430,7 @@ class Run(Processes):
         finally:
             self._turn.release()
 
-    async def _start(self, names: Iterable[str], deadline_s: float) -> RequestOutcome:
+    async def _start(self, names: Iterable[str], deadline_s: float, code: str | None = None) -> RequestOutcome:
         """Start stopped nodes, and wait until each node is ready or has failed. Held nodes stay stopped."""
         held = set(self.held_nodes())
         if held:
@@ -418,7 +442,7 @@ class Run(Processes):
                 await self._until(
                     lambda: all(member.nodes[name].runs or member.can_start(name) for name, member in homes.items())
                 )
-                self._begin({name: member for name, member in homes.items() if not member.nodes[name].runs})
+                self._begin({name: member for name, member in homes.items() if not member.nodes[name].runs}, code)
                 await self._until(lambda: all(member.has_come_up(name) for name, member in homes.items()))
         except TimeoutError:
             outcome.late = True
@@ -426,9 +450,10 @@ class Run(Processes):
         for name, member in homes.items():
             if (because := member.failure(name)) is not None:
                 outcome.failed[name] = because
+        self.code.accept(self._topology, self.processes_of(homes), self.processes_of(outcome.failed))
         return outcome
 
-    def _begin(self, homes: Mapping[str, LaunchedProcess]) -> None:
+    def _begin(self, homes: Mapping[str, LaunchedProcess], code: str | None) -> None:
         """Start stopped nodes: together with their process, or inside a process that runs."""
         inside = {name: member for name, member in homes.items() if member.handle is not None}
         for name, member in homes.items():
@@ -438,7 +463,11 @@ class Run(Processes):
                 member.cancel_restart()
                 member.restarts = Restarts()
                 member.proven = False
+                if code is not None:
+                    member.install(msgspec.structs.replace(member.process, code=code))
                 self._launch(member)
+        if code is not None:
+            self._note_processes()
         for name, member in inside.items():
             member.nodes[name].begin()
         self._publish()  # before the nodes start, since they need their links
@@ -505,7 +534,7 @@ class Run(Processes):
         for process in wanted.processes:
             member = before.pop(process.name, None) or LaunchedProcess(process)
             self._members[process.name] = member
-            member.install(process)
+            self._install_process(member, process)
         for name, member in before.items():  # a removed process stays known: its number and incarnations are used up
             self._members[name] = member
             member.install(Process(name, member.process.number, member.process.transport, ()))

@@ -18,6 +18,13 @@ BECAUSE_LENGTH_MAX = 1000
 """Most characters of a reason in a report. The log has the whole reason."""
 
 
+class CodePlace(msgspec.Struct, frozen=True):
+    """The kept code of a process: its id in the release, and the path of its archive. Without one, the disk counts."""
+
+    id: str = ""
+    file: str = ""
+
+
 class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """All that a new process must know to run its nodes. `socket` is the path of its inbox; paths are absolute."""
 
@@ -59,6 +66,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The launcher's original limit of open files. The subprocesses of actors get this limit."""
     is_on_hold: bool = False
     """Whether the topology is held: see `zactor.launchers.backup.hold`."""
+    code: CodePlace | None = None
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -76,6 +84,7 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     because: str = ""
     image: ImageStep | None = None
     expected: dict[str, Expected] = {}  # with `start_node`
+    code: CodePlace | None = None  # for later imports; it has the same content for all that is imported already
 
 
 class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):

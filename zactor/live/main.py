@@ -23,7 +23,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kernel.queries.inspection import activity
 from zactor.live import stdout
-from zactor.live.assignment import Assignment, Command, ProcessReport
+from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
 from zactor.live.collector import Collector
 from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
@@ -31,6 +31,8 @@ from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, end_leftovers
 from zactor.live.process import NodeProcess, calm_allocator
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
+from zactor.plugins import kept_imports
+from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.system.own_process import die_with_parent
 
 EXIT_FAILED = 1
@@ -64,6 +66,8 @@ class Pipes:
         faulthandler.enable(2)  # a crash outside of Python at least prints its place
         self._rest = b""
         self._stopped = asyncio.Event()
+        self.folder = ""
+        """The topology's folder, to which kept code is relative."""
 
     def report(self, report: ProcessReport) -> None:
         """Send a report to the launcher, unless the launcher is gone."""
@@ -104,6 +108,8 @@ class Pipes:
             command = _decode_command(line)
             if command.book is not None:
                 host.use_book(command.book)
+            if command.code is not None:
+                self._change_code(host, command.code)
             if command.start_node is not None:
                 host.start_node(command.start_node, command.expected)
             if command.stop_node:
@@ -115,6 +121,13 @@ class Pipes:
             if command.stop:
                 host.because = command.stop
                 self._stopped.set()
+
+    def _change_code(self, host: NodeProcess, place: CodePlace) -> None:
+        host.world.hooks.loaded_code()  # notes the checksums of the late imports, while the old code is in use
+        try:
+            _use_code(place, self.folder)
+        except UserError as problem:
+            _print(str(problem))
 
     async def stopped(self) -> None:
         """Wait until the launcher tells the process to stop, or is gone."""
@@ -165,7 +178,9 @@ async def _end_tasks() -> None:
 
 async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: NodeEnding) -> tuple[int, Unfinished]:
     """Load the nodes and run them. Return the exit code, and a function that reports unfinished work."""
+    pipes.folder = next((each.folder for each in assignment.instances), "/")
     try:
+        _use_code(assignment.code or CodePlace(), pipes.folder)
         host = NodeProcess(assignment, pipes.report)
         endpoint = host.bind()
     except (UserError, TypeError, OSError) as error:
@@ -180,6 +195,18 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
     pipes.report(ProcessReport("bound", endpoint=endpoint))
     code = await _serve(pipes, host, loop)
     return code, _print if code else host.report_unfinished
+
+
+def _use_code(place: CodePlace, folder: str) -> None:
+    """Import from kept code from now on. Raises `UserError` for a damaged archive."""
+    code = None
+    if place.file:
+        try:
+            code = KeptCode.read_from(place.file, folder)
+        except DamagedCode as problem:
+            raise UserError(f"{problem}; load the present files with: zactor up --code") from None
+        code.known_as = place.id
+    kept_imports.use(code)
 
 
 def _print(what: str) -> None:

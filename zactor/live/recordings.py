@@ -12,6 +12,7 @@ from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.scheduler import Kernel
 from zactor.live.assignment import Assignment
 from zactor.live.world import LiveWorld
+from zactor.plugins import kept_code
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
@@ -72,6 +73,7 @@ class ProcessRecording:
             "layouts": self.layouts,
             "boot": self._world.boot,
             "is_on_hold": self._assignment.is_on_hold,
+            "kept_code": "" if kept_code.imported is None else kept_code.imported.known_as,
         }
 
 

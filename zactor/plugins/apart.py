@@ -26,6 +26,7 @@ from typing import Any, NoReturn, TypeVar, get_type_hints
 import msgspec
 
 from zactor.errors import Refused, UserError, ZactorError
+from zactor.plugins import kept_code, progress
 from zactor.system.files import open_handles
 from zactor.system.processes import ChildProcess
 from zactor.system.sockets import leave_the_network
@@ -85,15 +86,25 @@ def apart(function: Callable[..., T], *arguments: Any) -> T:
         return function(*arguments)
     with contextlib.suppress(ForeignCode), only_shipped():
         return function(*arguments)
-    outcome = _in_a_child(partial(function, *arguments), is_offline=False)
+    work = partial(_with_code, kept_code.current(), function, *arguments)
+    outcome = _in_a_child(work, is_offline=False)
     if outcome.lacked_port and IS_LINUX:
         # A library in C has opened a port that the running node holds. In an empty network all ports are free.
         with contextlib.suppress(UserError):
-            outcome = _in_a_child(partial(function, *arguments), is_offline=True)
+            outcome = _in_a_child(work, is_offline=True)
     if outcome.error:
         raise _ERRORS[outcome.error](outcome.text)
     result: T = msgspec.json.decode(outcome.result, type=get_type_hints(function)["return"])
     return result
+
+
+def _with_code(code: kept_code.KeptCode | None, function: Callable[..., T], *arguments: Any) -> T:
+    """Call a function that imports from the kept code which the command is viewing, if there is any."""
+    if code is not None:
+        from zactor.plugins import kept_imports
+
+        kept_imports.use(code)
+    return function(*arguments)
 
 
 def is_throwaway() -> bool:
@@ -287,6 +298,7 @@ def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *,
         gc.enable()  # a command may have paused it for its own imports
         os.setsid()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        progress.keep_standard_error()
         for stream in (1, 2):
             os.dup2(printed, stream)
         if is_offline:

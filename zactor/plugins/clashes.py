@@ -13,14 +13,13 @@ from __future__ import annotations
 import ast
 import importlib.machinery
 import importlib.util
-import os
 import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.plugins import registry
+from zactor.plugins import kept_code, registry
 
 Folders = tuple[Path, ...]
 
@@ -50,7 +49,7 @@ def files_of(names: Iterable[object], base: Path) -> list[UsersFile]:
     for name in names:
         file = name.rpartition(":")[0] if isinstance(name, str) and registry.names_class(name) else ""
         path, project = registry.file_and_project(file, base)
-        if file.endswith(".py") and os.path.isfile(path):
+        if file.endswith(".py") and kept_code.is_file(path):
             modules, root = registry.module_names(path, project)
             found.append(UsersFile(path, modules[0], registry.folders_for(path, root, project)))
     return found
@@ -108,7 +107,7 @@ def _imports_from(file: UsersFile) -> Iterator[_Import]:
 
 def _imports_in(module: str, path: Path) -> Iterator[_Import]:
     try:
-        tree = ast.parse(path.read_bytes())
+        tree = ast.parse(kept_code.read_bytes(path))
     except (OSError, SyntaxError, ValueError, RecursionError):  # to import it says more
         return
     package = module if path.stem == "__init__" else module.rpartition(".")[0]
@@ -157,7 +156,7 @@ def _files_for(name: str, folders: Sequence[Path]) -> dict[str, Path]:
     parts = name.split(".")
     for count, part in enumerate(parts, 1):
         files = (file for folder in folders for file in (folder / part / "__init__.py", folder / f"{part}.py"))
-        file = next(filter(os.path.isfile, files), None)
+        file = next(filter(kept_code.is_file, files), None)
         if file is None:  # folders without `__init__.py` make one package together
             folders = [folder / part for folder in folders]
             continue
@@ -168,10 +167,7 @@ def _files_for(name: str, folders: Sequence[Path]) -> dict[str, Path]:
 
 def _names_in(folder: Path) -> set[str]:
     """Return the names under which something in a folder might be imported."""
-    try:
-        names = {name.removesuffix(".py") for name in os.listdir(folder)}
-    except OSError:
-        return set()
+    names = {name.removesuffix(".py") for name in kept_code.names_in(folder)}
     return {name for name in names if name.isidentifier() and not name.startswith("__")}
 
 
@@ -180,8 +176,8 @@ def _is_same(own: Path, other: Path | None) -> bool:
     if other is None or own == other:
         return own == other
     try:
-        source = own.read_bytes()
-        return own.samefile(other) or (source == other.read_bytes() and b"__file__" not in source)
+        source = kept_code.read_bytes(own)
+        return kept_code.is_same(own, other) or (source == kept_code.read_bytes(other) and b"__file__" not in source)
     except OSError:
         return False
 
@@ -199,4 +195,4 @@ def _is_installed(name: str) -> bool:
 
 
 def _may_change_the_path(source: Path) -> bool:
-    return any(word in source.read_bytes() for word in (b"sys.path", b"addsitedir", b"import path"))
+    return any(word in kept_code.read_bytes(source) for word in (b"sys.path", b"addsitedir", b"import path"))

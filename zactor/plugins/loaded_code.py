@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from zactor.plugins import kept_code
 from zactor.plugins.searches import absolute_folders, listed, missed
 from zactor.system.checksum import crc32c
 
@@ -66,7 +67,7 @@ def note_modules(project: Path | None, package: str = "") -> None:
         if (checksum := checksum_of(file)) is not None:  # else it is in an archive
             checksums[name] = checksum
             _files[file] = checksum
-            _absent.update(each for each in _looked_for(name, file) if not os.path.exists(each))
+            _absent.update(each for each in _looked_for(name, file) if not kept_code.is_file(each))
 
 
 def _unnoted_modules(package: str) -> Iterator[str]:
@@ -74,13 +75,14 @@ def _unnoted_modules(package: str) -> Iterator[str]:
     for name, module in sys.modules.copy().items():
         if name in checksums:
             continue
-        if _libraries.get(name) is not module and _is_of_library(_file_of(name)):
+        if _libraries.get(name) is not module and is_of_library(_file_of(name)):
             _libraries[name] = module
         if _libraries.get(name) is not module or (package and name.startswith(package)):
             yield name
 
 
-def _is_of_library(path: str) -> bool:
+def is_of_library(path: str) -> bool:
+    """Return whether a path lies in Python, in zactor, or in an installed package."""
     return path.startswith(_OTHER_FOLDERS) or not _INSTALLED.isdisjoint(path.split(os.sep))
 
 
@@ -88,8 +90,8 @@ def loaded_files(started_ns: int) -> dict[str, int | None]:
     """Return the checksum of each user's file at its import, by its path. `started_ns` is when this process began.
 
     Handlers, steps and apps import further modules later, which are found here. The content of such a file is known
-    only if the file has not changed since the process began. None stands for a file that an import has looked for in
-    vain.
+    only if the file is kept, or has not changed since the process began. None stands for a file that an import has
+    looked for in vain.
     """
     later = sys.modules.keys() - _looked_at
     _looked_at.update(later)
@@ -97,7 +99,8 @@ def loaded_files(started_ns: int) -> dict[str, int | None]:
         for name, file in _modules_in(later, project, package):
             if file not in _files and (checksum := checksum_of(file)) is not None:
                 with contextlib.suppress(OSError):
-                    _files[file] = checksum if os.stat(file).st_ctime_ns < started_ns else UNKNOWN
+                    is_known = kept_code.is_kept(file) or os.stat(file).st_ctime_ns < started_ns
+                    _files[file] = checksum if is_known else UNKNOWN
                 _absent.update(each for each in _looked_for(name, file) if not _was_there(each, started_ns))
     for name in later:
         _absent.update(each for each in _hiding_files(name) if not _was_there(each, started_ns))
@@ -184,6 +187,8 @@ def _is_users(package: str, folder: str) -> bool:
 
 def _was_there(file: str, at_ns: int) -> bool:
     """Return whether a file surely existed at a time. A renamed folder may have brought it later."""
+    if kept_code.is_kept(file):
+        return kept_code.is_file(file)
     try:
         return all(os.stat(each).st_ctime_ns < at_ns for each in (file, os.path.dirname(file)))
     except OSError:
@@ -193,7 +198,7 @@ def _was_there(file: str, at_ns: int) -> bool:
 def checksum_of(file: str) -> int | None:
     """Return the checksum of a file as it is now; None if it cannot be read."""
     try:
-        return crc32c(Path(file).read_bytes())
+        return crc32c(kept_code.read_bytes(file))
     except OSError:
         return None
 
@@ -211,7 +216,7 @@ def _is_in(module: str, path: str, project: Path | None, package: str) -> bool:
         return False
     if package and module.partition(".")[0] == package:
         return True
-    return project is not None and path.startswith(f"{project}{os.sep}") and not _is_of_library(path)
+    return project is not None and path.startswith(f"{project}{os.sep}") and not is_of_library(path)
 
 
 def changed_files(theirs: dict[str, int]) -> list[str]:

@@ -16,7 +16,7 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.plugins import loaded_code, registry
+from zactor.plugins import kept_code, loaded_code, registry
 from zactor.replication.fingerprints import MachineCode
 from zactor.replication.machine_guard import async_methods
 from zactor.version import VERSION
@@ -75,7 +75,7 @@ def _file_of(kind: type) -> str:
 def _imports_of(file: str) -> Iterator[tuple[str, str]]:
     """Yield file and name of each module that a file imports, also within functions. Nothing is imported for that."""
     try:
-        tree = ast.parse(Path(file).read_bytes())
+        tree = ast.parse(kept_code.read_bytes(file))
     except (OSError, SyntaxError, ValueError):  # an archive or an extension: its own checksum has to do
         return
     anywhere = [os.path.dirname(file), *sys.path]

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeAlias, TypeVar
 from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
 from zactor.moved.main_names import MAIN, present_module, script_named
-from zactor.plugins import main_file, shipped, unimported
+from zactor.plugins import kept_code, main_file, shipped, unimported
 from zactor.plugins.apart import before_import, import_failed
 from zactor.plugins.loaded_code import note_code, note_modules, note_package
 from zactor.plugins.nearest import missing_file, missing_module
@@ -241,7 +241,7 @@ def class_beside(name: str, what: str, is_one: Callable[[Any], bool]) -> Any:
     """
     file = name.rpartition(":")[0]
     bases = [*reversed(_bases)]
-    base = next((each for each in bases if os.path.isfile(each / file)), bases[0] if bases else None)
+    base = next((each for each in bases if kept_code.is_file(each / file)), bases[0] if bases else None)
     found, path = _in_file(name, base, what, is_one)
     if not is_one(found):
         raise UserError(f"{name.rpartition(':')[2]!r} in {path} is no {what}")
@@ -457,7 +457,7 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
         own = present_module(module.__name__)
         here = [word for word, value in vars(module).items() if wanted(value) and value.__module__ == own]
         listed = f" It has: {', '.join(sorted(here)) or f'no {what}'}."
-        if re.search(rf"^\s+class {re.escape(name)}\b".encode(), path.read_bytes(), re.MULTILINE):
+        if re.search(rf"^\s+class {re.escape(name)}\b".encode(), kept_code.read_bytes(path), re.MULTILINE):
             listed += f" Define {name} at the top level, outside of functions and of `if __name__ == ...`."
         raise UserError(f"there is no {name!r} in {path}.{did_you_mean(name, here) or listed}")
     return found, path
@@ -488,7 +488,7 @@ def check_file(file: Path) -> None:
     """Raise `UserError` if a Python file is missing, or has a name that no module can have."""
     path = Path(os.path.abspath(file))
     # Not Path.is_file, which raises for a name that is too long.
-    if not os.path.isfile(path):
+    if not kept_code.is_file(path):
         raise UserError(missing_file(path))
     if not path.stem.isidentifier():
         raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _")
@@ -558,12 +558,12 @@ def module_names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Pat
 
 
 def _is_package(folder: Path) -> bool:
-    return folder.name.isidentifier() and (folder / "__init__.py").is_file()
+    return folder.name.isidentifier() and kept_code.is_file(folder / "__init__.py")
 
 
 def _imports_relatively(path: Path) -> bool:
     try:
-        source = path.read_bytes()
+        source = kept_code.read_bytes(path)
         if not _MAY_IMPORT_RELATIVELY.search(source):  # to parse a file takes longer than to import it
             return False
         tree = ast.parse(source)
@@ -585,7 +585,7 @@ def _holder(name: str, path: Path, root: Path) -> str | None:
         return None if taken is None else "made by hand"
     folders = list(spec.submodule_search_locations or ())
     if dot:
-        is_own = any(os.path.exists(folder) and os.path.samefile(folder, root / top) for folder in folders)
+        is_own = any(kept_code.is_same(folder, root / top) for folder in folders)
     else:
         # A folder without __init__.py hides nothing, unless something in it was imported.
         is_own = _is_made_from(spec, path) or (spec.origin is None and taken is None)
@@ -640,7 +640,7 @@ def _imported(name: str, path: Path) -> ModuleType | None:
 
 def _is_made_from(spec: ModuleSpec | None, path: Path) -> bool:
     origin = None if spec is None else spec.origin
-    return origin is not None and os.path.exists(origin) and os.path.samefile(origin, path)
+    return origin is not None and kept_code.is_same(origin, path)
 
 
 # --- the code of others

@@ -12,6 +12,8 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import FileFinder
 
+from zactor.plugins import kept_code
+
 MISSED_MAX = 1_000
 """Most failed imports that are recorded. The bound is needed since a handler may try a name from each message."""
 
@@ -24,12 +26,9 @@ listed: dict[str, list[str]] = {}
 
 def module_files(folder: str) -> list[str]:
     """Return the files of the modules and packages in a folder, relative to the folder."""
-    try:
-        names = sorted(name for name in os.listdir(folder) if name and "." not in name.removesuffix(".py"))
-    except OSError:
-        return []
+    names = [name for name in kept_code.names_in(folder) if "." not in name.removesuffix(".py")]
     files = (name if name.endswith(".py") else os.path.join(name, "__init__.py") for name in names)
-    return [file for file in files if os.path.isfile(os.path.join(folder, file))]
+    return [file for file in files if kept_code.is_file(os.path.join(folder, file))]
 
 
 def absolute_folders(path: Iterable[object]) -> tuple[str, ...]:
@@ -48,7 +47,8 @@ class _MissedFinder:
             missed[name] = absolute_folders(sys.path if path is None else path)
 
 
-def _list_modules(finder: FileFinder, prefix: str = "") -> Iterator[tuple[str, bool]]:
+def list_modules(finder: FileFinder, prefix: str = "") -> Iterator[tuple[str, bool]]:
+    """List the modules of a folder on the disk for `pkgutil`, and record that."""
     for folder in absolute_folders([finder.path]):
         if folder not in listed:
             listed[folder] = module_files(folder)
@@ -58,5 +58,5 @@ def _list_modules(finder: FileFinder, prefix: str = "") -> Iterator[tuple[str, b
 
 _listers = vars(pkgutil)["iter_importer_modules"]  # the generic function by which a finder takes part in `iter_modules`
 _usual_list_modules = _listers.dispatch(FileFinder)
-_listers.register(FileFinder, _list_modules)
+_listers.register(FileFinder, list_modules)
 sys.meta_path.append(_MissedFinder())

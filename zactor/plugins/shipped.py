@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 from typing import Any
 
@@ -129,8 +129,8 @@ def _merge(path: str) -> None:
     names = vars(sys.modules[NAME])
     names["__file__"] = path  # its code may look for files beside it
     try:
-        with open(path, "rb") as file:
-            exec(compile(file.read(), path, "exec", dont_inherit=True), names)  # noqa: S102 - as import does
+        source = SourceFileLoader(NAME, path).get_data(path)  # which knows the kept code
+        exec(compile(source, path, "exec", dont_inherit=True), names)  # noqa: S102 - as import does
     except BaseException:
         _merged.discard(path)
         raise

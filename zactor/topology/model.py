@@ -165,6 +165,8 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """The methods of a keyed class that zactor calls only for an actor without keys."""
     idle_settings: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """A sentence for each setting, link or hook for steps that has no effect."""
+    written_secrets: tuple[tuple[str | int, ...], ...] | msgspec.UnsetType = msgspec.UNSET
+    """The paths of the secrets in `settings` that have no source: they were written out, or piped in."""
 
     @property
     def is_workflow(self) -> bool:
@@ -219,6 +221,8 @@ class Instance(msgspec.Struct, frozen=True):
     """The node's sharding, with the zone of the host. `keyed` and `version` are as in `NodeSpec`."""
     keyed: bool | msgspec.UnsetType = msgspec.UNSET
     version: int | msgspec.UnsetType = msgspec.UNSET
+    dropped_fields: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The stored fields that a return to older code has given up, such as `shop:Paid.currency`."""
 
     @property
     def stop_timeout_ns(self) -> int:
@@ -249,6 +253,13 @@ class Host(msgspec.Struct, frozen=True):
     """The name of the pod, if this host is a pod, whose agent calls the launcher. No file has this key."""
 
 
+class Reload(msgspec.Struct, frozen=True):
+    """An order to restart a process for new code. It counts once: each deploy has another `token`."""
+
+    token: str
+    because: str
+
+
 class Process(msgspec.Struct, frozen=True):
     """A process of a topology, and its instances. Numbers count from 1 in the order of the topology.
 
@@ -265,6 +276,9 @@ class Process(msgspec.Struct, frozen=True):
     """The written layers of the environment: of the topology, of the process, and of its only node."""
     environment: dict[str, str] = {}
     """The variables from `env`, with all files read. The values may be secret."""
+    code: str | msgspec.UnsetType = msgspec.UNSET
+    """The id of the kept code that the process runs, or "" for the disk. Unset in a run without releases."""
+    reload: Reload | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def stop_timeout_ns(self) -> int:

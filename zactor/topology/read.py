@@ -147,6 +147,8 @@ def read(
         where = join("nodes", name, "settings")
         if sources := secrets.fill(kind, nodes[name].settings, written_settings, where, environments[name]):
             nodes[name] = msgspec.structs.replace(nodes[name], sources=sources)
+        if secrets.written:
+            nodes[name] = msgspec.structs.replace(nodes[name], written_secrets=tuple(secrets.written))
     placed = check.check_nodes(nodes, counted, kinds, node_tree, report)
     clock = _clock(tree, counted, nodes, folder, report)
     clock_settings = _clock_settings(tree, report)

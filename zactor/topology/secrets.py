@@ -38,6 +38,8 @@ class SecretReader:
         self._overrides = overrides
         self._piped = piped
         self._unquoted = {line.partition("=")[2] for lines in overrides.values() for line in lines}
+        self.written: list[Steps] = []
+        """The paths of the secrets that the last `fill` has found written out, or piped in."""
 
     def fill(
         self,
@@ -52,6 +54,7 @@ class SecretReader:
         `tree` has the same settings with their places. A secret that cannot be read is reported.
         """
         sources = []
+        self.written = []
         for name, setting in describe(kind).settings.items():
             written = None if tree is None or name not in settings else tree.get(name)
             if written is None or not holds_secret(setting.type):
@@ -61,6 +64,8 @@ class SecretReader:
                     source = self._source(found, steps)
                     if source is None:
                         value = self._literal(found)
+                        if value is not None:
+                            self.written.append(steps)
                     else:
                         value = secret_from(source, self._environments, environment)
                         sources.append(source)
@@ -69,6 +74,11 @@ class SecretReader:
                     value = ""
                 settings[name] = with_value(settings[name], steps[1:], value)
         return tuple(sources)
+
+    def value_of(self, tree: SourceTree, steps: Steps, environment: Mapping[str, str]) -> Any:
+        """Return the value of one secret, whether it is written out or referred to. Raises `UserError`."""
+        source = self._source(tree, steps)
+        return self._literal(tree) if source is None else secret_from(source, self._environments, environment)
 
     def _is_marked(self, tree: SourceTree) -> bool:
         """Return whether a value is an override that begins with `@`, and has no quotes."""

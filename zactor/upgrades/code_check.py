@@ -33,37 +33,62 @@ class CodeVerdict(msgspec.Struct):
     """Messages whose fields do not fit between the new code and a process that goes on."""
     in_turns: list[str]
     """Messages that old and new code would not understand from each other during a rolling restart."""
+    parking: list[str] = []
+    """Those of the `misfits` that a durable node sends to the other node, and would park."""
 
 
-class _NewCode(msgspec.Struct):
+class NewCode(msgspec.Struct):
+    """What the imported code of some instances handles and sends."""
+
     interfaces: dict[str, KindInterface]
     layouts: dict[str, tuple[str, Layout]]
     """By wire name: an instance that has the message, and the message's layout."""
 
+    def update(self, other: NewCode) -> None:
+        """Add the instances of other code."""
+        self.interfaces |= other.interfaces
+        self.layouts |= other.layouts
 
-def check_code(home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey) -> CodeVerdict:
+
+def check_code(
+    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, former: Topology | None = None
+) -> CodeVerdict:
     """Return the messages that would not be understood if these instances restarted with their present source.
 
-    Raises `UserError` if that source cannot run.
+    `former` is the running topology, if it is not `topology`. Raises `UserError` if that source cannot run.
     """
-    new = apart(_new_code, topology, names)
-    running = _running_interfaces(topology, survey)
-    lasting = unknown_messages(topology, running, new.interfaces)
+    new = new_code_of(topology, names)
+    running = running_interfaces(topology, survey)
+    lasting = unknown_messages(topology, running, new.interfaces, former)
     passing = [each for each in unknown_in_turns(topology, running, new.interfaces) if each not in lasting]
-    verdict = CodeVerdict([_advice(each, names) for each in lasting], [], [_advice_for_turns(each) for each in passing])
-    asyncio.run(_compare_layouts(home, topology, names, survey, new, verdict))
+    verdict = CodeVerdict(
+        [_advice(each, names, former) for each in lasting], [], [advice_for_turns(each) for each in passing]
+    )
+    compare_layouts(home, topology, names, survey, new, verdict)
     return verdict
 
 
-def _new_code(topology: Topology, names: Collection[str]) -> _NewCode:
+def new_code_of(topology: Topology, names: Collection[str]) -> NewCode:
+    """Import the code in view for these instances, in a throwaway process. Raises `UserError` if it cannot run."""
+    return apart(_new_code, topology, names)
+
+
+def compare_layouts(
+    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode, verdict: CodeVerdict
+) -> None:
+    """Add to `verdict` the messages whose fields differ between the new code and the running processes."""
+    asyncio.run(_compare_layouts(home, topology, names, survey, new, verdict))
+
+
+def _new_code(topology: Topology, names: Collection[str]) -> NewCode:
     kinds = import_code(topology, names)
     check_fit(topology, kinds)
     last = {kind: name for name, kind in kinds.items()}
     layouts = {wire: (name, layout) for kind, name in last.items() for wire, layout in layouts_of(kind).items()}
-    return _NewCode({name: interface_of(kind) for name, kind in kinds.items()}, layouts)
+    return NewCode({name: interface_of(kind) for name, kind in kinds.items()}, layouts)
 
 
-def _running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, KindInterface]:
+def running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, KindInterface]:
     """Return the interfaces of the running instances. A process before zactor 0.3 reports no interfaces."""
     found = {}
     for process in topology.processes:
@@ -75,9 +100,17 @@ def _running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, Kin
     return found
 
 
-def _advice(unknown: UnknownMessage, names: Collection[str]) -> str:
+def advice_for_deploy(unknown: UnknownMessage) -> str:
+    """Return the refusal for a message that would have no handler after a deploy."""
+    text = f"{unknown.sender} sends {unknown.message.rpartition('.')[2]}, for which {unknown.receiver} has no handler"
+    return f"{text}: add the handler, or take the message out of the link"
+
+
+def _advice(unknown: UnknownMessage, names: Collection[str], former: Topology | None) -> str:
     restarted = {name.partition("/")[0] for name in names}
     message = unknown.message.rpartition(".")[2]
+    if former is not None:
+        return f"{unknown.sender} would send {message}, for which {unknown.receiver} would have no handler"
     both = f"{command_name()} restart --changed"
     if unknown.receiver not in restarted:
         text = f"the new code of {unknown.sender} sends {message}, which {unknown.receiver} does not know"
@@ -88,7 +121,8 @@ def _advice(unknown: UnknownMessage, names: Collection[str]) -> str:
     return f"{text}: keep the handler; or take the message out of the link, and restart both by `{both}`"
 
 
-def _advice_for_turns(unknown: UnknownMessage) -> str:
+def advice_for_turns(unknown: UnknownMessage) -> str:
+    """Return the refusal for a message that would have no handler for a moment."""
     message = unknown.message.rpartition(".")[2]
     text = f"{unknown.sender} may send {message} to a process of {unknown.receiver} that does not know it"
     hint = "add a handler one deploy before its message is sent, and remove it one deploy after"
@@ -96,9 +130,8 @@ def _advice_for_turns(unknown: UnknownMessage) -> str:
 
 
 async def _compare_layouts(
-    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: _NewCode, verdict: CodeVerdict
+    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode, verdict: CodeVerdict
 ) -> None:
-    """Add to `verdict` the messages whose fields differ between the new code and the running processes."""
     rolling = rolling_nodes(topology, names)
     going = {each.name for each in topology.processes if set(survey.running_in(each, topology)).difference(names)}
     in_turns = {each.name for each in topology.processes if any(one.node in rolling for one in each.instances)}
@@ -123,6 +156,30 @@ async def _compare_layouts(
                     passing.setdefault(wire, f"{SIDE_BY_SIDE}: {because}")
             elif because := because or misfit(own, other):
                 hint = f"{command_name()} restart {process}"
-                misfits[f"{node} and {process} will not understand each other: {because}; or {hint}, too"] = None
+                text = f"{node} and {process} will not understand each other: {because}"
+                misfits[f"{text}; or {hint}, too"] = None
+                if _is_parked(topology, new, running_interfaces(topology, survey), process, wire, other):
+                    verdict.parking.append(text)
     verdict.misfits += misfits
     verdict.in_turns += passing.values()
+
+
+def _is_parked(
+    topology: Topology, new: NewCode, running: dict[str, KindInterface], process: str, wire: str, other: Layout
+) -> bool:
+    """Return whether a durable node sends a message between the new code and a process, and the reader refuses it."""
+    _, own = new.layouts[wire]
+    there = {each.name for one in topology.processes if one.name == process for each in one.instances}
+    old = {name: interface for name, interface in running.items() if name in there}
+    for senders, receivers, because in (
+        (new.interfaces, old, misfit(own, other)),
+        (old, new.interfaces, misfit(other, own)),
+    ):
+        nodes = {name.partition("/")[0] for name in receivers}
+        for name, interface in senders.items() if because else ():
+            node = topology.nodes.get(name.partition("/")[0])
+            if node is not None and (node.durable or node.sharding):
+                roles = (role for role, wires in interface.sends.items() if wire in wires)
+                if any(each.partition("/")[0] in nodes for role in roles for each in node.links.get(role, ())):
+                    return True
+    return False

@@ -8,7 +8,6 @@ import importlib.util
 import os
 import warnings
 from collections.abc import Collection, Iterator
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -18,13 +17,14 @@ from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, listing
+from zactor.plugins import kept_code
 from zactor.plugins.apart import apart
 from zactor.plugins.loaded_code import changed_files, checksum_of
-from zactor.plugins.searches import module_files
 from zactor.topology.instances import workflows_in
 from zactor.topology.model import Process, Topology
 from zactor.topology.placement import is_inline
 from zactor.upgrades.imports import import_code
+from zactor.upgrades.reported_files import changed_files_of, files_here
 
 PATIENCE_S = 2.0
 """Extra seconds for a busy process to answer. A process that hangs must not delay the command that repairs it."""
@@ -71,18 +71,10 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
 
 def changed_processes(survey: CodeSurvey, topology: Topology) -> dict[str, list[str]]:
     """Return the processes with changed files, each with the files' names. Raises `UserError` for a bad import."""
-    changed: dict[str, set[str]] = {}
+    changed = changed_files_of(topology.processes, survey.reports)
     by_modules: dict[str, dict[str, int]] = {}
-    checksums: dict[str, int | None] = {}
     for process in topology.processes:
         report = survey.reports.get(process.name, {})
-        changed[process.name] = set()
-        for path, theirs in _files_here(process, report).items():
-            if path not in checksums:
-                checksums[path] = checksum_of(path)
-            is_only_there = checksums[path] is None and process.host
-            if checksums[path] != theirs and not is_only_there:
-                changed[process.name].add(os.path.basename(path))
         # An older process names no files, and a host has its installed packages in another place.
         if report.get("code") and (process.host or "files" not in report):
             by_modules[process.name] = report["code"]
@@ -97,13 +89,13 @@ def changed_paths(survey: CodeSurvey, topology: Topology, names: Collection[str]
     imported: set[tuple[str, int | None]] = set()
     for process in topology.processes:
         if any(each.name in names for each in process.instances):
-            imported.update(_files_here(process, survey.reports.get(process.name, {})).items())
+            imported.update(files_here(process, survey.reports.get(process.name, {})).items())
     return sorted({path for path, theirs in imported if checksum_of(path) not in (theirs, None)})
 
 
 def remove_bytecode(paths: Collection[str]) -> None:
     """Remove the cached bytecode of these files: Python would miss a change of the same size in the same second."""
-    for path in (each for each in paths if each.endswith(".py")):
+    for path in (each for each in paths if each.endswith(".py") and not kept_code.is_kept(each)):
         with contextlib.suppress(OSError):
             os.unlink(importlib.util.cache_from_source(path))
 
@@ -113,34 +105,11 @@ def syntax_errors(paths: Collection[str]) -> Iterator[str]:
     for path in paths:
         try:
             with warnings.catch_warnings(action="ignore"):
-                compile(Path(path).read_bytes(), path, "exec", dont_inherit=True)
+                compile(kept_code.read_bytes(path), path, "exec", dont_inherit=True)
         except SyntaxError as error:
             yield f"{path}:{error.lineno or 1}: {type(error).__name__}: {error.msg}"
         except (OSError, ValueError) as error:
             yield f"{path}: {error}"
-
-
-def _files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None]:
-    """Return the checksums of the files that a process has imported, by the paths that they have on this computer.
-
-    None stands for a file that the process would have imported, had the file been there.
-    """
-    files: dict[str, int | None] = _by_paths_here(process, report, report.get("files", {}))
-    for folder, known in _by_paths_here(process, report, report.get("listed", {})).items():
-        for file in set(module_files(folder)).difference(known):
-            files[os.path.join(folder, file)] = None
-    return files
-
-
-def _by_paths_here(process: Process, report: dict[str, Any], by_paths: dict[str, Any]) -> dict[str, Any]:
-    if not process.host:
-        return dict(by_paths)
-    folders = report.get("folders", {})
-    instance = next((each for each in process.instances if each.kind in folders), None)
-    if instance is None:
-        return {}
-    shipped = {os.path.relpath(path, folders[instance.kind]): value for path, value in by_paths.items()}
-    return {os.path.normpath(os.path.join(instance.folder, path)): value for path, value in shipped.items()}
 
 
 def _changed_modules(topology: Topology, theirs: dict[str, dict[str, int]]) -> dict[str, list[str]]:

@@ -6,7 +6,7 @@ all actors, are in `code_check.py`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -27,6 +27,29 @@ class SaveVerdict(msgspec.Struct):
     tried: list[str] = []
     warnings: list[str] = []
     objections: list[str] = []
+
+
+class ReturnVerdict(msgspec.Struct):
+    """The result of trying earlier code on the present state. Any of the `objections` forbids the return.
+
+    `losses` has each stored field that the code lacks, with places such as "3 entities of orders". `erased` says which
+    runs a lower `retention` erases. `is_upgraded` says that an `upgrade` has rewritten state.
+    """
+
+    warnings: list[str] = []
+    objections: list[str] = []
+    losses: dict[str, list[str]] = {}
+    erased: list[str] = []
+    is_upgraded: bool = False
+
+    def add(self, other: ReturnVerdict) -> None:
+        """Add the result of further nodes."""
+        self.warnings += other.warnings
+        self.objections += other.objections
+        self.erased += other.erased
+        self.is_upgraded |= other.is_upgraded
+        for field, places in other.losses.items():
+            self.losses.setdefault(field, []).extend(places)
 
 
 class StateChecks(Protocol):
@@ -50,6 +73,25 @@ class StateChecks(Protocol):
 
         With `is_strict`, a state that cannot be read is a reason to refuse. Without `may_erase`, so is a lower
         `retention` that erases runs; the refusal then names `command` with `--yes`.
+        """
+
+    def try_return(
+        self,
+        home: Home,
+        topology: Topology,
+        names: Collection[str],
+        timeout_s: float,
+        answering: Collection[str] | None,
+    ) -> ReturnVerdict:
+        """Try earlier code on the states of these instances.
+
+        The instances `answering` must show their state. With None, the topology is down, and its folders are read.
+        """
+
+    def undelivered(self, home: Home, lost: Mapping[str, Collection[str]], timeout_s: float) -> dict[str, str]:
+        """Wait until no outbox has a message with one of the wire names `lost` for its node, while the outboxes shrink.
+
+        Return a reason for each node that still has such messages coming.
         """
 
     def check_stored(

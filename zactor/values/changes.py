@@ -7,7 +7,8 @@ So a state also stores the *shape* of each class in it: fields, types and member
 (`are_current`), no value has to be checked. Else a `Migration` reads every value once.
 
 Invariant: a stored value keeps its meaning, or the new code is refused. Only the user's `upgrade` may drop a value or
-give it another meaning, and `upgrade` can read the removed fields for that.
+give it another meaning, and `upgrade` can read the removed fields for that. An operator may drop a
+field in a return to earlier code (`dropped_fields.py`).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.values import classes, models
+from zactor.values import classes, dropped_fields, models
 from zactor.values.classes import class_named, field_names
 from zactor.values.comparing import fits
 from zactor.values.plain import PLAIN
@@ -331,6 +332,8 @@ class Migration:
         if old is None or not lost:
             return
         declared_new = [name for name, (_, was) in shape.fields.items() if was == "" and name not in old.fields]
+        if len(declared_new) < len(lost) and not self._is_upgrade:
+            lost = [name for name in lost if not dropped_fields.may_drop(kind, name)]
         if len(declared_new) >= len(lost):
             self.is_changed = True
             return

@@ -21,6 +21,9 @@ from zactor.cli.common import (
     seconds,
     with_stops,
 )
+from zactor.cli.deploys.partial import for_nodes
+from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
+from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
@@ -29,8 +32,11 @@ from zactor.clients.addresses import node_of
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
+from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.gathering import PresentCode, present_code
+from zactor.plugins import kept_code
 from zactor.topology.model import Process, Topology
-from zactor.upgrades.new_code import PATIENCE_S, survey_code
+from zactor.upgrades.new_code import PATIENCE_S, CodeSurvey, survey_code
 from zactor.values.text import one_line
 
 app = Commands()
@@ -124,41 +130,99 @@ def _check_and_ask(
     verb: Verb, nodes: list[str], timeout: str | None, home: Home, lock: LockFile, *, is_dry: bool, yes: bool
 ) -> None:
     timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
-    is_changed = not nodes
-    command = shlex.join([verb, *(nodes or ["--changed"])])
-    if verb == "restart":
-        survey = survey_code(home, timeout_s) if is_changed else survey_code(home, min(timeout_s / 4, PATIENCE_S))
-    if is_changed:
-        nodes = changed_nodes(home.read_run(lock.run), survey)
-        if not nodes:
-            typer.echo("nothing to restart: no code has changed")
-            return
-    running, meant = _meant(home, lock, nodes, is_strict=is_dry)
-    request = Nodes(verb, tuple(nodes), timeout_s)
-    if running is not None and meant:
-        if verb in ("stop", "restart") and timeout is None:
-            request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
-        if verb in ("start", "restart") and (changed := renewed(running, meant)):
-            request = replace(request, renewed=changed)
-            warn_of_shared(running, changed)
-            running = replace(running, processes=tuple(_with_new(running, changed)))
-        if verb in ("start", "restart"):
-            warn_of_launcher(home, lock, running)
-        if verb == "restart":
-            check_restart(home, running, meant, survey, timeout_s, is_strict=is_changed, may_erase=yes, command=command)
-        elif verb == "start":
-            check_states(
-                home, running, checked_at_a_start(home, running, meant), timeout_s, may_erase=yes, command=command
-            )
-    if is_dry:
-        typer.echo(f"nothing was done: {len(meant)} to restart")
-        return
-    if verb == "restart" and running is not None:
-        outcome = restart_in_waves(home, lock, running, meant, request)
+    if verb in ("stop", "kill"):
+        running, meant = _meant(home, lock, nodes, is_strict=False)
+        if running is not None and meant and verb == "stop" and timeout is None:
+            timeout_s = with_stops(timeout_s, running, meant)
+        outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
     else:
-        outcome = ask_launcher_of(home, lock, request)
+        command = ReleaseCommand(home, lock, shlex.join([verb, *(nodes or ["--changed"])]), timeout_s)
+        with command.alone(is_dry=is_dry):
+            before = command.running()
+            present = present_code(before) if before is not None and command.has_releases else None
+            with kept_code.viewing(None if present is None else present.code):
+                outcome = _load_code(command, verb, nodes, present, is_dry=is_dry, yes=yes, has_timeout=bool(timeout))
     print_outcome(outcome)
     raise typer.Exit(exit_code(outcome))
+
+
+def _load_code(
+    command: ReleaseCommand,
+    verb: Verb,
+    nodes: list[str],
+    present: PresentCode | None,
+    *,
+    is_dry: bool,
+    yes: bool,
+    has_timeout: bool,
+) -> RequestOutcome:
+    """Check the code in view, and start or restart nodes with it. `present` is None for a run without releases."""
+    home = command.home
+    lock = command.lock
+    timeout_s = command.timeout_s
+    is_changed = not nodes
+    survey = CodeSurvey({}, {}, set())
+    if verb == "restart" or present is not None:
+        survey = survey_code(home, timeout_s if is_changed else min(timeout_s / 4, PATIENCE_S))
+    if is_changed:
+        nodes = changed_nodes(home.read_run(lock.run), survey)
+    running, meant = _meant(home, lock, nodes, is_strict=is_dry)
+    request = Nodes(verb, tuple(nodes), timeout_s)
+    if running is None:
+        return ask_launcher_of(home, lock, request)
+    if verb == "restart" and not has_timeout:
+        request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
+    wanted, codes = _wanted(running, present, meant, survey, verb, is_changed=is_changed)
+    if meant:
+        warn_after_return(command.store, wanted)
+        warn_of_launcher(home, lock, wanted.topology)
+    if meant and verb == "restart":
+        check_restart(
+            home, wanted.topology, meant, survey, timeout_s, is_strict=is_changed, may_erase=yes, command=command.words
+        )
+    elif meant:
+        checked = checked_at_a_start(home, wanted.topology, meant)
+        check_states(home, wanted.topology, checked, timeout_s, may_erase=yes, command=command.words)
+    if not meant or is_dry:
+        typer.echo(f"nothing was done: {len(meant)} to restart" if meant else "nothing to restart: no code has changed")
+    if is_dry or not (meant or codes):
+        return RequestOutcome()
+    request = replace(
+        request, renewed=_renewed(running, wanted.topology, meant), code=None if present is None else present.id
+    )
+    with command.recorded(wanted, meant, is_whole=is_changed) as recorded:
+        command.use_code({} if is_changed else codes)
+        outcome = RequestOutcome()
+        if meant and verb == "restart":
+            outcome = restart_in_waves(home, lock, wanted.topology, meant, request)
+        elif meant:
+            outcome = ask_launcher_of(home, lock, request)
+        command.use_code(codes if is_changed and not outcome.failed else {})
+        recorded.failed = outcome.failed
+        recorded.cut_short = outcome.cut_short
+    return outcome
+
+
+def _wanted(
+    running: Topology, present: PresentCode | None, meant: set[str], survey: CodeSurvey, verb: Verb, *, is_changed: bool
+) -> tuple[WantedRelease, dict[str, str]]:
+    """Return what runs after the command, and the code for the processes that get it without a restart."""
+    if changed := renewed(running, meant):
+        warn_of_shared(running, changed)
+        running = replace(running, processes=tuple(_with_new(running, changed)))
+    if present is None:
+        return WantedRelease(running), {}
+    topology, codes = for_nodes(running, present.id, meant, survey, is_restart=verb == "restart", is_whole=is_changed)
+    return WantedRelease(topology, {} if present.code is None else {present.id: present.code}, present), codes
+
+
+def _renewed(running: Topology, wanted: Topology, meant: set[str]) -> tuple[Process, ...]:
+    """Return the processes whose environment, secrets or dropped fields change, with their `meant` instances."""
+    found = []
+    for old, new in zip(running.processes, wanted.processes, strict=True):
+        if replace(new, code=old.code) != old:
+            found.append(replace(new, instances=tuple(each for each in new.instances if each.name in meant)))
+    return tuple(found)
 
 
 def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> tuple[Topology | None, set[str]]:
@@ -177,7 +241,9 @@ def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> 
 
 
 def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Process]:
-    """Yield the processes of the running topology, each with its new environment if the process is in `changed`."""
-    environments = {process.name: process.environment for process in changed}
+    """Yield the processes of the running topology, with the environments and the instances that `changed` has."""
+    renewals = {process.name: process for process in changed}
     for process in running.processes:
-        yield replace(process, environment=environments.get(process.name, process.environment))
+        new = renewals.get(process.name, process)
+        instances = {each.name: each for each in (*process.instances, *new.instances)}
+        yield replace(process, environment=new.environment, instances=tuple(instances.values()))

@@ -109,8 +109,18 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
         sys.stdout.write(f"{lost_line(process, count)}{again}\n")
     sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
     show_troubles(rows)
+    _print_release(client, answers)
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
+
+
+def _print_release(client: TopologyClient, answers: list[dict[str, Any]]) -> None:
+    """Say if a deploy has stopped halfway, or if the files differ from what runs. Only the launcher's home knows."""
+    if client.book.rights is None and (client.home.folder / "releases").is_dir():
+        from zactor.cli.deploys.listing import release_lines
+
+        reports = {each["process"]: each for each in answers if "process" in each}
+        sys.stdout.writelines(f"{harmless(line)}\n" for line in release_lines(client.home, client.topology, reports))
 
 
 def _print_entities(rows: list[dict[str, Any]]) -> None:

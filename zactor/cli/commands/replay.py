@@ -77,6 +77,9 @@ def replay(
         str | None,
         typer.Option("--log", metavar="LEVEL", help="Show the log from this level: debug, info, warning, error."),
     ] = None,
+    recorded_code: Annotated[
+        bool, typer.Option("--recorded-code", help="Run the kept code that was recorded, and not your present files.")
+    ] = False,
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> int:
@@ -91,7 +94,7 @@ def replay(
         raise UserError("--set changes one message: name it with --from MESSAGE, by its id or its type")
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
-    with Project(topology, where) as project, contextlib.ExitStack() as stack:
+    with Project(topology, where, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
         stack.callback(sys.settrace, None)
         request = ReplayRequest(
             project=project,
@@ -104,11 +107,16 @@ def replay(
             debugger=pdb.Pdb() if debugger else None,
             as_json=as_json,
         )
-        if _is_entity(where, node):
-            return ENTITY_REPLAYS.get(f"the replay of {one_line(node)}")(request)
-        if from_ is not None:
-            return _what_if(request, from_)
-        return _replay_all(request)
+        code = FAILED
+        try:
+            if _is_entity(where, node):
+                code = ENTITY_REPLAYS.get(f"the replay of {one_line(node)}")(request)
+            else:
+                code = _replay_all(request) if from_ is None else _what_if(request, from_)
+        finally:
+            if code != OK and not as_json and project.has_other_code():
+                say("your files differ from the code that was recorded; replay that code with --recorded-code")
+        return code
 
 
 def _replay_all(request: ReplayRequest) -> int:

@@ -51,13 +51,19 @@ class RunSummary(msgspec.Struct, frozen=True):
 def runs(
     context: typer.Context,
     topology: TopologyOption = None,
+    releases: Annotated[bool, typer.Option("--releases", help="List the kept releases of code and topology.")] = False,
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> None:
-    """List the stored runs, the latest last, or remove runs."""
+    """List the stored runs or releases, the latest last, or remove runs."""
     if context.invoked_subcommand is not None:
         return
     home = home_of_run(topology, folder)
+    if releases:
+        from zactor.cli.deploys.listing import show_releases
+
+        show_releases(home, as_json=as_json)
+        return
     found = list(_summaries(home))
     if as_json:
         for about in found:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import shutil
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -17,6 +19,7 @@ from zactor.cli.common import (
     DEFAULT_FILE,
     DEFAULT_TIMEOUT,
     FAILED,
+    OK,
     STANDARD,
     DirOption,
     HttpOption,
@@ -32,7 +35,6 @@ from zactor.cli.common import (
     home_of_file,
     is_given,
     load_file,
-    loaded,
     print_json,
     print_table,
     recorded,
@@ -53,7 +55,6 @@ from zactor.home.folders import (
     RemovedHome,
     Unreachable,
     command_name,
-    file_of,
 )
 from zactor.live.collector import uncollected
 from zactor.system.support import CAN_FORK, require_hosts
@@ -62,7 +63,9 @@ from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
 
 if TYPE_CHECKING:
-    from zactor.launchers.state.memory import Consent
+    from zactor.cli.deploys.starting import UpFlags
+    from zactor.cli.deploys.wanted import WantedRelease
+    from zactor.cli.watch.watcher import ProjectWatcher
 
 app = typer.Typer()
 
@@ -80,6 +83,21 @@ def up(
     detach: Annotated[bool, typer.Option("-d", "--detach", help="Return when all nodes are ready.")] = False,
     watch: Annotated[
         bool, typer.Option("--watch", help="Check and load each file that is saved; state stays.")
+    ] = False,
+    code: Annotated[
+        bool, typer.Option("--code", help="Deploy: check and apply the file and all changed code together.")
+    ] = False,
+    back: Annotated[
+        bool, typer.Option("--back", help="Go back to the code and topology of the release before.")
+    ] = False,
+    drop_field: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="CLASS.FIELD", help="With --back: lose the stored values of this newer field; repeatable."
+        ),
+    ] = None,
+    accepted: Annotated[
+        bool, typer.Option("--accepted", help="Start the code and topology that last ran, and not the present files.")
     ] = False,
     inline: Annotated[bool, typer.Option("--inline", help="Run all nodes in this process, for a debugger.")] = False,
     record: RecordOption = None,
@@ -127,8 +145,9 @@ def up(
 
     `up counter.py` runs each actor class of that file as a node, and `up counter.py:Counter` runs one.
 
-    New code counts as a change only for a workflow, and has to replay its waiting runs first. `restart --changed` loads
-    new code for all nodes. With `--watch`, both happen whenever a Python file, the topology or an env_file is saved.
+    Without `--code`, new code counts as a change only for a workflow. `--watch` does what `--code` does, whenever a
+    Python file, the topology or an env_file is saved. `--back` and `--accepted` read only secrets again, and `--set`
+    can give them only secrets. `runs --releases` lists what is kept.
     """
     if pods:
         from zactor.cli.pods import run_launcher
@@ -136,8 +155,9 @@ def up(
         run_launcher(file)
         return
     with uncollected():
+        from zactor.cli.deploys import starting
+        from zactor.cli.deploys import wanted as releases
         from zactor.cli.launch import part, run_up
-        from zactor.cli.prometheus import bound
         from zactor.launchers.forkserver import ForkServer
         from zactor.launchers.state.memory import Consent
 
@@ -150,6 +170,10 @@ def up(
         raise UserError("--watch stays in this terminal and restarts processes; leave out -d, --inline and --dry-run")
     if watch and is_piped:
         raise UserError("--watch reads the topology and its secrets after each save; name files instead of -")
+    dropped = tuple(drop_field or ())
+    starting.check_flags(
+        code=code, watch=watch, back=back, accepted=accepted, inline=inline, take=take, dropped=dropped
+    )
     began_ns = time.time_ns()
     apart = part(reads_input=is_piped) if detach and not dry_run else None
     if isinstance(apart, int):
@@ -157,64 +181,96 @@ def up(
     # The fork server does its imports while this process reads the topology.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else uncollected():
-        topology = loaded(given_file(file, set_ or (), http), inline=inline, limit_s=limit_s)
-    if topology.hosts and not inline and not dry_run:
+        kept_in = releases.home_with_releases(file, folder) if back or accepted else None
+        wanted = None if kept_in is None else releases.of_store(kept_in, set_ or (), goes_back=back)
+        wanted = wanted or releases.of_files(
+            given_file(file, set_ or (), http), began_ns, inline=inline, limit_s=limit_s
+        )
+    if wanted.topology.hosts and not inline and not dry_run:
         require_hosts()
-    _check_libraries(topology, is_inline=inline, is_watched=watch)
-    check_file_on_hosts(topology)
-    topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
-    home = home_for(topology, folder)
+    _check_libraries(wanted.topology, is_inline=inline, is_watched=watch)
+    for with_one_code in wanted.by_code():
+        check_file_on_hosts(with_one_code)
+    wanted.topology = msgspec.structs.replace(recorded(wanted.topology, record), metrics=metrics)
+    home = kept_in if kept_in is not None and wanted.is_kept else home_for(wanted.topology, folder)
     home.check_not_removed()
     home.patience_s = startup_s
     lock = home.running()
-    if lock is not None and not take:
-        require_files(home, lock)
     watcher = None
     if watch:
         from zactor.cli.watch.orders import ReloadOrder
         from zactor.cli.watch.watcher import ProjectWatcher
 
         order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout, http_port=http)
-        watcher = ProjectWatcher(order, topology, began_ns)
+        watcher = ProjectWatcher(order, wanted.topology, began_ns)
+    flags = starting.UpFlags(
+        file, consent, dropped, startup_s, limit_s, began_s, is_whole=code or watch, is_dry=dry_run, yes=yes, hold=hold
+    )
+    launch = functools.partial(run_up, home=home, prepared=prepared, apart=apart, consent=consent, watcher=watcher)
     if take:
-        from zactor.cli.checks import warn_of_runs
-        from zactor.cli.takeover import find_left
+        raise typer.Exit(_take_over(wanted, home, flags, launch))
+    if lock is None:
+        raise typer.Exit(_start(wanted, home, flags, launch))
+    raise typer.Exit(_change(wanted, home, lock, flags, watcher))
 
-        left = find_left(topology, home, may_start=yes)
-        if yes:
-            warn_of_runs(home, topology, None if left is None else left.changes, consent)
-        if left is not None and metrics not in (None, left.topology.metrics):
+
+def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
+    """Carry out `up --take`, and return the exit code."""
+    from zactor.cli.checks import warn_of_runs
+    from zactor.cli.deploys.starting import after_takeover, prepare_launch
+    from zactor.cli.takeover import find_left
+
+    release = prepare_launch(home, wanted, flags.dropped)
+    topology = wanted.topology
+    left = find_left(topology, home, may_start=flags.yes)
+    for with_one_code in wanted.by_code() if flags.yes else ():
+        warn_of_runs(home, with_one_code, None if left is None else left.changes, flags.consent)
+    if left is not None:
+        topology = after_takeover(topology, left.topology, left.changes)
+        if topology.metrics not in (None, left.topology.metrics):
             say(f"--metrics has no effect, since {topology.name} is taken over as it runs; bring it down first")
-        raise typer.Exit(
-            run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent, watcher=watcher)
-        )
-    _check_before_up(topology, home, lock, consent, may_erase=yes)
-    if hold:
-        _begin_hold(topology, home, lock, is_dry=dry_run)
-    if dry_run:
+    return launch(topology, startup_s=flags.startup_s, left=left, yes=flags.yes, release=release)
+
+
+def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
+    """Carry out `up` for a topology that is down, and return the exit code."""
+    from zactor.cli.deploys.starting import check_stored, prepare_launch
+    from zactor.cli.prometheus import bound
+
+    release = prepare_launch(home, wanted, flags.dropped)
+    topology = wanted.topology
+    check_stored(home, wanted, flags.consent, flags.dropped, may_erase=flags.yes)
+    if flags.hold:
+        _begin_hold(topology, home, None, is_dry=flags.is_dry)
+    if flags.is_dry:
         from zactor.cli.apply import show_changes
 
-        with time_limit(limit_s, "nothing was changed", began_s):
-            raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent, may_erase=yes))
-    if lock is not None:
-        from zactor.cli.apply import change_running
-        from zactor.cli.environment import warn_of_launcher
+        with time_limit(flags.limit_s, "nothing was changed", flags.began_s):
+            return show_changes(wanted, home, None, flags.startup_s, consent=flags.consent, may_erase=flags.yes)
+    if topology.metrics is not None:
+        bound(topology.metrics).close()  # fail before any process starts, if the port is taken
+    startup_s = flags.startup_s if flags.limit_s is None else left_s(flags.limit_s, flags.began_s)
+    return launch(topology, startup_s=startup_s, release=release)
 
-        if metrics is not None:
-            raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
-        if lock.file != file_of(topology):
-            say(f"{topology.name} was launched from {shown(Path(lock.file))}; it is changed to what {file} says")
-        warn_of_launcher(home, lock, topology)
-        if timeout is None and (before := _running(home, lock)) is not None:
-            startup_s = with_stops(startup_s, before)
-        with time_limit(limit_s, "nothing was changed", began_s):
-            code = change_running(topology, home, lock, startup_s, consent=consent, loads_code=not watch, may_erase=yes)
-        raise typer.Exit(code if watcher is None else watcher.accompany(home, lock.run))
-    if metrics is not None:
-        bound(metrics).close()  # fail before any process starts, if the port is taken
-    if limit_s is not None:
-        startup_s = left_s(limit_s, began_s)
-    raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent, watcher=watcher))
+
+def _change(wanted: WantedRelease, home: Home, lock: LockFile, flags: UpFlags, watcher: ProjectWatcher | None) -> int:
+    """Carry out `up` for a running topology, and return the exit code."""
+    from zactor.cli.deploys.changing import change
+
+    topology = wanted.topology
+    require_files(home, lock)
+    if flags.hold:
+        _begin_hold(topology, home, lock, is_dry=flags.is_dry)
+    if topology.metrics is not None and not flags.is_dry:
+        raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
+    timeout_s = flags.startup_s
+    if flags.limit_s is None and (before := _running(home, lock)) is not None:
+        timeout_s = with_stops(timeout_s, before)
+    code = OK
+    if watcher is None or any(msgspec.structs.astuple(flags.consent)):  # else the watch deploys the files itself
+        with time_limit(flags.limit_s, "nothing was changed", flags.began_s):
+            code = change(wanted, home, lock, timeout_s, flags)
+    return code if watcher is None else watcher.accompany(home, lock.run)
 
 
 def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry: bool) -> None:
@@ -227,20 +283,6 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
         raise UserError(f"--hold would start nothing: {topology.name} has only plain actors and apps of your own")
     if lock is None and not is_dry:
         note_hold(home, is_on=True)
-
-
-def _check_before_up(
-    topology: Topology, home: Home, lock: LockFile | None, consent: Consent, *, may_erase: bool
-) -> None:
-    """Raise if the running launcher is too old for the topology; if none runs, if the code does not fit the state."""
-    if lock is not None:
-        from zactor.cli.environment import check_launcher
-
-        check_launcher(home, lock, topology)
-    elif any(node.sharding or (node.durable and home.state.is_dir()) for node in topology.nodes.values()):
-        from zactor.upgrades.state_checks import state_checks
-
-        state_checks().check_stored(home, topology, consent, say, may_erase=may_erase)
 
 
 @app.command()

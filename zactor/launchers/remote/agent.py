@@ -31,8 +31,10 @@ from zactor.launchers.remote.protocol import LINE_BYTES_MAX, NEW_S, AgentCommand
 from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
+from zactor.live.assignment import CodePlace, Command
 from zactor.live.book import Book
 from zactor.live.process import Assignment, ProcessReport
+from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.system.sockets import reachable
 from zactor.topology.model import Instance, Process, Topology
@@ -201,7 +203,7 @@ class Agent:
         if order.book is not None:
             self._use_book(order.book, order.readers)
         if child is not None and order.command is not None:
-            child.tell(order.command)
+            self._tell(child, order, order.command)
         if child is not None and order.signal:
             child.signal(order.signal)
         self.state.memory.learn(order.stamps)
@@ -212,10 +214,23 @@ class Agent:
             self._is_forgotten = order.forget
             self._ended.set()
 
+    def _tell(self, child: Child, order: AgentCommand, command: Command) -> None:
+        """Pass a command on to a process. Other code comes with its sources."""
+        if command.code is not None and order.code:
+            try:
+                command = msgspec.structs.replace(command, code=self._place_of_code(order, command.code))
+            except (OSError, UserError) as problem:
+                sys.stderr.write(f"{time.strftime('%H:%M:%S')} {order.process} keeps its code: {problem}\n")
+                return
+            self.processes[order.process].sources = (order.code, order.within)
+        child.tell(command)
+
     def _begin(self, order: AgentCommand, assignment: Assignment) -> None:
         """Start a process in place of its last incarnation."""
         name = assignment.process
-        self.state.began(name, assignment.run, assignment.incarnation)
+        self.state.began(
+            name, assignment.run, assignment.incarnation, (order.code, order.within) if order.code else None
+        )
         task = self._starting[name] = asyncio.create_task(self._start(assignment, order))
         task.add_done_callback(lambda _task: self._starting.pop(name))
 
@@ -223,7 +238,9 @@ class Agent:
         name = assignment.process
         try:
             await self._replace(name)
-            if order.files:
+            if assignment.code is not None and order.code:
+                assignment = msgspec.structs.replace(assignment, code=self._place_of_code(order, assignment.code))
+            elif order.files:
                 self._keep_code(order)
             _check_fixed(order.fixed)
             placed = self._adapt(self._placed(assignment, order))
@@ -302,6 +319,16 @@ class Agent:
     def _code(self, code: str) -> Path:
         return self._home.folder / "code" / code
 
+    def _place_of_code(self, order: AgentCommand, place: CodePlace) -> CodePlace:
+        """Keep the sources of an order, and return their archive, from which a process imports. Raises `UserError`."""
+        if order.files:
+            self._keep_code(order)
+        archive = self._code(f"{order.code}.zip")
+        if order.code not in self.state.code:  # the kinds have absolute paths, so nothing was shipped
+            return CodePlace(place.id)
+        KeptCode.read_from(archive, archive.parent)  # after a failed start, the launcher sends the files again
+        return CodePlace(place.id, str(archive))
+
     def _keep_code(self, order: AgentCommand) -> None:
         folder = self._code(order.code)
         for name, content in order.files.items():
@@ -310,6 +337,8 @@ class Agent:
                 raise UserError(f"{name} leads out of the folder of the sources")
             make_folders(path.parent)
             write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
+        code = {name: content for name, content in order.files.items() if name.endswith(".py")}
+        write_whole(self._code(f"{order.code}.zip"), archive_of(code, order.within, ["."]), durable=False, mode=0o600)
         self.state.code = (*self.state.code, order.code)
 
     async def _reach(self, addresses: tuple[str, ...]) -> None:

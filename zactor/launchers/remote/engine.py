@@ -18,19 +18,22 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import command_name
+from zactor.home.folders import Home, command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, SignalledProcess
 from zactor.launchers.process_state import LaunchedProcess
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.remote.connection import AgentConnection, look, route_to
 from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome, ProcessRecord
 from zactor.launchers.remote.shipping import check_hosts, for_host
-from zactor.launchers.remote.sources import NOTHING
+from zactor.launchers.remote.sources import NOTHING, Sources
+from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
 from zactor.live.net.addresses import SCHEME, split
 from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, Command
+from zactor.plugins import kept_code
 from zactor.system.support import require_hosts
-from zactor.topology.model import Host, Topology
+from zactor.topology.model import Host, Instance, Topology
 from zactor.values.words import encode
 from zactor.version import VERSION
 
@@ -163,6 +166,9 @@ class RemoteProcess(SignalledProcess):
     def signal(self, number: int) -> None:
         self._engine.say(self._connection, AgentCommand(self._process, signal=number))
 
+    def use_code(self, code: CodePlace) -> None:
+        self._engine.use_code(self._connection, self._process, code)
+
     def push(self, book: Book) -> None:
         self._engine.push(self._connection, self._process, book)
 
@@ -183,6 +189,7 @@ class Hosts(Engine):
         self._remotes: dict[str, RemoteProcess] = {}
         self._agents: dict[str, str] = {}  # by host, to notice a new agent
         self._known: dict[str, ProcessRecord] = {}  # processes that run without a `RemoteProcess` yet
+        self._found_sources: dict[str, Sources] = {}  # by process: what the agents had at a takeover, without files
         self._homes: dict[str, str] = {}  # the host of each process
         self._ports: dict[str, int] = {}  # the first port of each process
         self._books: dict[AgentConnection, tuple[Book, dict[str, None]]] = {}  # books to send, with their readers
@@ -204,7 +211,11 @@ class Hosts(Engine):
         processes go on without this launcher; None for ever.
         """
         if not take:
-            check_hosts(self._topology)
+            store = ReleaseStore(Home(self._own / self._topology.name, self._topology.name), self._warn)
+            for process in {each.code or "": each for each in self._topology.processes}.values():
+                same = (each for each in self._topology.processes if each.code == process.code)
+                with kept_code.viewing(store.code_of(process)):
+                    check_hosts(self._topology, {one.name for each in same for one in each.instances})
         found = await survey(self._topology, self._own)
         if not take:
             check_free(self._topology.name, found)
@@ -292,10 +303,7 @@ class Hosts(Engine):
         paths = {each: os.path.relpath(getattr(assignment, each), own) for each in ("state", "log", "recording")}
         place = self._topology.hosts[host]
         connection = self._connections[host]
-        sources = NOTHING
-        has_data = bool(self._topology.files)
-        if not connection.has_sources:
-            sources, has_data = for_host(assignment.instances, self._topology)
+        sources, has_data, code = self._sources_for(name, assignment.instances, assignment.code)
         if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
             raise UserError(f"host {host} has zactor {met.zactor}, which takes {lacks}; install {VERSION} there")
@@ -309,6 +317,7 @@ class Hosts(Engine):
             address=place.address,
             port=self._port(name, host),
             directory=self._topology.folder if has_data else "",
+            code=code,
             **paths,
         )
         files = {} if sources.name in connection.code else sources.files
@@ -323,6 +332,41 @@ class Hosts(Engine):
             programs=sources.programs,
             fixed=sources.fixed,
         )
+
+    def use_code(self, connection: AgentConnection, name: str, code: CodePlace) -> None:
+        """Give a running process other kept code, with the source files that the agent does not have yet."""
+        instances = next(each.instances for each in self._topology.processes if each.name == name)
+        try:
+            sources, _, place = self._sources_for(name, instances, code)
+        except UserError as problem:
+            self._warn(f"{name} keeps its code: {problem}")
+            return
+        files = {} if sources.name in connection.code else sources.files
+        connection.code.add(sources.name)
+        order = AgentCommand(name, command=Command(code=place), code=sources.name, files=files, within=sources.within)
+        self.say(connection, msgspec.structs.replace(order, programs=sources.programs))
+
+    def _sources_for(
+        self, name: str, instances: tuple[Instance, ...], code: CodePlace | None
+    ) -> tuple[Sources, bool, CodePlace | None]:
+        """Return the files for a process, whether any are data files, and the code for its assignment.
+
+        A launcher that has taken over on another computer may lack the kept code. The host's own copy then serves.
+        """
+        connection = self._connection_of(name)
+        has_data = bool(self._topology.files)
+        if code is not None and code.file and not os.path.exists(code.file):
+            found = self._found_sources.get(name)
+            if found is not None and found.name in connection.code:
+                return found, has_data, code
+            self._warn(f"{name} gets the present files, since this computer lacks its kept code {code.file}")
+            code = None
+        if connection.has_sources:
+            return NOTHING, has_data, code
+        kept = kept_code.KeptCode.read_from(code.file, instances[0].folder) if code and code.file else None
+        with kept_code.viewing(kept):
+            sources, has_data = for_host(instances, self._topology)
+        return sources, has_data, code and CodePlace(code.id)  # the agent names its own archive
 
     def _port(self, process: str, host: str) -> int:
         """Assign and return the first of a process's two ports, the same for each incarnation.
@@ -410,6 +454,8 @@ class Hosts(Engine):
         """Remember the processes that an agent reports at its first answer, and the ports that they listen on."""
         self._known |= met.processes
         for name, kept in met.processes.items():
+            if kept.sources is not None:
+                self._found_sources[name] = Sources(kept.sources[0], {}, kept.sources[1])
             if kept.runs and (bound := kept.reports.get("bound ")) is not None:
                 self._ports[name] = int(split(bound.endpoint.partition(BESIDE)[0])[1])
 

@@ -66,6 +66,8 @@ class ProcessRecord(msgspec.Struct, omit_defaults=True):
     pid: int = 0
     reports: dict[str, ProcessReport] = {}
     code: int | None = None
+    sources: tuple[str, str] | None = None
+    """The name and the `within` of the sources that the process uses, for a launcher that lacks the kept code."""
 
     @property
     def runs(self) -> bool:
@@ -260,9 +262,9 @@ class AgentState:
         return self._left_s is not None and self._alone_s is not None and now_s - self._left_s >= self._alone_s
 
     # --- processes
-    def began(self, process: str, run: str, incarnation: int) -> None:
+    def began(self, process: str, run: str, incarnation: int, sources: tuple[str, str] | None = None) -> None:
         """Note that a process is being started, and forget its previous incarnation."""
-        self.processes[process] = ProcessRecord(run, incarnation)
+        self.processes[process] = ProcessRecord(run, incarnation, sources=sources)
 
     def say(self, event: AgentEvent) -> bytes:
         """Record an event, and return the line that reports the event to the launcher."""

@@ -2,7 +2,7 @@
 
 Code is all `*.py` beside the topology and beside each kind's file, and all modules that the kinds import from the rest
 of the project or by `PYTHONPATH`. Files keep their places relative to each other, so modules have the same names
-everywhere. `shipping.py` reports what is missing.
+everywhere. Code is read from the kept code that is in view, if there is any. `shipping.py` reports what is missing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from zactor.errors import UserError
 from zactor.launchers.remote.scan import Import, scan
-from zactor.plugins import registry, shipped
+from zactor.plugins import kept_code, registry, shipped
 from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, NodeSpec, Topology
 from zactor.tracing.variables import SETUP
@@ -97,6 +97,9 @@ class Shipment:
     Raises `UserError` if files are unreadable or too many.
     """
 
+    entries_max = sys.maxsize
+    """The most files and folders of any sort that are looked through below one folder."""
+
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.files: dict[Path, bytes] = {}
@@ -144,11 +147,11 @@ class Shipment:
         for pattern in patterns:
             names = [pattern] if os.path.lexists(self.folder / pattern) else self._matches(pattern)
             paths = [Path(os.path.abspath(self.folder / name)) for name in names]
-            found = [file for path in paths for file in (_walk(path, all_links=True) if path.is_dir() else [path])]
+            found = [file for path in paths for file in (_walk(path) if path.is_dir() else [path])]
             if os.path.isabs(pattern) or not any(map(Path.is_file, found)):
                 self.unmatched.append(pattern)
                 continue
-            for file in filter(Path.is_file, found):
+            for file in filter(kept_code.is_file, found):
                 self.add_file(file)
         for module in list(self.unfound):  # code that changes `sys.path` may find the module among the data files
             for file in [each for each in self.files if _is_module(each, module)]:
@@ -158,7 +161,7 @@ class Shipment:
     def add_file(self, path: Path, place: Path | None = None) -> None:
         """Add one file, at its own path or at `place`."""
         self._add(path, place or path)
-        if path.stat().st_mode & 0o100:
+        if path.exists() and path.stat().st_mode & 0o100:
             self._programs.add(place or path)
         if path.suffix != ".py" and place is None:
             self.data.add(path)
@@ -190,28 +193,31 @@ class Shipment:
         content = self.files[place] = _content(path)
         self._size += len(content)
         if len(self.files) > FILES_MAX or self._size > BYTES_MAX:
-            raise UserError(
-                f"{self.folder} has more than {FILES_MAX} files or {format_size(BYTES_MAX)} for other computers, with "
-                f"{os.path.relpath(path, self.folder)}; put the topology apart, and install large code or data there"
-            )
+            raise UserError(self._too_large(path))
+
+    def _too_large(self, path: Path) -> str:
+        return (
+            f"{self.folder} has more than {FILES_MAX} files or {format_size(BYTES_MAX)} for other computers, with "
+            f"{os.path.relpath(path, self.folder)}; put the topology apart, and install large code or data there"
+        )
 
     def _add_tree(self, folder: Path, place: Path) -> None:
         if place not in self._walked:
             self._walked.add(place)
-            for path in _walk(folder, all_links=False):
-                if path.suffix == ".py" and path.is_file():
-                    self._add(path, place / path.relative_to(folder))
+            for file in kept_code.python_files(folder, self.entries_max):
+                path = Path(file)
+                self._add(path, path if place == folder else place / path.relative_to(folder))
 
     def _follow(self, first: Path, first_place: Path) -> None:
         """Add a source file, and all files that it imports directly or indirectly."""
         waiting = [(first, first_place)]
         while waiting:
             path, place = waiting.pop()
-            if place in self.imported or not path.is_file():
+            if place in self.imported or not kept_code.is_file(path):
                 continue
             self.imported.add(place)
             self._add(path, place)
-            for wanted in scan(self.files[place]).imports:
+            for wanted in scan(self.files.get(place, b"")).imports:
                 waiting += self._modules(wanted, path, place)
 
     def _modules(self, wanted: Import, path: Path, place: Path) -> list[tuple[Path, Path]]:
@@ -230,13 +236,13 @@ class Shipment:
             if wanted.level:
                 found.append((folder / "__init__.py", there / "__init__.py"))
             for part in wanted.parts:
-                if (folder / f"{part}.py").is_file():
+                if kept_code.is_file(folder / f"{part}.py"):
                     found.append((folder / f"{part}.py", there / f"{part}.py"))
                 folder /= part
                 there /= part
-                if not folder.is_dir() or _is_our_package(folder):
+                if not kept_code.is_folder(folder) or kept_code.is_own_package(folder):
                     break
-                if (folder / "__init__.py").is_file():
+                if kept_code.is_file(folder / "__init__.py"):
                     self._add_tree(folder, there)
                 found.append((folder / "__init__.py", there / "__init__.py"))
         if found or wanted.level or top in _OUR_PACKAGES:
@@ -261,21 +267,18 @@ def _is_module(path: Path, module: str) -> bool:
     return path.suffix == ".py" and module in (path.stem, path.parent.name)
 
 
-def _is_our_package(folder: Path) -> bool:
-    """Return whether a folder is zactor itself, as for a topology in its checkout."""
-    return folder.name in _OUR_PACKAGES and folder.resolve().parent == Path(shipped.FOLDER).resolve().parent
-
-
 def _content(path: Path) -> bytes:
     try:
+        if kept_code.is_kept(path):
+            return kept_code.read_bytes(path)
         with path.open("rb") as file:
             return file.read(BYTES_MAX + 1)
     except OSError as problem:
         raise UserError(f"{path} cannot be read for other computers: {problem.strerror}") from None
 
 
-def _walk(folder: Path, *, all_links: bool, above: tuple[str, ...] = ()) -> Iterator[Path]:
-    """Yield the files below a folder. Without `all_links`, a linked folder counts only if it directly has `*.py`."""
+def _walk(folder: Path, above: tuple[str, ...] = ()) -> Iterator[Path]:
+    """Yield the data files below a folder."""
     real = os.path.realpath(folder)
     if real in above or os.path.exists(folder / NOT_OURS) or not os.access(folder, os.R_OK | os.X_OK):
         return
@@ -287,5 +290,5 @@ def _walk(folder: Path, *, all_links: bool, above: tuple[str, ...] = ()) -> Iter
             continue
         if not entry.is_dir():
             yield path
-        elif not entry.is_symlink() or all_links or any(path.glob("*.py")):
-            yield from _walk(path, all_links=all_links, above=(*above, real))
+        else:
+            yield from _walk(path, (*above, real))

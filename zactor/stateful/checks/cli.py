@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-import time
 from functools import partial
 from typing import Annotated
 
@@ -15,14 +13,11 @@ from zactor.cli.flags import ONLY, TopologyFlags
 from zactor.clients.addresses import node_of
 from zactor.errors import Failure, OutcomeUnknown, Refused, Unhandled, UserError
 from zactor.home.folders import command_name
+from zactor.plugins.progress import ProgressLine
 from zactor.stateful.checks.rewriting import UpgradeProgress, upgrade_node
 from zactor.stateful.durable.client import check_durable
 from zactor.stateful.entities.cli_shards import check_started
 from zactor.values.text import one_line
-
-TERMINAL_S = 0.1
-LOG_S = 5.0
-"""Seconds between two lines of progress: on a terminal, where each replaces the one before, and in a file."""
 
 
 def upgrade(
@@ -45,10 +40,10 @@ def upgrade(
             else:
                 typer.echo(f"{node}: nothing to do, since its state is rewritten whenever it starts with new code")
             return OK
-        line = _ProgressLine()
+        line = ProgressLine()
         try:
             async for progress in upgrade_node(partial(client.ask, timeout_s=timeout_s), node):
-                line.show(progress)
+                line.show(f"{progress.node}: {progress.seen:,} of {progress.stored:,} done")
         except Unhandled:
             raise Refused(f"{node} runs an older zactor; first: {command_name()} restart {node}") from None
         except Failure as problem:
@@ -89,23 +84,3 @@ def _report(progress: UpgradeProgress, *, as_json: bool) -> None:
         rest = "" if progress.is_done else ", and the rest was not tried"
         hint = "keep the old names; correct the code or erase these, and call the command again"
         say(f"{progress.failed:,} could not be rewritten{rest}: {hint}")
-
-
-class _ProgressLine:
-    """Shows the progress on standard error."""
-
-    def __init__(self) -> None:
-        self._is_terminal = sys.stderr.isatty()
-        self._next_s = 0.0
-
-    def show(self, progress: UpgradeProgress) -> None:
-        if time.monotonic() < self._next_s:
-            return
-        self._next_s = time.monotonic() + (TERMINAL_S if self._is_terminal else LOG_S)
-        text = f"{progress.node}: {progress.seen:,} of {progress.stored:,} done"
-        sys.stderr.write(f"\r{text}\x1b[K" if self._is_terminal else f"{text}\n")
-        sys.stderr.flush()
-
-    def clear(self) -> None:
-        if self._is_terminal:
-            sys.stderr.write("\r\x1b[K")

@@ -15,6 +15,7 @@ from zactor.stateful.checks.run_folders import environment_of
 from zactor.stateful.checks.unfinished_steps import copies_with_steps
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
+from zactor.values import dropped_fields
 
 
 def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Callable[[str], None]) -> None:
@@ -89,6 +90,10 @@ def objection_in_folders(home: Home, topology: Topology, instance: Instance, not
     folders = folders_of(home, topology, instance.node)
     try:
         with within(environment_of(topology, instance)):
-            return objection_of_folders(instance, folders, notes) if folders else ""
+            return (
+                objection_of_folders(instance, folders, notes, opens_keyless=dropped_fields.is_counting())
+                if folders
+                else ""
+            )
     except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
         return ""

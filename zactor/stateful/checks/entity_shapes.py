@@ -8,9 +8,12 @@ in doubt.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from zactor.actor import Actor
+from zactor.message import Message
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED_SHAPES, RNG, Entries
 from zactor.stateful.durable.export import write_copy
 from zactor.stateful.entities import rows
@@ -41,6 +44,16 @@ def is_feed_in_doubt(shared: bytes) -> bool:
     """Return whether the imported code might refuse the feed of an entity with these shared entries."""
     content = decode_any(shared).get(FEED_SHAPES)
     return content is not None and not all(_takes_all(name, shape) for name, shape in decode_shapes(content).items())
+
+
+def has_unhandled_message(shared: bytes, kind: type[Actor]) -> bool:
+    """Return whether entities with these shared entries may have a timer that a class has no handler for."""
+    for name in Entries(decode_any(shared)).shapes() or ():
+        with contextlib.suppress(Exception):  # `is_in_doubt` notices a module that does not import
+            found = class_named(*name.split(":"))
+            if found is not None and issubclass(found, Message) and found.wire not in kind._wires:
+                return True
+    return False
 
 
 def _takes_all(name: str, old: Shape) -> bool:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,7 +18,7 @@ from zactor.stateful.checks.run_folders import check_stored_runs
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.checks.unfinished_steps import copies_with_steps
 from zactor.topology.model import Topology
-from zactor.upgrades.state_checks import STATE_CHECKS, SaveVerdict
+from zactor.upgrades.state_checks import STATE_CHECKS, ReturnVerdict, SaveVerdict
 
 if TYPE_CHECKING:
     from zactor.launchers.state.files import StateSurvey
@@ -42,6 +42,23 @@ class _ChecksOfState:
         from zactor.stateful.checks.trial import try_states
 
         return try_states(home, topology, names, timeout_s, is_strict=is_strict, may_erase=may_erase, command=command)
+
+    def try_return(
+        self,
+        home: Home,
+        topology: Topology,
+        names: Collection[str],
+        timeout_s: float,
+        answering: Collection[str] | None,
+    ) -> ReturnVerdict:
+        from zactor.stateful.checks.returns import try_return
+
+        return try_return(home, topology, names, timeout_s, answering)
+
+    def undelivered(self, home: Home, lost: Mapping[str, Collection[str]], timeout_s: float) -> dict[str, str]:
+        from zactor.stateful.checks.outboxes import undelivered
+
+        return undelivered(home, lost, timeout_s)
 
     def check_stored(
         self, home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, may_erase: bool

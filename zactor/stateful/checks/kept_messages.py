@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Any
 
 from zactor.errors import Unhandled
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT
 from zactor.stateful.durable.kept_shapes import SHAPES_MARK
-from zactor.stateful.durable.kept_values import FAILURE, KeptCheck, changed_marks, kept_in, kept_value, shapes_in
+from zactor.stateful.durable.kept_values import (
+    FAILURE,
+    KeptCheck,
+    KeptValue,
+    changed_marks,
+    kept_in,
+    kept_value,
+    shapes_in,
+)
 from zactor.stateful.durable.messages import ReadKept
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.client import shard_addresses
+from zactor.values import dropped_fields
 from zactor.values.codec import decode_any
+
+LOOK_S = 0.1
+LOOKS_MAX = 20
+"""How long the check of a return waits for a message to leave its outbox: so many looks, with these seconds between."""
 
 _SHAPES_ROWS = rows.OWN + (LAYOUT + SHAPES_MARK).encode()
 _ANSWER_ROWS = rows.OWN + IDEMPOTENT.encode()
@@ -27,12 +41,30 @@ async def objection(ask: Callable[[str, Any], Awaitable[Any]], node: str, *, has
         except Unhandled:  # a process of the version before, which keeps no shapes
             continue
         marks = (*changed_marks(shapes), FAILURE)
-        start: bytes | None = b""
-        while start is not None:
-            page = await ask(address, ReadKept(marks=marks, start=start))
-            check.add(page.values, shapes)
-            start = page.start
+        if not dropped_fields.is_counting():
+            async for values in _pages(ask, address, marks):
+                check.add(values, shapes)
+            continue
+        # Under load, messages of the newer code are always on their way. Only those that stay hold up a return.
+        staying = [each async for values in _pages(ask, address, marks) for each in check.unreadable(values, shapes)]
+        for _ in range(LOOKS_MAX if not check.objection() else 0):
+            if not any(each.receiver for each in staying):
+                break
+            await asyncio.sleep(LOOK_S)
+            again = {each async for values in _pages(ask, address, marks) for each in values}
+            staying = [each for each in staying if each in again]
+        check.add(staying, shapes)
     return check.objection()
+
+
+async def _pages(
+    ask: Callable[[str, Any], Awaitable[Any]], address: str, marks: tuple[str, ...]
+) -> AsyncIterator[list[KeptValue]]:
+    start: bytes | None = b""
+    while start is not None:
+        page = await ask(address, ReadKept(marks=marks, start=start))
+        yield page.values
+        start = page.start
 
 
 class KeptRows:

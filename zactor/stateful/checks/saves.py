@@ -44,7 +44,7 @@ def _try_save(state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdic
             if instance.sharding and _folders(saved, stored):
                 objection = _objection_to_shards(state, saved, stored, topology, instance, verdict.warnings)
             else:
-                objection = _objection_to_journal(state, stored, topology, instance, verdict.warnings)
+                objection = objection_to_journal(state, stored, topology, instance, verdict.warnings)
         except Corrupt as problem:
             objection = f"the state of {name} cannot be read: {problem}"
         verdict.tried.append(stored)
@@ -68,7 +68,8 @@ def _folders(saved: StateSurvey, node: str) -> list[str]:
     return [name for name, found in saved.plain.items() if name.partition("/")[0] == node and stored_shards(found.kind)]
 
 
-def _objection_to_journal(state: Path, name: str, topology: Topology, instance: Instance, warnings: list[str]) -> str:
+def objection_to_journal(state: Path, name: str, topology: Topology, instance: Instance, warnings: list[str]) -> str:
+    """Return why the imported code cannot take the state that the journals below `state` have for an actor, or ""."""
     from zactor.stateful.checks.stored_state import objection, warnings_of  # it brings the simulator along
 
     values = homefiles.read_states(state, {name: homefiles.listed(state)[name]})[name]

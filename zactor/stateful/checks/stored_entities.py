@@ -18,12 +18,19 @@ from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Unhandled
 from zactor.home.folders import command_name
 from zactor.plugins import registry
+from zactor.plugins.progress import CHECK_S, ProgressLine
 from zactor.stateful.checks import stored_state
-from zactor.stateful.checks.entity_shapes import entities_in, is_feed_in_doubt, is_in_doubt, version_in
+from zactor.stateful.checks.entity_shapes import (
+    entities_in,
+    has_unhandled_message,
+    is_feed_in_doubt,
+    is_in_doubt,
+    version_in,
+)
 from zactor.stateful.checks.kept_messages import KeptRows
 from zactor.stateful.checks.orphaned_entities import may_have_orphans
 from zactor.stateful.checks.renamed_attributes import has_defaults
-from zactor.stateful.checks.stored_state import SAMPLE_COUNT, NoStart, refusals_of
+from zactor.stateful.checks.stored_state import SAMPLE_COUNT, NoStart, hint_for_timers, refusals_of
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.steps import has_unfinished_steps
@@ -33,6 +40,7 @@ from zactor.stateful.entities.messages import CountShard, ListShared, NoSuchEnti
 from zactor.stateful.entities.shard_files import shard_files
 from zactor.stateful.entities.store import ENTITY
 from zactor.topology.model import Instance
+from zactor.values import dropped_fields
 from zactor.values.codec import decode_any
 from zactor.values.text import one_line
 
@@ -42,6 +50,9 @@ BATCH_SIZE = 16 << 20
 
 WARNING_ROWS = 200
 """The number of stored rows in which each start of a node looks for values that the code would leave unread."""
+
+LISTED_MAX = 10
+"""The most entities that the refusal of a return lists."""
 
 UNKNOWN = ""
 """Stands for the name of the shared entries of an entity that was too large for a page."""
@@ -61,6 +72,8 @@ class EntityTrial:
         self._version = kind._durability.version
         self._outdated = outdated
         self.doubted = {name: each for name, each in shared.items() if is_in_doubt(each, kind.__name__, self._version)}
+        if dropped_fields.is_counting():
+            self.doubted |= {name: each for name, each in shared.items() if has_unhandled_message(each, kind)}
         if hasattr(kind, "_declare_handlers"):  # `waiting_runs.py` tries all else that a run has
             self.doubted = {name: each for name, each in self.doubted.items() if is_feed_in_doubt(each)}
         self._versions = {name: version_in(each) for name, each in self.doubted.items()}
@@ -73,7 +86,8 @@ class EntityTrial:
         self._passed_over = 0
         self._failed = 0
         self._may_upgrade = False
-        self._first: tuple[str, str] | None = None  # the key of an entity that fails, and why
+        self._failures: dict[str, str] = {}  # why the first entities fail, by key
+        self._progress = ProgressLine(CHECK_S)
 
     def add(self, key: str, name: str, copy: bytes) -> None:
         """Queue the copy of an entity for opening. `name` names its shared entries. Raises `NoStart`."""
@@ -102,7 +116,10 @@ class EntityTrial:
         for key, because in refusals_of(self._instance, self._batch).items():
             self._failed += 1
             self._may_upgrade |= self._outdated is None or self._names[key] in (*self._outdated, UNKNOWN)
-            self._first = self._first or (key, because)
+            if len(self._failures) < LISTED_MAX:
+                self._failures[key] = because
+        if self._tried.total() >= BATCH_COUNT:
+            self._progress.show(f"{self._instance.node}: {self._tried.total():,} entities checked")
         self._batch = {}
         self._names = {}
         self._batch_size = 0
@@ -110,16 +127,22 @@ class EntityTrial:
     def objection(self, stored: int) -> str:
         """Return why the code cannot run, or "". `stored` is the number of all entities. Raises `NoStart`."""
         self._open_batch()
-        if self._first is None:
+        self._progress.clear()
+        if not self._failures:
             return ""
         node = self._instance.node
-        key, because = self._first
+        (key, because), *others = self._failures.items()
         address = one_line(f"{node}:{key}")
         least = "at least " if self._passed_over else ""
         share = f"{least}{self._failed:,} of its {max(stored, self._failed):,} entities"
         text = f"the code of {node} cannot take the state of {address} ({share} fail): {because}"
-        if not self._may_upgrade:
-            return text
+        if dropped_fields.is_counting():
+            lines = (
+                f"\n  {one_line(f'{node}:{each}')}: {'the same' if why == because else why}" for each, why in others
+            )
+            return text + "".join(lines) + hint_for_timers(node, "\n".join(self._failures.values()))
+        if (hint := hint_for_timers(node, because)) or not self._may_upgrade:
+            return text + hint
         return (
             f"{text}\n{share} may still need an old name or an `upgrade` that you have removed: "
             f"while the code with it runs, rewrite them by `{command_name()} state upgrade {node}`"

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from zactor.actor import Actor
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Refused
+from zactor.home.folders import command_name
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
 from zactor.plugins import registry
@@ -20,15 +23,17 @@ from zactor.sim.virtual import Virtual
 from zactor.stateful.checks.orphaned_entities import warning_of_orphan
 from zactor.stateful.checks.renamed_attributes import warning_of_rename
 from zactor.stateful.durable.client import copy_of
-from zactor.stateful.durable.entries import Entries
+from zactor.stateful.durable.entries import TIMER, Entries, name_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.journaled import JournaledActor
 from zactor.stateful.durable.steps import check_steps
+from zactor.stateful.durable.timers import DECLARED, Timer
 from zactor.stateful.entities.client import shard_addresses
 from zactor.stateful.entities.messages import KeyPage, ListKeys, NoSuchEntity
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
+from zactor.values import dropped_fields
 from zactor.values.text import one_line
 
 SAMPLE_COUNT = 1000
@@ -81,7 +86,7 @@ def objection(instance: Instance, copies: dict[str, bytes]) -> str:
         return ""
     key, because = next(iter(refusals.items()))
     if not key:
-        return f"the code of {name} cannot take its state: {because}"
+        return f"the code of {name} cannot take its state: {because}{hint_for_timers(name, because)}"
     share = f"{len(refusals):,} of the {len(copies):,} entities that were tried fail"
     return f"the code of {name} cannot take the state of {one_line(f'{name}:{key}')} ({share}): {because}"
 
@@ -92,10 +97,15 @@ def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
     name = instance.node if instance.sharding else instance.name
     for key in sorted(copies):
         entries = read_copy(copies[key])
-        if because := warning_of_orphan(kind, entries) or warning_of_rename(kind, entries):
+        if because := warning_of_orphan(kind, entries) or _warning_of_rename(kind, entries):
             address = one_line(f"{name}:{key}") if key else name
             return [f"{address}: {because}"]
     return []
+
+
+def _warning_of_rename(kind: type[Actor], entries: Entries) -> str:
+    """Return the warning of a renamed attribute. In a return, an unused attribute is one of the newer code."""
+    return "" if dropped_fields.is_counting() else warning_of_rename(kind, entries)
 
 
 def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
@@ -123,6 +133,7 @@ def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
             _restore(cell, key, read_copy(copies[key]))
         except Refused as problem:
             refusals[key] = str(problem)
+        dropped_fields.count(f"entities of {name}" if key else f"the state of {name}", key)
     return refusals
 
 
@@ -136,11 +147,30 @@ def _restore(cell: Cell, key: str, entries: Entries) -> None:
     if isinstance(cell.durable, JournaledActor):
         cell.durable.restore(entries)
         check_steps(cell.actor)
+        _check_timers(cell, entries)
         return
     shards = runtime_in(cell).shards
     try:
         entity = shards[0].entity(key)
         entity.restore(entries)
         check_steps(entity.actor)
+        _check_timers(cell, entity.entries)
     finally:
         shards[0].leave()
+
+
+def _check_timers(cell: Cell, entries: Entries) -> None:
+    """In a return, raise `Refused` for a timer that the earlier code has no handler for, and would park."""
+    for timer in (Timer(*values) for _, values in entries.of(TIMER) if dropped_fields.is_counting()):
+        wire = entries.opaque(timer.kept).name
+        if timer.sort < DECLARED and wire not in cell.wires:
+            raise Refused(f"a timer has {name_of(timer.kept)}, for which {cell.kind.__name__} has no handler")
+
+
+def hint_for_timers(node: str, because: str) -> str:
+    """Return a line that says how to remove the timers that a refusal names, or ""."""
+    found = re.search(r"a timer has (\w+), (for which|and there is no class \1\b)", because)
+    if found is None:
+        return ""
+    command = f"{command_name()} state timers {node}"
+    return f"\nlist such timers with `{command}`, and remove them with `{command} --remove {found[1]}`"

@@ -124,7 +124,7 @@ def _tried(
     async def work() -> tuple[list[str], str, list[str]]:
         async with TopologyClient(home) as client:
             shard_s = timeout_s if is_strict else min(timeout_s, SHARD_S)
-            trial = _StateTrial(client, home, topology, (await states(client))[0], timeout_s, shard_s)
+            trial = StateTrial(client, home, topology, (await states(client))[0], timeout_s, shard_s)
             objection = await trial.run(names)
         if is_strict and trial.untried and not objection:
             hint = f"try again; or, to restart all the same, name the nodes: {command_name()} restart NODE..."
@@ -135,7 +135,7 @@ def _tried(
     return asyncio.run(work())
 
 
-class _StateTrial:
+class StateTrial:
     """Tries the imported code of some nodes on their states. Its methods return a reason to refuse, or ""."""
 
     def __init__(

@@ -11,6 +11,7 @@ from typing import Any
 from zactor.actor import assemble
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
+from zactor.plugins.progress import CHECK_S, ProgressLine
 from zactor.sim.virtual import Virtual
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.durable.export import read_copy
@@ -26,6 +27,9 @@ from zactor.stateful.workflows.workflow import Workflow
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
 from zactor.values.codec import decode_any
+
+PROGRESS_COUNT = 1000
+"""The fewest runs whose check shows its progress."""
 
 _SHARED_ROWS = OWN + SHARED.encode()
 _RETENTION_ROW = OWN + RETENTION.encode()
@@ -78,12 +82,19 @@ async def verdict_of_running(client: TopologyClient, instance: Instance, timeout
     if check is None:
         return RunsVerdict(node, 0, f"{node} has runs, and its new class is no Workflow; give that node another name")
     damage: list[str] = []
+    progress = ProgressLine(CHECK_S)
+    count = 0
     try:
         async for runs in stored_runs(client, node, timeout_s, damage):
             for run in runs:
                 check.add(run)
+            count += len(runs)
+            if count >= PROGRESS_COUNT:
+                progress.show(f"{node}: {count:,} runs checked")
     except Failure as problem:
         return _verdict(node, check, str(problem))
+    finally:
+        progress.clear()
     return _verdict(node, check).with_damage(damage)
 
 

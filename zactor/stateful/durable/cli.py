@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 from urllib.parse import quote
@@ -20,13 +19,13 @@ from zactor.cli.message_args import ExactOption
 from zactor.clients.addresses import check_keyed, node_of
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, Forbidden, OutcomeUnknown, Refused, UserError
 from zactor.home.folders import command_name
-from zactor.jobs.cron import local_time
 from zactor.stateful.checks.cli import upgrade
+from zactor.stateful.durable.cli_timers import schedule_of, timers
 from zactor.stateful.durable.client import check_durable, copy_of
 from zactor.stateful.durable.entries import TIMER, Entries, name_of
 from zactor.stateful.durable.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.stateful.durable.messages import AdoptState
-from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, ONCE, Timer
+from zactor.stateful.durable.timers import CANCELLED, Timer
 from zactor.stateful.entities.cli_drain import drain
 from zactor.stateful.entities.cli_shards import ask_any
 from zactor.stateful.entities.client import is_absent, raise_for_damage
@@ -38,7 +37,7 @@ from zactor.stateful.workflows import cli_runs as workflow_runs
 from zactor.stateful.workflows.cli_report import run_report
 from zactor.stateful.workflows.stored_runs import run_of
 from zactor.storage.atomic import is_no_file
-from zactor.units import format_duration, format_size
+from zactor.units import format_size
 from zactor.values.text import one_line
 from zactor.values.words import plain
 
@@ -136,8 +135,8 @@ def get(
             if is_exact:
                 say(f"--exact has no effect on the history of a run; see: {command_name()} workflow result --exact")
             found = plain(run_report(stored, is_whole=is_whole or as_json))
-        elif timers := _timers_of(entries):
-            found |= {"$timers": timers}
+        elif waiting := _timers_of(entries):
+            found |= {"$timers": waiting}
         text = to_json(found)
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
 
@@ -145,17 +144,8 @@ def get(
 
 
 def _timers_of(entries: Entries) -> list[dict[str, str]]:
-    timers = sorted(Timer(*values) for _, values in entries.of(TIMER))
-    return [{"message": name_of(each.kept)} | _schedule_of(each) for each in timers if each.sort != CANCELLED]
-
-
-def _schedule_of(timer: Timer) -> dict[str, str]:
-    if timer.line:
-        return {"due": local_time(timer.cron, timer.due_ns).isoformat(), "cron": timer.line, "zone": timer.zone}
-    if timer.due_ns == BY_PERMIT_NS:
-        return {"step": timer.queued_step.step, "limit": timer.queued_step.limit}
-    due = {"due": datetime.fromtimestamp(timer.due_ns // 10**9, UTC).isoformat()}
-    return due if timer.sort == ONCE else due | {"every": format_duration(timer.span_ns)}
+    stored = sorted(Timer(*values) for _, values in entries.of(TIMER))
+    return [{"message": name_of(each.kept)} | schedule_of(each) for each in stored if each.sort != CANCELLED]
 
 
 @app.command()
@@ -283,6 +273,7 @@ def recover(
 app.command()(drain)
 app.command()(follow)
 app.command()(query)
+app.command()(timers)
 app.command()(upgrade)
 
 

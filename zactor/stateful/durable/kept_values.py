@@ -18,6 +18,7 @@ from zactor.errors import Failure, plugin_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT, OUTGOING
 from zactor.stateful.durable.kept_shapes import SHAPES_MARK, converted, has_changed
+from zactor.values import dropped_fields
 
 FAILURE = "!"
 """Stands in the place of a mark for the answers that are failures."""
@@ -81,13 +82,24 @@ class KeptCheck:
     def add(self, values: Iterable[KeptValue], shapes: Mapping[str, bytes]) -> None:
         """Try to read some values, and count the failures. `shapes` has the entry for each mark."""
         for value in values:
-            try:
-                if value.mark == FAILURE:
-                    _check_failure(value.kind)
-                else:
-                    converted(value.kind.partition(MARK)[0], value.body, shapes[value.mark])
-            except ValueError as problem:
-                self._counts[value.receiver.partition("#")[0], str(problem)] += 1
+            if because := self._problem_of(value, shapes):
+                self._counts[value.receiver.partition("#")[0], because] += 1
+
+    def unreadable(self, values: Iterable[KeptValue], shapes: Mapping[str, bytes]) -> list[KeptValue]:
+        """Return the values that the code cannot read, without counting them as failures."""
+        return [value for value in values if self._problem_of(value, shapes)]
+
+    def _problem_of(self, value: KeptValue, shapes: Mapping[str, bytes]) -> str:
+        try:
+            if value.mark == FAILURE:
+                _check_failure(value.kind)
+            else:
+                converted(value.kind.partition(MARK)[0], value.body, shapes[value.mark])
+        except ValueError as problem:
+            return str(problem) or type(problem).__name__
+        finally:
+            dropped_fields.count(f"kept messages of {self._node}", object())
+        return ""
 
     def objection(self) -> str:
         """Return why the code must not run, or ""."""

@@ -31,7 +31,17 @@ from zactor.stateful.durable.attempt_hooks import hook_objection
 from zactor.stateful.durable.context import DurableContext
 from zactor.stateful.durable.durable_asks import AskProbe, DurableAsk
 from zactor.stateful.durable.journaled import JournaledActor
-from zactor.stateful.durable.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, ReadKept, WentBack
+from zactor.stateful.durable.messages import (
+    AdoptState,
+    Due,
+    GetCopy,
+    GiveBack,
+    ListAside,
+    PutCopy,
+    ReadKept,
+    RemoveTimers,
+    WentBack,
+)
 from zactor.stateful.durable.shell import HELD
 from zactor.stateful.durable.step_jobs import StepEnded, StepsInterrupted
 from zactor.stateful.durable.steps import (
@@ -300,6 +310,7 @@ def _ignore(_actor: Actor, _message: Message[object]) -> None:
 
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+_BUILT_IN[RemoveTimers] = Handler(_serve, SYNC, RemoveTimers, decoder(RemoveTimers), False)
 _BUILT_IN[ListDue] = Handler(_serve, SYNC, ListDue, decoder(ListDue), False)
 _BUILT_IN[ScanState] = Handler(_serve, SYNC, ScanState, decoder(ScanState), False)
 _BUILT_IN[ReadFeed] = Handler(_read_feed, SYNC, ReadFeed, decoder(ReadFeed), False)

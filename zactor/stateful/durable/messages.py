@@ -68,3 +68,9 @@ class GiveBack(Message[None], wire=f"{BUILT_IN}GiveBack"):
 
     number: int
     drop: bool = False
+
+
+class RemoveTimers(Message[int], wire=f"{BUILT_IN}RemoveTimers", idempotent=True):
+    """Removes the timers whose `message` has this class name, without the actor's code. The answer is their number."""
+
+    message: str

@@ -18,9 +18,11 @@ from zactor.stateful.durable.messages import (
     ListAside,
     PutCopy,
     ReadKept,
+    RemoveTimers,
     WentBack,
 )
 from zactor.stateful.durable.state_store import DurableRequest
+from zactor.stateful.durable.timers import removable
 from zactor.stateful.holds.messages import ListDue
 from zactor.stateful.sql.scans.messages import ScanState
 
@@ -104,6 +106,8 @@ class Operating:
                 return shell.store.due_work(message.start)
             case ReadKept():
                 return self._read_kept(message)
+            case RemoveTimers():
+                return self._remove_timers(message.message)
             case GiveBack():
                 return self._give_back(message)
             case GetCopy():
@@ -132,6 +136,14 @@ class Operating:
                 return KeptPage({}, page, name.encode())
             page.append(found[name])
         return KeptPage({}, page, None if message.marks == (FAILURE,) else _IN_THE_STORE)
+
+    def _remove_timers(self, message: str) -> int:
+        context = self._shell.store.activate("")
+        numbers = removable(context.entries, message)
+        for number in numbers:
+            context.timers.end(number)
+        self._shell.must_write |= bool(numbers)
+        return len(numbers)
 
     def _put(self, key: str, sender: str, message: PutCopy) -> None:
         shell = self._shell

@@ -18,7 +18,7 @@ from zactor.errors import Failure, Unhandled
 from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.versions import read_message
-from zactor.message import Message, Opaque
+from zactor.message import BUILT_IN, Message, Opaque
 from zactor.stateful.durable.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
 from zactor.stateful.durable.messages import Due
 from zactor.stateful.limits.messages import StepDueByPermit, read_queued
@@ -95,6 +95,13 @@ def sort_of(entry: Sequence[Any]) -> int:
     """Return the `sort` in the entry of a timer."""
     sort: int = entry[_SORT_INDEX] if len(entry) > _SORT_INDEX else ONCE
     return sort
+
+
+def removable(entries: Entries, message: str) -> list[int]:
+    """Return the numbers of the timers whose message is of a user's class with this name, but not the declared ones."""
+    timers = {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
+    own = (number for number, timer in timers.items() if not timer.kept[0].startswith(BUILT_IN))
+    return [number for number in own if timers[number].sort < DECLARED and name_of(timers[number].kept) == message]
 
 
 def must_park(timer: Timer, failure: Failure) -> bool:

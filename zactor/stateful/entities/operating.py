@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING
 
 from zactor.errors import Unhandled
 from zactor.kernel.addresses import slots_of
-from zactor.stateful.durable.messages import AdoptState, GetCopy, GiveBack, ListAside, PutCopy, WentBack
+from zactor.stateful.durable.entries import TIMER
+from zactor.stateful.durable.messages import AdoptState, GetCopy, GiveBack, ListAside, PutCopy, RemoveTimers, WentBack
 from zactor.stateful.durable.operating import check_is_command
 from zactor.stateful.durable.state_store import DurableRequest
+from zactor.stateful.durable.timers import removable
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.damaged import entities_around, erase_damaged
 from zactor.stateful.entities.messages import (
@@ -50,12 +52,13 @@ SERVED = (
     PurgeFormerValues,
     PutCopy,
     ReadEntities,
+    RemoveTimers,
     RewriteEntities,
     WentBack,
 )
 
 
-_FOR_ONE_ENTITY = (Activate, EraseEntity, GetCopy, PutCopy)
+_FOR_ONE_ENTITY = (Activate, EraseEntity, GetCopy, PutCopy, RemoveTimers)
 
 PAGE_ROWS = 1024
 PAGE_SIZE = 2 << 20
@@ -94,6 +97,8 @@ class ShardOperating:
                 return PageRewriter(self._shard, message).run()
             case EraseEntity():
                 return self._erase(request.key)
+            case RemoveTimers():
+                return self._remove_timers(request.key, message.message)
             case CountLeftovers():
                 return count_leftovers(self._shard, message.keys)
             case PurgeEntities():
@@ -115,6 +120,16 @@ class ShardOperating:
             entity.remove()
         self._shard.shell.parked.discard(f"{self._runtime.node}:{key}", PARKED_RUN)
         return was_stored
+
+    def _remove_timers(self, key: str, message: str) -> int:
+        entity = self._shard.entity(key)
+        numbers = removable(entity.entries, message)
+        if numbers:
+            entity.close()  # the object is made again, from the entries without the timers
+            for number in numbers:
+                entity.entries.drop(f"{TIMER}{number}")
+            entity.save()
+        return len(numbers)
 
     def _activate(self, key: str) -> None:
         entity = self._shard.entity(key)

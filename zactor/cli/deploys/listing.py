@@ -1,0 +1,76 @@
+"""Shows releases: the list of `runs --releases`, and the lines of `ps` about code that is not what the files say."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from zactor.cli.common import print_json, print_table, say
+from zactor.home.folders import Home, command_name
+from zactor.launchers.changes import listing
+from zactor.launchers.releases.running import checksum_of_file
+from zactor.launchers.releases.store import DONE, IN_PROGRESS, Release, ReleaseStore, way_on
+from zactor.plugins import kept_code
+from zactor.plugins.kept_code import DamagedCode
+from zactor.topology.model import Topology
+from zactor.upgrades.reported_files import changed_files_of
+
+
+def show_releases(home: Home, *, as_json: bool) -> None:
+    """Print the kept releases of a topology, the latest last."""
+    releases = ReleaseStore(home, say).releases()
+    if as_json:
+        for each in releases:
+            about = {"release": each.number, "began_ns": each.began_ns, "command": each.command, "nodes": each.nodes}
+            about |= {"commit": each.commit or None, "outcome": each.outcome, "because": each.because or None}
+            print_json(about | {"back_to": each.restores or None, "zactor": each.zactor})
+    elif releases:
+        print_table(("RELEASE", "BEGAN", "COMMAND", "NODES", "COMMIT", "OUTCOME"), map(_row, releases))
+    else:
+        say(f"{home.name} has no releases yet")
+
+
+def _row(release: Release) -> tuple[object, ...]:
+    began = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(release.began_ns / 1e9))
+    command = release.command + (f" (to {release.restores})" if release.restores else "")
+    outcome = release.outcome + (f": {release.because}" if release.because else "")
+    return release.number, began, command, listing(release.nodes) or "-", release.commit or "-", outcome
+
+
+def release_lines(home: Home, running: Topology, reports: Mapping[str, dict[str, Any]]) -> Iterator[str]:
+    """Yield a line for an unfinished release, for damaged code, and for files that differ from what runs."""
+    store = ReleaseStore(home, say)
+    latest = store.latest()
+    if latest is None:
+        return
+    if latest.outcome == IN_PROGRESS:
+        yield f"release {latest.number} is in progress"
+    elif latest.outcome != DONE:
+        because = f" ({latest.because})" if latest.because else ""
+        yield f"release {latest.number} has stopped halfway{because}; {way_on(latest)}"
+    names = {name for files in changed_files_of(running.processes, reports).values() for name in files}
+    differing = []
+    for process in {each.code: each for each in running.processes}.values():
+        try:
+            code = store.code_of(process)
+        except DamagedCode as problem:
+            yield str(problem)
+            continue
+        differing.append(
+            set() if code is None else {path for path in code.files if _read(path) != code.content_of(path)}
+        )
+    # A file that no process has imported yet counts, unless a later restart has accepted it.
+    names.update(map(os.path.basename, set.intersection(*differing) if differing else ()))
+    if latest.file_checksum is not None and checksum_of_file(running) != latest.file_checksum:
+        names.add(os.path.basename(running.file))
+    if names:
+        yield f"the files differ from what runs: {listing(sorted(names))}; deploy them with: {command_name()} up --code"
+
+
+def _read(path: str) -> bytes | None:
+    try:
+        return kept_code.read_bytes(path)
+    except OSError:
+        return None

@@ -1,0 +1,132 @@
+"""The release of an `up` that starts a launcher: for a topology that is down, or one that is taken over."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.cli.common import say
+from zactor.cli.deploys.partial import without_code
+from zactor.cli.deploys.releasing import warn_after_return
+from zactor.cli.deploys.returning import check_field_names, check_return, is_return
+from zactor.cli.deploys.wanted import WantedRelease
+from zactor.errors import UserError
+from zactor.home.folders import Home, command_name
+from zactor.launchers.changes import NodeChange, is_named
+from zactor.launchers.releases.dropped import with_dropped, with_dropped_of, without_revived
+from zactor.launchers.releases.gathering import PresentCode, present_code
+from zactor.launchers.releases.running import LaunchRelease
+from zactor.launchers.releases.store import DONE, ReleaseStore, keeps_code, way_on
+from zactor.launchers.state.memory import Consent
+from zactor.topology.model import Topology
+from zactor.topology.placement import is_inline
+
+RETURN_S = 30.0
+"""The timeout of the check of a return, which for a topology that is down asks no node."""
+
+
+class UpFlags(NamedTuple):
+    """The arguments of `up`. `is_whole` stands for `--code`, and `dropped` for `--drop-field`.
+
+    `limit_s` is the `--timeout` if one is given, which counts from `began_s`.
+    """
+
+    file: Path
+    consent: Consent
+    dropped: tuple[str, ...]
+    startup_s: float
+    limit_s: float | None
+    began_s: float
+    is_whole: bool
+    is_dry: bool
+    yes: bool
+    hold: bool
+
+
+def check_flags(
+    *, code: bool, watch: bool, back: bool, accepted: bool, inline: bool, take: bool, dropped: Collection[str]
+) -> None:
+    """Raise `UserError` for flags of `up` that contradict each other."""
+    chosen = [
+        flag
+        for flag, is_on in {"--code": code, "--watch": watch, "--back": back, "--accepted": accepted}.items()
+        if is_on
+    ]
+    if len(chosen) > 1 and (back or accepted):
+        raise UserError(f"{' and '.join(chosen)} name different code; give one of them")
+    if inline and (back or accepted):
+        raise UserError(f"--inline runs the present files; leave out {chosen[0]}")
+    if take and (back or code):
+        raise UserError(f"--take goes on with what runs; call `up {chosen[0]}` afterwards")
+    if dropped and not (back or accepted or code):
+        raise UserError("--drop-field is for a return; add --back")
+    check_field_names(dropped)
+
+
+def prepare_launch(home: Home, wanted: WantedRelease, dropped: Collection[str]) -> LaunchRelease | None:
+    """Complete the wanted topology by what earlier releases have left, and return its release; None for inline."""
+    store = ReleaseStore(home, say)
+    wanted.topology = with_dropped_of(store.accepted_if_whole(), wanted.topology)
+    if wanted.present is not None:
+        warn_after_return(store, wanted)
+        for part in wanted.by_code():
+            wanted.topology = without_revived(part)
+    wanted.topology = with_dropped(
+        wanted.topology, dropped, [each.name for each in wanted.topology.processes] if dropped else ()
+    )
+    if is_inline(wanted.topology):
+        return None
+    if wanted.is_kept and wanted.restores is None:
+        _say_what_starts(store, wanted)
+        return LaunchRelease(PresentCode(), "up --accepted", is_new=False)
+    words = "up" if wanted.restores is None else "up --back"
+    return LaunchRelease(wanted.present or PresentCode(), words, restores=wanted.restores)
+
+
+def _say_what_starts(store: ReleaseStore, wanted: WantedRelease) -> None:
+    latest = store.latest()
+    if latest is not None and latest.outcome != DONE:
+        say(f"release {latest.number} has stopped halfway, and the nodes start as they last ran; {way_on(latest)}")
+    elif wanted.codes and present_code(wanted.topology).id not in wanted.codes:
+        say(f"the accepted code starts, and your files differ from it; deploy them with: {command_name()} up --code")
+
+
+def check_stored(
+    home: Home, wanted: WantedRelease, consent: Consent, dropped: Collection[str], *, may_erase: bool
+) -> None:
+    """Raise `Refused` if the code does not fit the state of a topology that is down."""
+    topology = wanted.topology
+    if not any(node.sharding or (node.durable and home.state.is_dir()) for node in topology.nodes.values()):
+        return
+    if (dropped or wanted.restores is not None) and is_return(ReleaseStore(home, say), wanted, dropped):
+        named = (*consent.adopt, *consent.discard)
+        names = [
+            name
+            for node in topology.nodes.values()
+            if not is_named(topology, node.name, named)
+            for name in node.instances()
+        ]
+        check_return(home, wanted, names, RETURN_S, None, dropped, may_erase=may_erase)
+        return
+    from zactor.upgrades.state_checks import state_checks
+
+    for part in wanted.by_code():
+        state_checks().check_stored(home, part, consent, say, may_erase=may_erase)
+
+
+def after_takeover(wanted: Topology, running: Topology, changes: Sequence[NodeChange]) -> Topology:
+    """Return the topology that `up --take --yes` applies: only a process that restarts as a whole gets new code."""
+    if not keeps_code(running):
+        return without_code(wanted)
+    before = {process.name: process for process in running.processes}
+    starting = {each.node for each in changes if each.sign in "+~"}
+    processes = (
+        each
+        if each.name not in before or all(one.name in starting for one in each.instances if one.node in wanted.nodes)
+        else replace(each, code=before[each.name].code)
+        for each in wanted.processes
+    )
+    return with_dropped_of(running, replace(wanted, processes=tuple(processes)))

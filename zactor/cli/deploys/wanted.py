@@ -1,0 +1,166 @@
+"""The release that `up` is to run: made of the user's files, or taken from the kept releases."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.cli.common import DEFAULT_FILE, STANDARD, find_running, home_of_file, is_given, loaded, say, shown
+from zactor.cli.time_limit import time_limit
+from zactor.errors import Refused, UserError
+from zactor.home.folders import Home, NotRunning, chosen_folder, command_name, file_of
+from zactor.launchers.changes import listing
+from zactor.launchers.releases.gathering import QUIET_NS, PresentCode, present_code
+from zactor.launchers.releases.kept_topology import with_secrets
+from zactor.launchers.releases.running import checksum_of_file
+from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before, with_code
+from zactor.plugins import kept_code
+from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.topology.model import Topology, file_and_class
+from zactor.topology.placement import is_inline
+
+if TYPE_CHECKING:
+    from zactor.topology.loading import GivenTopology
+
+
+class WantedRelease(msgspec.Struct):
+    """A topology whose processes name their code, with that code by id. A return has the release that it `restores`.
+
+    `present` is None unless the release is made of the user's files.
+    """
+
+    topology: Topology
+    codes: dict[str, KeptCode] = {}
+    present: PresentCode | None = None
+    restores: Release | None = None
+    file_checksum: int | None = None
+    is_kept: bool = False
+
+    @property
+    def command(self) -> str:
+        """The words of the command that deploys this release as a whole."""
+        if self.restores is not None:
+            return "up --back"
+        return "up --accepted" if self.is_kept else "up --code"
+
+    def by_code(self, names: Collection[str] | None = None) -> Iterator[Topology]:
+        """Yield the topology cut down to the processes of each code, while that code is in view.
+
+        With `names`, only the processes that have any of these instances count.
+        """
+        topology = self.topology
+        chosen = [
+            each for each in topology.processes if names is None or any(one.name in names for one in each.instances)
+        ]
+        for code in dict.fromkeys(each.code or "" for each in chosen):
+            with kept_code.viewing(self.codes.get(code)):
+                yield replace(
+                    topology, processes=tuple(each for each in topology.processes if (each.code or "") == code)
+                )
+
+    def check_unchanged(self) -> None:
+        """Raise `Refused` if the user's files are no longer those of this release: git may be halfway through."""
+        before = self.present
+        if before is None or before.code is None or (now := present_code(self.topology)).id == before.id:
+            return
+        paths = {*before.code.files, *(now.code.files if now.code else ())}
+        changed = (
+            each for each in sorted(paths) if not now.code or now.code.content_of(each) != before.code.content_of(each)
+        )
+        names = listing([os.path.basename(each) for each in changed]) or "a file"
+        raise Refused(f"nothing was changed: {names} has changed again during the checks; try again")
+
+
+def of_files(
+    given: GivenTopology, began_ns: int, *, inline: bool = False, limit_s: float | None = None
+) -> WantedRelease:
+    """Read a topology and the Python files of its project. `began_ns` is a time before `given` was read."""
+    topology = loaded(given, inline=inline, limit_s=limit_s)
+    if is_inline(topology):
+        return WantedRelease(topology)
+    checksum = checksum_of_file(topology)
+    present = present_code(topology)
+    if present.changed_ns > began_ns - QUIET_NS:  # the classes that were imported may not be those of the kept files
+        with kept_code.viewing(present.code), time_limit(limit_s, "the import of a kind's file does not end"):
+            topology = given.load()
+    codes = {} if present.code is None else {present.id: present.code}
+    return WantedRelease(with_code(topology, present.id), codes, present, file_checksum=checksum)
+
+
+def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> WantedRelease | None:
+    """Return the release before, or else the accepted one, with today's secrets. None if nothing was accepted yet.
+
+    Raises `UserError`.
+    """
+    store = ReleaseStore(home, say)
+    restores = _release_before(home, store) if goes_back else None
+    kept = store.accepted() if restores is None else restores.topology
+    if kept is None:
+        return None
+    codes = {}
+    for process in {each.code: each for each in kept.processes}.values():
+        try:
+            if (code := store.code_of(process)) is not None:
+                codes[code.id] = code
+        except DamagedCode as problem:
+            raise Refused(
+                f"nothing was changed: {problem}; load the present files with: {command_name()} up --code"
+            ) from None
+    if restores is not None and not codes and restores.lacks_code:
+        raise Refused(
+            f"nothing was changed: the project was too large in release {restores.number}, so its code was not kept"
+        )
+    for target in (
+        each.partition("=")[0] for each in overrides if restores is not None and "." in each.partition("=")[0]
+    ):
+        node, _, setting = target.partition(".")
+        if node not in kept.nodes or not any(
+            steps[0] == setting.partition(".")[0] for steps in kept.nodes[node].written_secrets or ()
+        ):
+            raise UserError(
+                f"nothing was changed: --back takes the kept settings, and {target} is no secret that was left out"
+            )
+    running = None
+    with contextlib.suppress(FileNotFoundError):
+        running = home.read_run(lock.run) if (lock := home.running()) is not None else None
+    try:
+        return WantedRelease(with_secrets(kept, running, overrides), codes, restores=restores, is_kept=True)
+    except UserError as problem:
+        raise UserError(f"nothing was changed: {problem}") from None
+
+
+def _release_before(home: Home, store: ReleaseStore) -> Release:
+    releases = store.releases()
+    number = release_before(releases)
+    found = next((each for each in releases if each.number == number), None)
+    if found is None:
+        what = f"release {number} is no longer kept" if number else f"{home.name} has no release before this one"
+        raise Refused(f"nothing was changed: {what}; see: {command_name()} runs --releases")
+    return found
+
+
+def home_with_releases(file: Path, folder: Path | None) -> Home:
+    """Return the home of the topology in a file. The file may be broken or gone, since it is not what is to run."""
+    if file == STANDARD:
+        return home_of_file(file, folder)
+    path = file_and_class(file)[0]
+    homes = []
+    for accepted in sorted((chosen_folder(folder) or path.parent / ".zactor").glob(f"*/{FOLDER}/{ACCEPTED}")):
+        home = Home(accepted.parents[1], accepted.parents[1].name)
+        topology = ReleaseStore(home, lambda _text: None).accepted_if_whole()
+        if topology is not None and file_of(topology) == str(path.resolve()):
+            homes.append(home)
+    if len(homes) == 1:
+        return homes[0]
+    if file == DEFAULT_FILE and not is_given(file):
+        try:
+            return find_running(None, folder)[0]
+        except NotRunning:
+            raise UserError(f"there is no {shown(file)} in this folder; say which file is meant") from None
+    return home_of_file(file, folder)

@@ -1,0 +1,74 @@
+"""Carries the fields that a return has given up (`Instance.dropped_fields`) from one topology to the next.
+
+An entity keeps such a field until a message opens it, which may be years later. So the consent outlives the release.
+It ends when a node gets code that has the field again: else a later rename would lose the values without a word.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from zactor.plugins.apart import apart
+from zactor.topology.model import Instance, Process, Topology
+
+
+def with_dropped_of(before: Topology | None, topology: Topology) -> Topology:
+    """Return a topology whose nodes also drop the fields that they have dropped in the topology `before`."""
+    known: dict[str, set[str]] = {}
+    for instance in _dropping(() if before is None else before.processes):
+        known.setdefault(instance.node, set()).update(instance.dropped_fields or ())
+
+    def carried(instance: Instance) -> set[str]:
+        former = topology.nodes[instance.node].was if instance.node in topology.nodes else ""
+        return {*(instance.dropped_fields or ()), *known.get(instance.node, ()), *known.get(former, ())}
+
+    return _changed(topology, None, carried) if known else topology
+
+
+def with_dropped(topology: Topology, fields: Collection[str], processes: Collection[str]) -> Topology:
+    """Return a topology in which the durable nodes of these processes drop further fields."""
+    return _changed(topology, processes, lambda instance: {*(instance.dropped_fields or ()), *fields})
+
+
+def without_revived(
+    topology: Topology, processes: Collection[str] | None = None, *, is_imported: bool = False
+) -> Topology:
+    """Return a topology in which these processes, or all, drop no field that the code in view has again.
+
+    `is_imported` says that this process has imported the kinds itself.
+    """
+    chosen = [each for each in topology.processes if processes is None or each.name in processes]
+    if not _dropping(chosen):
+        return topology
+    revived = _revived(chosen) if is_imported else apart(_revived, chosen)
+    return _changed(topology, processes, lambda instance: set(instance.dropped_fields or ()).difference(revived))
+
+
+def _revived(processes: list[Process]) -> list[str]:
+    from zactor.topology.instances import kinds_in
+    from zactor.values.dropped_fields import exists
+
+    instances = _dropping(processes)
+    kinds_in(processes, [each.name for each in instances])
+    return [name for name in {name for each in instances for name in each.dropped_fields or ()} if exists(name)]
+
+
+def _dropping(processes: Collection[Process]) -> list[Instance]:
+    return [each for process in processes for each in process.instances if each.dropped_fields]
+
+
+def _changed(topology: Topology, processes: Collection[str] | None, fields: Callable[[Instance], set[str]]) -> Topology:
+    def changed(instance: Instance) -> Instance:
+        is_durable = instance.durable or instance.sharding
+        return replace(instance, dropped_fields=tuple(sorted(fields(instance))) or UNSET) if is_durable else instance
+
+    found = (
+        replace(each, instances=tuple(map(changed, each.instances)))
+        if processes is None or each.name in processes
+        else each
+        for each in topology.processes
+    )
+    return replace(topology, processes=tuple(found))

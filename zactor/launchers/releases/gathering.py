@@ -1,0 +1,158 @@
+"""Collects the Python files of a project as they are now, for a release.
+
+These are the files that a host would get (`../remote/sources.py`), and the packages of the project that kinds name by
+their modules. Each file keeps its path.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.errors import UserError
+from zactor.launchers.remote import sources
+from zactor.launchers.remote.sources import Shipment, origin_of
+from zactor.plugins import kept_code, registry
+from zactor.plugins.kept_code import KeptCode, archive_of
+from zactor.plugins.loaded_code import is_of_library
+from zactor.topology.model import Topology
+from zactor.units import format_size
+
+ENTRIES_MAX = 100_000
+"""The most files and folders of any sort below a folder of the project. To list them takes a tenth of a second."""
+
+QUIET_NS = 50_000_000
+"""The time for which no file must have changed. An editor or git writes several files within less."""
+
+TRIES_MAX = 20
+"""How often the files are read while they go on changing."""
+
+_BY_MODULE = re.compile(r"([^\W\d]\w*)[\w.]*:[^\W\d][\w.]*")
+
+
+class PresentCode(NamedTuple):
+    """The project's files as they are now. `code` is None if there are none, or if `warning` says why none are kept.
+
+    `changed_ns` is the time of the last change of a file.
+    """
+
+    code: KeptCode | None = None
+    changed_ns: int = 0
+    warning: str = ""
+
+    @property
+    def id(self) -> str:
+        """The value for `Process.code`."""
+        return "" if self.code is None else self.code.id
+
+
+def present_code(topology: Topology) -> PresentCode:
+    """Read the Python files of a topology's project, at a moment when none is being written."""
+    found = PresentCode()
+    for _ in range(TRIES_MAX):
+        began_ns = time.time_ns()
+        try:
+            with kept_code.viewing(None):
+                found = _ProjectFiles(topology).present()
+        except UserError as problem:
+            return PresentCode(warning=f"no code is kept, so a crash loads whatever is on the disk: {problem}")
+        if not began_ns - QUIET_NS < found.changed_ns <= time.time_ns():  # a network drive may have another clock
+            break
+        time.sleep(QUIET_NS / 1e9)
+    return found
+
+
+class _ProjectFiles(Shipment):
+    """The Python files that the nodes of a topology may import. Raises `UserError` if they are too many."""
+
+    entries_max = ENTRIES_MAX
+
+    def __init__(self, topology: Topology) -> None:
+        super().__init__(Path(topology.folder))
+        self._named: list[Path] = []
+        paths = (each.environment.get("PYTHONPATH", "") for each in topology.processes)
+        parts = os.pathsep.join([*dict.fromkeys(paths), os.environ.get("PYTHONPATH", "")]).split(os.pathsep)
+        self._path = [Path(os.path.abspath(each)) for each in parts if each]
+        nodes = {each.node: each for process in topology.processes for each in process.instances}.values()
+        names = (name for each in nodes for name in (each.kind, *each.settings.values()) if isinstance(name, str))
+        for name in dict.fromkeys(names):
+            if registry.names_class(name):
+                self._add_kind(*registry.file_and_project(name.rpartition(":")[0], self.folder))
+            elif module := _BY_MODULE.fullmatch(name):
+                self._add_module(module[1])
+        if self._named:
+            self._add_imports(topology.files)
+
+    def present(self) -> PresentCode:
+        """Return the archive of the collected files."""
+        if not self.files:
+            return PresentCode()
+        self._anchors |= self._walked
+        root = self.root
+        found = self.sources()
+        trees = (os.path.relpath(each, root) for each in self._walked)
+        return PresentCode(KeptCode(archive_of(found.files, found.within, trees), self.folder), self._changed_ns())
+
+    def _add_kind(self, path: Path, project: Path | None) -> None:
+        if os.path.isfile(path) and not is_of_library(str(path)):
+            self._add_tree(path.parent, path.parent)
+            self._add_named(path, registry.folders_for(path, registry.module_names(path, project)[1], project))
+            if project is not None:
+                self._add_tree(self.folder, self.folder)
+
+    def _add_module(self, top: str) -> None:
+        """Add a module or package that is not installed as a library, but found in the user's folders."""
+        places = (each for folder in (*self._path, self.folder) for each in (folder / top, folder / f"{top}.py"))
+        origin = next(filter(os.path.exists, places), None) or origin_of(top)
+        path = Path(origin)
+        if path.name == "__init__.py":
+            path = path.parent
+        if not path.is_absolute() or is_of_library(os.path.join(path, "")):
+            return
+        if path.is_dir():
+            self._add_tree(path, path)
+            for file in [each for each in self.files if each.is_relative_to(path)]:
+                self._add_named(file, [path.parent])
+        elif path.suffix == ".py":
+            self._add_named(path, [path.parent])
+
+    def _add_named(self, path: Path, roots: Iterable[Path]) -> None:
+        self._named.append(path)
+        self._roots |= {each: each for each in roots}
+        self._add(path, path)
+        if path.is_relative_to(self.folder):
+            self._add_tree(self.folder, self.folder)
+
+    def _add_imports(self, patterns: Iterable[str]) -> None:
+        """Add the modules that lie outside of the kept folders: those that are imported, and those among `files`."""
+        self._roots |= {each: each for each in self._path if not is_of_library(os.path.join(each, ""))}
+        for path in (Path(os.path.abspath(self.folder / each)) for each in patterns):
+            if path.is_dir() and not path.is_relative_to(self.folder):
+                self._add_tree(path, path)
+        if not all(any(map(root.is_relative_to, self._walked)) for root in self._roots):  # else no source is parsed
+            for path in self._named:
+                self._follow(path, path)
+
+    def _add(self, path: Path, place: Path) -> None:
+        # A file that cannot be read cannot be imported either, and zip has only names in UTF-8.
+        if os.access(path, os.R_OK) and str(place).isprintable():
+            super()._add(path, place)
+
+    def _too_large(self, path: Path) -> str:
+        most = f"{sources.FILES_MAX:,} Python files or {format_size(sources.BYTES_MAX)}"
+        hint = "give the topology and its code a folder of their own"
+        return f"{self.folder} has more than {most}, with {os.path.relpath(path, self.folder)}; {hint}"
+
+    def _changed_ns(self) -> int:
+        latest_ns = 0
+        for path in self.files:
+            changed_ns = time.time_ns()
+            with contextlib.suppress(OSError):  # else it was removed just now
+                changed_ns = os.stat(path).st_ctime_ns
+            latest_ns = max(latest_ns, changed_ns)
+        return latest_ns

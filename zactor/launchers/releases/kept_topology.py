@@ -1,0 +1,169 @@
+"""Takes the secrets out of a topology that is kept, and puts their present values back in.
+
+A secret from a file or a variable is read from there again, as are the `env_file`s. A secret that was written out has
+no such source. It comes from `--set`, else from the running topology, else from the topology's present file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import operator
+import re
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from zactor.errors import UserError
+from zactor.topology.model import Env, Instance, NodeSpec, Process, Topology
+
+Steps = tuple[str | int, ...]
+
+LEFT_OUT = "\0"
+"""Stands for the value of a secret variable in `env`. No variable can have this value."""
+
+_SECRET_NAME = re.compile(r"(^|_)(PASS(WORD|WD|PHRASE)?|SECRET|TOKEN|KEY|CREDENTIALS?)(_|$)|PASSWORD", re.IGNORECASE)
+_PASSWORD_IN_URL = re.compile(r"://[^/\s]*:[^/\s]*@")
+
+
+def without_secrets(topology: Topology) -> Topology:
+    """Return a topology without the values of secret settings, of `env_file`s, and of variables that sound secret."""
+
+    def blanked(node: NodeSpec, settings: dict[str, Any], _environment: object) -> dict[str, Any]:
+        for steps in (*(each.path for each in node.sources), *(node.written_secrets or ())):
+            settings = _with_value(settings, steps, "")
+        return settings
+
+    def public(layer: Env) -> Env:
+        secret = (
+            name for name, text in layer.values.items() if _SECRET_NAME.search(name) or _PASSWORD_IN_URL.search(text)
+        )
+        return replace(layer, values=layer.values | dict.fromkeys(secret, LEFT_OUT))
+
+    processes = tuple(
+        replace(each, env=tuple(map(public, each.env)), environment={}, reload=UNSET) for each in topology.processes
+    )
+    nodes = {name: replace(node, env=public(node.env)) for name, node in topology.nodes.items()}
+    bare = replace(topology, nodes=nodes, processes=processes, env=public(topology.env), text="", taken={}, notices=())
+    return _with_settings(bare, blanked)
+
+
+def with_secrets(kept: Topology, running: Topology | None, overrides: Sequence[str] = ()) -> Topology:
+    """Return a kept topology with the present values of its secrets. Raises `UserError` for one that is missing."""
+    secrets = _PresentSecrets(kept, running, overrides)
+    processes = tuple(map(secrets.with_environment, kept.processes))
+    filled = _with_settings(replace(kept, processes=processes), secrets.with_values)
+    return replace(filled, taken=secrets.environments.taken)
+
+
+def _with_settings(topology: Topology, change: Callable[[NodeSpec, Any, Any], dict[str, Any]]) -> Topology:
+    """Change the settings of each node and instance. `change` also gets the environment of the process."""
+    nodes = dict(topology.nodes)
+
+    def changed(instance: Instance, process: Process) -> Instance:
+        node = topology.nodes.get(instance.node)
+        if node is None or not node.secrets:
+            return instance
+        nodes[node.name] = replace(node, settings=change(node, node.settings, process.environment))
+        return replace(instance, settings=change(node, instance.settings, process.environment))
+
+    processes = tuple(
+        replace(process, instances=tuple(changed(each, process) for each in process.instances))
+        for process in topology.processes
+    )
+    return replace(topology, nodes=nodes, processes=processes)
+
+
+def _with_value(settings: dict[str, Any], steps: Steps, value: Any) -> dict[str, Any]:
+    """Set a value within settings. Halfway through a deploy, an instance may lack the setting that its node has."""
+    from zactor.topology.secrets import with_value  # with the reader of YAML, which takes a while to import
+
+    with contextlib.suppress(LookupError, TypeError, AttributeError):
+        _value_at(settings, steps)
+        settings = with_value(settings, steps, value)
+    return settings
+
+
+def _value_at(whole: Any, steps: Steps) -> Any:
+    return functools.reduce(operator.getitem, steps, whole)
+
+
+class _PresentSecrets:
+    """Finds the present values of the secrets that a kept topology lacks."""
+
+    def __init__(self, kept: Topology, running: Topology | None, overrides: Sequence[str]) -> None:
+        from zactor.topology.environment import Environments
+
+        self._kept = kept
+        self._running = running
+        self._overrides = overrides
+        self.environments = Environments(Path(kept.folder), None if running is None else running.taken)
+
+    def with_environment(self, process: Process) -> Process:
+        """Return a process with its variables."""
+        layers = []
+        for layer in process.env:
+            missing = [name for name, value in layer.values.items() if value == LEFT_OUT]
+            layers.append(
+                replace(layer, values=layer.values | {name: self._variable(process, name) for name in missing})
+            )
+        return replace(process, env=tuple(layers), environment=self.environments.environment(layers))
+
+    def with_values(self, node: NodeSpec, settings: dict[str, Any], environment: dict[str, str]) -> dict[str, Any]:
+        """Return the settings of a node or of one of its instances, with their secrets."""
+        from zactor.topology.secrets import secret_from
+
+        for source in node.sources:
+            settings = _with_value(settings, source.path, secret_from(source, self.environments, environment))
+        for steps in node.written_secrets or ():
+            settings = _with_value(settings, steps, self._setting(node.name, steps, environment))
+        return settings
+
+    def _setting(self, node: str, steps: Steps, environment: dict[str, str]) -> Any:
+        name = ".".join(map(str, (node, *steps)))
+        is_set = any(f"{name}.".startswith(each.partition("=")[0] + ".") for each in self._overrides)
+        if self._running is not None and not is_set:
+            with contextlib.suppress(LookupError, TypeError):
+                return _value_at(self._running.nodes[node].settings, steps)
+        for tree, reader in self._written(("nodes", node, "settings", *steps)):
+            return reader.value_of(tree, steps, environment)
+        raise UserError(
+            f"{name} is a secret, so it was not kept, and the file lacks it now; give it: --set {name}=@FILE"
+        )
+
+    def _variable(self, process: Process, name: str) -> str:
+        for each in () if self._running is None else self._running.processes:
+            if each.name == process.name and name in each.environment:
+                return each.environment[name]
+        for place in (("nodes", process.instances[0].node), ("processes", process.name), ()):
+            for tree, _ in self._written((*place, "env", name)):
+                return str(tree.plain())
+        if (value := self.environments.take(name)) is None:
+            raise UserError(f"env.{name} may be a secret, so it was not kept, and the file lacks it now; export {name}")
+        return value
+
+    def _written(self, steps: Steps) -> Iterator[tuple[Any, Any]]:
+        """Yield the tree at a path of the present file, if there is one, with a reader for its secret."""
+        from zactor.topology.compose import Composer, overrides_from, read_text
+        from zactor.topology.diagnostics import Diagnostics
+        from zactor.topology.secrets import SecretReader
+
+        file = Path(self._kept.folder, Path(self._kept.file).name)
+        text = ""
+        with contextlib.suppress(UserError):
+            text = "" if file.suffix == ".py" else read_text(file)
+        overrides = overrides_from(self._overrides)
+        report = Diagnostics(str(file), text)
+        # The file may be gone or broken, or lack the node. An override needs only the node's name.
+        names = ", ".join(f'"{name}": {{}}' for name in self._kept.nodes)
+        for written in (text, f"nodes: {{{names}}}"):
+            tree = Composer(report).compose(written, file, overrides)
+            for step in steps:
+                inner = None if tree is None else tree.value
+                parts: Any = dict(enumerate(inner)) if isinstance(inner, list) else inner
+                tree = parts.get(step) if isinstance(parts, dict) else None
+            if tree is not None:
+                yield tree, SecretReader(report, self.environments, overrides)

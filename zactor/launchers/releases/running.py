@@ -1,0 +1,138 @@
+"""The launcher's part in releases: it gives each process its kept code, and notes what has started."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Iterator
+
+from msgspec.structs import replace
+
+from zactor.errors import UserError
+from zactor.home.folders import Home, Late, file_of
+from zactor.launchers.releases.gathering import PresentCode
+from zactor.launchers.releases.kept_topology import without_secrets
+from zactor.launchers.releases.store import DONE, FAILED, Release, ReleaseStore, keeps_code
+from zactor.live.assignment import CodePlace
+from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.plugins.loaded_code import checksum_of
+from zactor.topology.model import Process, Topology
+
+
+class RunningCode:
+    """The kept code of a run. The launcher has a copy in memory, from which it repairs a damaged file."""
+
+    def __init__(self, home: Home, warn: Callable[[str], None]) -> None:
+        self._store = ReleaseStore(home, warn)
+        self._warn = warn
+        self._known: dict[str, KeptCode] = {}
+        self._accepted: Topology | None = None
+        self._failed: set[str] = set()  # the processes whose last start by a command has failed
+
+    def place_for(self, process: Process) -> CodePlace:
+        """Return where the kept code of a process is. The process itself refuses a file that stays damaged."""
+        if not process.code:
+            return CodePlace()
+        with contextlib.suppress(DamagedCode, OSError):
+            if process.code in self._known:
+                self._store.keep(self._known[process.code])
+            elif (code := self._store.code_of(process)) is not None:
+                self._known[process.code] = code
+        return CodePlace(process.code, str(self._store.code_file(process.code)))
+
+    def accept(self, topology: Topology, started: Collection[str] = (), failed: Collection[str] = ()) -> None:
+        """Note the topology for `up --accepted`. A process whose start has `failed` is noted as it was before."""
+        self._failed = self._failed.difference(started).union(failed)
+        if not keeps_code(topology):
+            return
+        used = {process.code for process in topology.processes}
+        self._known = {name: code for name, code in self._known.items() if name in used}
+        kept = self._without_failures(without_secrets(topology))
+        if kept is not None and kept != self._accepted:
+            try:
+                self._store.accept(kept)
+            except OSError as problem:
+                self._warn(f"what runs was not noted, so `up --accepted` would start an older release: {problem}")
+            else:
+                self._accepted = kept
+
+    def _without_failures(self, topology: Topology) -> Topology | None:
+        """Return the topology with the failed processes as they were accepted. None if any had other nodes then."""
+        before = {} if self._accepted is None else {each.name: each for each in self._accepted.processes}
+        processes = []
+        for process in topology.processes:
+            old = before.get(process.name) if process.name in self._failed else process
+            if old is None or [each.name for each in old.instances] != [each.name for each in process.instances]:
+                return None
+            processes.append(old)
+        return replace(topology, processes=tuple(processes))
+
+
+class LaunchRelease:
+    """The release with which a launcher starts. `restores` is the release to which a launch goes back.
+
+    Without `is_new`, the launch only continues what was accepted before.
+    """
+
+    def __init__(
+        self, present: PresentCode, command: str, *, restores: Release | None = None, is_new: bool = True
+    ) -> None:
+        self._present = present
+        self._command = command
+        self._restores = restores
+        self._is_new = is_new
+
+    def keep(self, home: Home, warn: Callable[[str], None]) -> None:
+        """Write the code. Raises `UserError`."""
+        if self._present.warning:
+            warn(self._present.warning)
+        if self._present.code is not None:
+            with writing(home):
+                ReleaseStore(home, warn).keep(self._present.code)
+
+    @contextlib.contextmanager
+    def starting(self, home: Home, topology: Topology, warn: Callable[[str], None]) -> Iterator[dict[str, str]]:
+        """Note the release, and the outcome of the block that starts it. Raises `UserError`.
+
+        The block fails by an exception, or by adding nodes and reasons to what it gets.
+        """
+        failures: dict[str, str] = {}
+        if not self._is_new or not keeps_code(topology):
+            yield failures
+            return
+        store = ReleaseStore(home, warn)
+        with contextlib.ExitStack() as stack:
+            with writing(home):
+                with contextlib.suppress(Late):  # a command of the run before, which is about to fail
+                    stack.enter_context(store.locked(self._command, 0))
+                checksum = checksum_of_file(topology)
+                release = store.begin(
+                    topology,
+                    self._command,
+                    topology.nodes,
+                    restores=self._restores,
+                    file_checksum=checksum,
+                    lacks_code=bool(self._present.warning),
+                )
+            try:
+                yield failures
+            except BaseException as problem:
+                store.end(release, FAILED, str(problem).partition("\n")[0] or "it was stopped before it was ready")
+                raise
+            because = next((f"{name}: {text}" for name, text in failures.items()), "")
+            store.end(release, FAILED if because else DONE, because)
+
+
+def checksum_of_file(topology: Topology) -> int | None:
+    """Return the checksum of a topology's own file as it is now; None if the topology has no file."""
+    return checksum_of(file_of(topology))
+
+
+@contextlib.contextmanager
+def writing(home: Home) -> Iterator[None]:
+    """Turn a failure to write a release into a `UserError`."""
+    try:
+        yield
+    except OSError as problem:
+        raise UserError(
+            f"nothing was changed: the release cannot be kept in {home.folder}: {problem.strerror}"
+        ) from None

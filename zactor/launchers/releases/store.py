@@ -1,0 +1,354 @@
+"""The folder `releases/` in the home of a topology.
+
+- `code/ID.zip` is kept code (`zactor.plugins.kept_code`). Each process of a topology names its code by the id.
+- `N.json` is a `Release`: what a command set out to run, and how that ended. The command writes it.
+- `accepted.json` is what has really started, also halfway through a deploy. The launcher writes it.
+- `lock` is held by the one command that makes a release.
+
+Code is on the disk before any file names it, and is removed only when no file does. No file has a secret.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.errors import UserError
+from zactor.home.folders import Home, Late, command_name
+from zactor.home.locks import FileLock, content_if_held
+from zactor.launchers.changes import differences
+from zactor.launchers.releases.kept_topology import without_secrets
+from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.storage.atomic import make_folders, write_whole
+from zactor.topology.model import Process, Topology
+from zactor.values.words import encode
+from zactor.version import VERSION
+
+RELEASES_KEPT = 20
+
+FOLDER = "releases"
+ACCEPTED = "accepted.json"
+
+DONE = "done"
+FAILED = "failed"
+HALFWAY = "stopped halfway"
+IN_PROGRESS = "in progress"
+"""The outcomes of a release."""
+
+GIT_S = 2.0
+"""Seconds for git to name the commit."""
+
+
+class KeptTopology(msgspec.Struct, kw_only=True):
+    """A topology without its secrets. `home` is where the home was, by which a moved project is noticed."""
+
+    topology: Topology
+    home: str
+    zactor: str = VERSION
+
+
+class Release(KeptTopology, kw_only=True):
+    """One change of the code or the topology. `nodes` are the nodes that it starts, restarts or stops.
+
+    `before` is the release to which `up --back` leads from here, or 0. A return has the release that it `restores`.
+    `has_returned` stays set until all nodes have been given the user's files again.
+    """
+
+    number: int
+    began_ns: int
+    command: str
+    nodes: tuple[str, ...]
+    commit: str = ""
+    outcome: str = IN_PROGRESS
+    because: str = ""
+    before: int = 0
+    restores: int = 0
+    has_returned: bool = False
+    file_checksum: int | None = None
+    lacks_code: bool = False
+    """The project was too large to be kept."""
+
+
+class ReleaseStore:
+    """Reads and writes the releases of a topology. `warn` gets a text for each file that is damaged."""
+
+    def __init__(self, home: Home, warn: Callable[[str], None]) -> None:
+        self._home = home
+        self._warn = warn
+        self._folder = home.folder / FOLDER
+        self._is_locked = False
+
+    # --- code
+    def code_file(self, code: str) -> Path:
+        """Return the path of the kept code with an id."""
+        return self._folder / "code" / f"{code}.zip"
+
+    def code_of(self, process: Process) -> KeptCode | None:
+        """Return the code of a process, or None if it has none. Raises `DamagedCode`."""
+        if not process.code:
+            return None
+        file = self.code_file(process.code)
+        code = KeptCode.read_from(file, process.instances[0].folder if process.instances else self._folder)
+        if code.id != process.code:
+            raise DamagedCode(f"the kept code {file} is damaged")
+        return code
+
+    def keep(self, code: KeptCode) -> None:
+        """Write code durably, unless it is there. A damaged file is named and replaced. Raises OSError."""
+        file = self.code_file(code.id)
+        with contextlib.suppress(FileNotFoundError):
+            if file.read_bytes() == code.archive:
+                return
+            self._warn(f"the kept code {file} was damaged, and is written again")
+        make_folders(file.parent)
+        write_whole(file, code.archive, mode=0o600)
+
+    # --- what runs
+    def accepted(self) -> Topology | None:
+        """Return the topology that has last started, without its secrets; or None. Raises `UserError` for damage."""
+        file = self._folder / ACCEPTED
+        try:
+            return self._moved_here(msgspec.json.decode(file.read_bytes(), type=KeptTopology))
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
+            raise UserError(f"{file} is damaged: {problem}") from None
+
+    def accepted_if_whole(self) -> Topology | None:
+        """Return what `accepted` does. For a damaged file, warn and return None."""
+        try:
+            return self.accepted()
+        except UserError as problem:
+            self._warn(str(problem))
+            return None
+
+    def accept(self, topology: Topology) -> None:
+        """Note durably that a topology without secrets has started. Raises OSError."""
+        self._write(ACCEPTED, KeptTopology(topology=topology, home=str(self._home.folder)))
+
+    # --- the list
+    def releases(self) -> list[Release]:
+        """Return the releases, the latest last. One whose command has died gets the outcome that it has reached."""
+        found = list(filter(None, map(self._read, self._numbers())))
+        for release in found:
+            if release.outcome == IN_PROGRESS:
+                release.outcome = self._outcome_of(release) if release is found[-1] else HALFWAY
+        return found
+
+    def latest(self) -> Release | None:
+        """Return the latest release, as `releases` has it; or None."""
+        release = next(filter(None, map(self._read, reversed(self._numbers()))), None)
+        if release is not None and release.outcome == IN_PROGRESS:
+            release.outcome = self._outcome_of(release)
+        return release
+
+    def begin(
+        self,
+        topology: Topology,
+        command: str,
+        nodes: Collection[str],
+        *,
+        restores: Release | None = None,
+        is_whole: bool = True,
+        file_checksum: int | None = None,
+        lacks_code: bool = False,
+    ) -> Release | None:
+        """Note durably that a command is about to run a topology, whose code must be kept already. Raises OSError.
+
+        Returns None if that topology is the latest release. `is_whole` says that all nodes get the user's files.
+        """
+        kept = without_secrets(topology)
+        known = self.releases()
+        last = known[-1] if known else None
+        done = next((each for each in reversed(known) if each.outcome == DONE), None)
+        is_known = done is not None and is_same(done.topology, kept)
+        if last is not None and last is done and is_known and restores is None:
+            if file_checksum not in (None, last.file_checksum):
+                last.file_checksum = file_checksum
+                self._write(f"{last.number}.json", last)
+            return None
+        release = Release(
+            topology=kept,
+            home=str(self._home.folder),
+            number=max(self._numbers(), default=0) + 1,
+            began_ns=time.time_ns(),
+            command=command,
+            lacks_code=lacks_code,
+            nodes=tuple(dict.fromkeys(name.partition("/")[0] for name in nodes)),
+            before=0 if done is None else done.before if is_known else done.number,
+            has_returned=not is_whole and last is not None and last.has_returned,
+            file_checksum=file_checksum if file_checksum is not None or last is None else last.file_checksum,
+        )
+        if restores is None:
+            release.commit = _commit_of(topology.folder)
+        else:
+            release.commit = restores.commit
+            release.before = restores.before
+            release.restores = restores.number
+            release.has_returned = True
+            release.file_checksum = restores.file_checksum
+        if last is not None:
+            self._write(f"{last.number}.json", last, only_if_changed=True)
+        self._write(f"{release.number}.json", release)
+        return release
+
+    def end(self, release: Release | None, outcome: str, because: str = "") -> None:
+        """Note the outcome of a release, and remove the oldest releases with their code."""
+        if release is None:
+            return
+        release.outcome = outcome
+        release.because = because
+        try:
+            self._write(f"{release.number}.json", release)
+            self._prune()
+        except (OSError, UserError) as problem:
+            self._warn(f"the outcome of release {release.number} was not noted: {problem}")
+
+    def withdraw(self, release: Release | None) -> None:
+        """Remove a release that has changed nothing."""
+        if release is not None:
+            (self._folder / f"{release.number}.json").unlink(missing_ok=True)
+
+    @contextlib.contextmanager
+    def locked(self, command: str, timeout_s: float) -> Iterator[None]:
+        """Be the only command that makes a release, after waiting for another. Raises `Late` and OSError."""
+        make_folders(self._folder)
+        deadline_s = time.monotonic() + timeout_s
+        with contextlib.ExitStack() as stack:
+            lock = FileLock(self._folder / "lock")
+            stack.callback(lock.release)
+            has_said = False
+            while not lock.acquire():
+                other = lock.read().decode(errors="replace").strip() or "another command"
+                if time.monotonic() > deadline_s:
+                    raise Late(f"nothing was changed: {other} is still changing {self._home.name}; try again")
+                if not has_said:
+                    self._warn(f"waiting for {other}, which is changing {self._home.name}")
+                    has_said = True
+            lock.write(f"`{command}` (pid {os.getpid()})".encode())
+            self._is_locked = True
+            try:
+                yield
+            finally:
+                self._is_locked = False
+
+    def _numbers(self) -> list[int]:
+        names = (each.stem for each in self._folder.glob("*.json"))
+        return sorted(int(name) for name in names if name.isascii() and name.isdecimal())
+
+    def _read(self, number: int) -> Release | None:
+        file = self._folder / f"{number}.json"
+        try:
+            release = msgspec.json.decode(file.read_bytes(), type=Release)
+        except FileNotFoundError:  # another command has just removed it
+            return None
+        except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as problem:
+            self._warn(f"{file} is damaged, so release {number} is left out: {problem}")
+            return None
+        release.topology = self._moved_here(release)
+        release.home = str(self._home.folder)
+        return release
+
+    def _outcome_of(self, release: Release) -> str:
+        """Return the outcome of the latest release, whose command has noted none."""
+        if not self._is_locked and content_if_held(self._folder / "lock") is not None:
+            return IN_PROGRESS
+        with contextlib.suppress(UserError):
+            if (accepted := self.accepted()) is not None and is_same(accepted, release.topology):
+                return DONE  # the launcher has finished the last step alone
+        return HALFWAY
+
+    def _write(self, name: str, value: KeptTopology, *, only_if_changed: bool = False) -> None:
+        content = encode(value)
+        if not only_if_changed or (self._folder / name).read_bytes() != content:
+            make_folders(self._folder)
+            write_whole(self._folder / name, content, mode=0o600)
+
+    def _prune(self) -> None:
+        if len(self._numbers()) <= RELEASES_KEPT:
+            return
+        known = self.releases()
+        last = known[-1]
+        needed = {last.before, last.restores, *(each.number for each in known[-RELEASES_KEPT:])}
+        for number in set(self._numbers()) - needed:
+            (self._folder / f"{number}.json").unlink()
+        topologies = [each.topology for each in known if each.number in needed]
+        topologies += filter(None, [self.accepted()])
+        codes = {process.code for topology in topologies for process in topology.processes}
+        for file in (self._folder / "code").glob("*"):
+            if file.stem not in codes:
+                file.unlink()
+
+    def _moved_here(self, kept: KeptTopology) -> Topology:
+        """Return a kept topology with the folder that it has now, if the project was moved with its home."""
+        topology = kept.topology
+        if kept.home == str(self._home.folder) or self._home.folder.parent.name != ".zactor":
+            return topology
+        folder = str(self._home.folder.parents[1])
+        processes = tuple(
+            replace(process, instances=tuple(replace(each, folder=folder) for each in process.instances))
+            for process in topology.processes
+        )
+        return replace(topology, folder=folder, processes=processes)
+
+
+def keeps_code(running: Topology) -> bool:
+    """Return whether a running topology has releases. One that runs inline, in pods or by an older zactor has none."""
+    return any(process.code is not msgspec.UNSET for process in running.processes)
+
+
+def with_code(topology: Topology, code: str, processes: Collection[str] | None = None) -> Topology:
+    """Return a topology in which these processes, or all, have the code with this id."""
+    changed = (
+        replace(each, code=code) if processes is None or each.name in processes else each for each in topology.processes
+    )
+    return replace(topology, processes=tuple(changed))
+
+
+def is_same(one: Topology, other: Topology) -> bool:
+    """Return whether two topologies without secrets run the same nodes in the same way, with the same code."""
+    codes = [{process.name: process.code for process in each.processes} for each in (one, other)]
+    variables = [{process.name: process.env for process in each.processes} for each in (one, other)]
+    return codes[0] == codes[1] and variables[0] == variables[1] and not differences(one, other, {})
+
+
+def release_before(releases: list[Release]) -> int:
+    """Return the number of the release to which `up --back` leads, or 0. An unfinished return is finished."""
+    if not releases:
+        return 0
+    last = releases[-1]
+    return last.restores if last.restores and last.outcome != DONE else last.before
+
+
+def way_on(release: Release) -> str:
+    """Return the commands that finish an unfinished release, or take it back."""
+    up = f"{command_name()} up"
+    if release.restores:
+        return f"finish it with `{up} --back`, or go forward with `{up} --code`"
+    return f"finish it with `{up} --code`" + (f", or go back with `{up} --back`" if release.before else "")
+
+
+def _commit_of(folder: str) -> str:
+    """Return the commit of git that a folder has, with `+` if tracked files differ from it; or ""."""
+    if not any(os.path.exists(each / ".git") for each in (Path(folder), *Path(folder).parents)):
+        return ""
+    import subprocess
+
+    words = ["git", "--no-optional-locks", "status", "--porcelain=v2", "--branch", "--untracked-files=no", "--", "."]
+    try:
+        done = subprocess.run(  # noqa: S603 - fixed words
+            words, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, timeout=GIT_S, check=True
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    lines = done.stdout.decode(errors="replace").splitlines()
+    commit = next((line.split()[-1] for line in lines if line.startswith("# branch.oid ")), "")
+    if not commit.isalnum():  # there is no commit yet
+        return ""
+    return commit[:12] + ("" if all(line.startswith("#") for line in lines) else "+")

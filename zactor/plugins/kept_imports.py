@@ -1,0 +1,193 @@
+"""Makes Python import from kept code (`kept_code.py`), and show the kept source in tracebacks and in pdb.
+
+A finder decides which modules the project's folders have. It would not be enough: editable installs, plugin loaders and
+zactor's registry name a file themselves. All of them read by `SourceFileLoader`, so that class is changed, too.
+
+Python's bytecode belongs to the file on the disk. It is used only while that file equals the kept file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import linecache
+import os
+import pkgutil
+import sys
+import time
+from collections.abc import Iterator
+from importlib.machinery import (
+    BYTECODE_SUFFIXES,
+    EXTENSION_SUFFIXES,
+    SOURCE_SUFFIXES,
+    ExtensionFileLoader,
+    FileFinder,
+    ModuleSpec,
+    SourceFileLoader,
+    SourcelessFileLoader,
+)
+from types import ModuleType
+from typing import Any
+
+from zactor.plugins import kept_code, searches
+from zactor.plugins.kept_code import KeptCode
+
+_LOADERS = (
+    (ExtensionFileLoader, EXTENSION_SUFFIXES),
+    (SourceFileLoader, SOURCE_SUFFIXES),
+    (SourcelessFileLoader, BYTECODE_SUFFIXES),
+)
+
+_usual_get_data = SourceFileLoader.get_data
+_usual_path_stats = SourceFileLoader.path_stats
+_usual_update_lines = linecache.updatecache
+
+_began_ns = 0
+
+
+def use(code: KeptCode | None) -> None:
+    """Import from this code from now on, or with None from the disk. Modules that are imported already stay."""
+    global _began_ns
+    before = kept_code.imported
+    if code is None and before is None:
+        return
+    if not _began_ns:
+        _began_ns = time.time_ns()
+        _install()
+    kept_code.imported = code
+    for each in filter(None, (before, code)):
+        for folder in [folder for folder in sys.path_importer_cache if _is_served(each, folder)]:
+            del sys.path_importer_cache[folder]
+        for path in each.files.keys() & linecache.cache.keys():
+            del linecache.cache[path]
+
+
+def forget_modules(code: KeptCode) -> None:
+    """Remove the modules of this code from `sys.modules`, so that other code can take their place."""
+    for name, module in sys.modules.copy().items():
+        file = vars(module).get("__file__") if type(module) is ModuleType else None
+        if isinstance(file, str) and code.has(file) and name != "__main__":
+            del sys.modules[name]
+
+
+class _KeptFinder(FileFinder):
+    """Finds the modules of a folder with kept files. Compiled modules still come from the disk."""
+
+    _is_invalidated = False
+
+    def invalidate_caches(self) -> None:
+        """Note that the program may have written a module: Python asks for this call before such an import."""
+        self._is_invalidated = True
+        super().invalidate_caches()
+
+    def find_spec(self, fullname: str, target: ModuleType | None = None) -> ModuleSpec | None:
+        stem = os.path.join(self.path, fullname.rpartition(".")[2])
+        package = os.path.join(stem, "__init__.py")
+        on_disk = super().find_spec(fullname, target)
+        origin = "" if on_disk is None else on_disk.origin or ""
+        if self._is_invalidated and origin.endswith(".py"):
+            _note_if_written(origin)
+        if kept_code.is_file(package):
+            return importlib.util.spec_from_file_location(fullname, package, submodule_search_locations=[stem])
+        if origin.endswith(tuple(EXTENSION_SUFFIXES)):
+            return on_disk
+        if kept_code.is_file(f"{stem}.py"):
+            return importlib.util.spec_from_file_location(fullname, f"{stem}.py")
+        if origin and not origin.endswith(".py"):
+            return on_disk
+        if not _is_namespace(stem, may_be_written=self._is_invalidated):
+            return None
+        namespace = ModuleSpec(fullname, None)
+        namespace.submodule_search_locations = [stem]
+        return namespace
+
+
+def _note_if_written(file: str) -> None:
+    """Let a file that the kept code lacks be imported, if the file is younger than this process."""
+    code = kept_code.imported
+    with contextlib.suppress(OSError):
+        if code is not None and code.hides(file) and os.stat(file).st_ctime_ns >= _began_ns - 10_000_000:
+            code.written.add(os.path.abspath(file))
+
+
+def _is_namespace(folder: str, *, may_be_written: bool) -> bool:
+    """Return whether a folder counts as a package without `__init__.py`. A folder with only new code does not."""
+    code = kept_code.imported
+    if code is not None and code.has_folder(folder):
+        return True
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return False
+    return may_be_written or code is None or not any(code.hides(os.path.join(folder, name)) for name in names)
+
+
+def _is_served(code: KeptCode, folder: str) -> bool:
+    with contextlib.suppress(OSError):  # the working folder was removed
+        return code.has_folder(folder) or code.is_whole(folder)
+    return False
+
+
+def _finder_for(folder: str) -> _KeptFinder:
+    code = kept_code.imported
+    if code is None or not _is_served(code, folder):
+        raise ImportError("no folder of the kept code")
+    return _KeptFinder(folder, *_LOADERS)
+
+
+def _list_modules(finder: _KeptFinder, prefix: str = "") -> Iterator[tuple[str, bool]]:
+    """Answer `pkgutil`: the modules of the kept code, and the compiled modules on the disk."""
+    found = {name: False for name, _ in searches.list_modules(finder) if finder.find_spec(name) is not None}
+    for file in searches.module_files(finder.path):
+        name, separator, _ = file.removesuffix(".py").partition(os.sep)
+        found[name] = bool(separator) or found.get(name, False)
+    found.pop("__init__", None)
+    return iter([(prefix + name, is_package) for name, is_package in sorted(found.items())])
+
+
+def _content_of(path: str) -> bytes | None:
+    code = kept_code.imported
+    return code.content_of(path) if code is not None and os.fspath(path).endswith(".py") else None
+
+
+def _get_data(loader: SourceFileLoader, path: str) -> bytes:
+    content = _content_of(path)
+    return _usual_get_data(loader, path) if content is None else content
+
+
+def _path_stats(loader: SourceFileLoader, path: str) -> Any:
+    """Return the time and size by which Python checks bytecode. After an OSError, it neither reads nor writes any."""
+    content = _content_of(path)
+    if content is None:
+        return _usual_path_stats(loader, path)
+    with open(path, "rb") as file:
+        about = os.fstat(file.fileno())
+        if about.st_size != len(content) or file.read() != content:
+            raise OSError("the file differs from the kept file")
+    bytecode = importlib.util.cache_from_source(path)
+    with contextlib.suppress(FileNotFoundError):
+        # Python would miss a change of the same size in the same second.
+        if os.stat(bytecode).st_mtime_ns < about.st_ctime_ns:
+            os.unlink(bytecode)
+    return {"mtime": about.st_mtime, "size": about.st_size}
+
+
+def _update_lines(filename: str, module_globals: dict[str, Any] | None = None) -> list[str]:
+    content = _content_of(filename) if isinstance(filename, str) else None
+    if content is None:
+        return _usual_update_lines(filename, module_globals)
+    try:
+        lines = [f"{line}\n" for line in importlib.util.decode_source(content).removesuffix("\n").split("\n")]
+    except (SyntaxError, UnicodeDecodeError):
+        return []
+    linecache.cache[filename] = (len(content), None, lines, filename)  # without a time, the entry is never checked
+    return lines
+
+
+def _install() -> None:
+    loader: Any = SourceFileLoader
+    loader.get_data = _get_data
+    loader.path_stats = _path_stats
+    linecache.updatecache = _update_lines
+    sys.path_hooks.insert(0, _finder_for)
+    vars(pkgutil)["iter_importer_modules"].register(_KeptFinder, _list_modules)

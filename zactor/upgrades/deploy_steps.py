@@ -1,0 +1,197 @@
+"""The order of a deploy: a row of topologies from the running one to the wanted one. Pure.
+
+Between two steps, and within a rolling restart, old and new code run side by side. At each such moment every link must
+have its target, and every message its handler. Receivers come first where they can (`waves.py`). But where a message
+goes away, as in a return, its sender has to come first. So each step takes the first group of processes that is safe.
+
+Nodes whose processes, replicas or names change are one group, since the launcher has to see such a change whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.launchers.changes import NodeChange
+from zactor.topology.interfaces import KindInterface
+from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology
+from zactor.upgrades.unknown_messages import NodeVersion, UnknownMessage, unknown_among
+from zactor.upgrades.waves import rolling_nodes, waves_of
+
+Interfaces = Mapping[str, KindInterface]
+"""The interfaces of instances, by name."""
+
+
+class DeploySteps(NamedTuple):
+    """The `topologies` to apply in turn, and the messages that would have no handler: for good, or for a moment."""
+
+    topologies: list[Topology]
+    lasting: list[UnknownMessage]
+    passing: list[UnknownMessage]
+
+
+def steps_of(
+    running: Topology,
+    wanted: Topology,
+    changes: Collection[NodeChange],
+    old: Interfaces,
+    new: Interfaces,
+    *,
+    is_one_step: bool = False,
+) -> DeploySteps:
+    """Return the steps that make these changes. `new` has the instances that start, and `old` those that run."""
+    order = _Order(running, wanted, old, new)
+    has_same_frame = (running.hosts, running.peer_timeout_ns) == (wanted.hosts, wanted.peer_timeout_ns)
+    waiting = order.groups(changes) if has_same_frame and not is_one_step else [order.everything]
+    known = order.unknown(set(), set())
+    lasting = [each for each in order.unknown(order.everything, set()) if each not in known]
+    known += lasting
+    done: set[str] = set()
+    topologies = []
+    passing: list[UnknownMessage] = []
+    while waiting:
+        whole = [each for each in waiting if order.has_all_targets(done | each)]
+        group = next((each for each in whole if set(order.unknown(done, each)).issubset(known)), None)
+        if group is None and len(waiting) > 1:  # a ring: its nodes may be able to restart together
+            waiting[:2] = [waiting[0] | waiting[1]]
+            continue
+        group = group or waiting[0]
+        passing += [each for each in order.unknown(done, group) if each not in known]
+        waiting.remove(group)
+        done |= group
+        topologies.append(order.after(done))
+    return DeploySteps([*topologies[:-1], wanted], lasting, list(dict.fromkeys(passing)))
+
+
+class _Order:
+    """Computes the topologies between two topologies. A set of process names says which have changed so far."""
+
+    def __init__(self, running: Topology, wanted: Topology, old: Interfaces, new: Interfaces) -> None:
+        self._running = running
+        self._wanted = wanted
+        self._old = old
+        self._new = new
+        self._before = {process.name: process for process in running.processes}
+        self._after = {process.name: process for process in wanted.processes}
+        self.everything = self._before.keys() | self._after.keys()
+
+    def groups(self, changes: Collection[NodeChange]) -> list[set[str]]:
+        """Return the processes that change, in groups and in the usual order. Removed nodes are the last."""
+        homes = {each.name: process.name for process in self._wanted.processes for each in process.instances}
+        starting = dict.fromkeys(each.node for each in changes if each.sign in "+~" and each.node in homes)
+        moving = self._moving({each.node for each in changes if each.sign == "="})
+        groups: list[set[str]] = []
+        has_moved = not moving
+        for wave in waves_of(self._wanted, starting):
+            group = {homes[name] for name in wave}
+            if not group.isdisjoint(moving):
+                group = group - moving if has_moved else group | moving
+                has_moved = True
+            groups.append(group)
+        if not has_moved:
+            groups.append(moving)
+        removed = [process for name, process in self._before.items() if name not in self._after and name not in moving]
+        by_nodes: dict[frozenset[str], set[str]] = {}
+        for process in removed:
+            by_nodes.setdefault(frozenset(_nodes_of(process)), set()).add(process.name)
+        return list(filter(None, [*groups, *by_nodes.values()]))
+
+    def _moving(self, relinked: set[str]) -> set[str]:
+        """Return the processes of the nodes that are renamed, resized or placed otherwise, and of their senders."""
+        running = self._running
+        wanted = self._wanted
+        places = [_places(each) for each in (running, wanted)]
+        nodes = {name for name in places[0].keys() & places[1].keys() if places[0][name] != places[1][name]}
+        for name, node in wanted.nodes.items():
+            if node.was in running.nodes and name not in running.nodes:
+                nodes |= {name, node.was}
+        instances = (each for process in (*running.processes, *wanted.processes) for each in process.instances)
+        nodes |= relinked | {each.node for each in instances if not nodes.isdisjoint(_targets(each))}
+        found = {
+            name
+            for name in self._before.keys() & self._after.keys()
+            if _nodes_of(self._before[name]) != _nodes_of(self._after[name])
+        }
+        while True:
+            processes = [
+                each
+                for each in (*running.processes, *wanted.processes)
+                if each.name in found or _nodes_of(each) & nodes
+            ]
+            if {each.name for each in processes} == found and all(_nodes_of(each) <= nodes for each in processes):
+                return found
+            found = {each.name for each in processes}
+            nodes.update(*map(_nodes_of, processes))
+
+    def after(self, done: set[str]) -> Topology:
+        """Return the topology in which the processes `done` are as wanted, and all others as they run."""
+        processes = []
+        nodes: dict[str, NodeSpec] = {}
+        for name in (*self._after, *(each for each in self._before if each not in self._after)):
+            source = self._wanted if name in done else self._running
+            if (process := (self._after if name in done else self._before).get(name)) is not None:
+                processes.append(process)
+                own = (each.node for each in process.instances if each.node in source.nodes)
+                nodes |= {node: source.nodes[node] for node in own if name in done or node not in nodes}
+        there = {name for process in processes for each in process.instances for name in (each.name, each.node)}
+        found = (replace(each, instances=tuple(_among(one, there) for one in each.instances)) for each in processes)
+        return replace(self._wanted, nodes=nodes, processes=tuple(found))
+
+    def has_all_targets(self, done: set[str]) -> bool:
+        """Return whether all links and subscriptions have their nodes, once the processes `done` have changed."""
+        instances = [each for process in self.after(done).processes for each in process.instances]
+        there = {each.node for each in instances}
+        return all(there.issuperset(_targets(each)) for each in instances)
+
+    def unknown(self, done: set[str], group: set[str]) -> list[UnknownMessage]:
+        """Return the messages without a handler while `group` changes, after the processes `done` have changed."""
+        names = [each.name for name in group & self._after.keys() for each in self._after[name].instances]
+        rolling = rolling_nodes(self._wanted, names)
+        versions: dict[str, list[NodeVersion]] = {}
+        for node, version in self._versions(done, group, rolling):
+            if version not in versions.setdefault(node, []):
+                versions[node].append(version)
+        return list(dict.fromkeys(unknown_among(versions)))
+
+    def _versions(self, done: set[str], group: set[str], rolling: set[str]) -> Iterator[tuple[str, NodeVersion]]:
+        for process in self._wanted.processes:
+            for each in process.instances if process.name in done or process.name in group else ():
+                interface = self._new.get(each.name) or self._old.get(each.name)
+                if interface is not None and each.node in self._wanted.nodes:
+                    yield each.node, NodeVersion(interface, self._wanted.nodes[each.node].links)
+        for process in self._running.processes:
+            for each in process.instances if process.name not in done else ():
+                is_there = process.name not in group or each.node in rolling
+                if is_there and each.name in self._old and each.node in self._running.nodes:
+                    yield each.node, NodeVersion(self._old[each.name], self._running.nodes[each.node].links)
+
+
+def _nodes_of(process: Process) -> set[str]:
+    return {each.node for each in process.instances if each.node != CLOCK}
+
+
+def _places(topology: Topology) -> dict[str, set[tuple[str, str, str]]]:
+    """Return the instances of each node, each with its process and its host."""
+    found: dict[str, set[tuple[str, str, str]]] = {}
+    for process in topology.processes:
+        for each in process.instances:
+            if each.node != CLOCK:
+                found.setdefault(each.node, set()).add((each.name, process.name, process.host))
+    return found
+
+
+def _targets(instance: Instance) -> set[str]:
+    """Return the nodes to which an instance links or subscribes."""
+    names = (*(name for targets in instance.links.values() for name in targets), *instance.topics.subscriptions)
+    return {name.partition("/")[0] for name in names}
+
+
+def _among(instance: Instance, there: set[str]) -> Instance:
+    """Return an instance that expects only those subscribers which exist. Later ones announce themselves."""
+    subscribers = instance.topics.subscribers
+    if there.issuperset(subscribers):
+        return instance
+    expected = {name: interests for name, interests in subscribers.items() if name in there}
+    return replace(instance, pubsub=replace(instance.topics, subscribers=expected))

@@ -1,0 +1,51 @@
+"""Compares the files that processes report as imported with the files here: on the disk, or in the code in view."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from zactor.plugins.loaded_code import checksum_of
+from zactor.plugins.searches import module_files
+
+if TYPE_CHECKING:
+    from zactor.topology.model import Process
+
+
+def changed_files_of(processes: Iterable[Process], reports: Mapping[str, dict[str, Any]]) -> dict[str, set[str]]:
+    """Return the names of the changed files of each process. Nothing is imported."""
+    changed: dict[str, set[str]] = {}
+    checksums: dict[str, int | None] = {}
+    for process in processes:
+        changed[process.name] = set()
+        for path, theirs in files_here(process, reports.get(process.name, {})).items():
+            if path not in checksums:
+                checksums[path] = checksum_of(path)
+            is_only_there = checksums[path] is None and process.host
+            if checksums[path] != theirs and not is_only_there:
+                changed[process.name].add(os.path.basename(path))
+    return changed
+
+
+def files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None]:
+    """Return the checksums of the files that a process has imported, by the paths that they have on this computer.
+
+    None stands for a file that the process would have imported, had the file been there.
+    """
+    files: dict[str, int | None] = _by_paths_here(process, report, report.get("files", {}))
+    for folder, known in _by_paths_here(process, report, report.get("listed", {})).items():
+        for file in set(module_files(folder)).difference(known):
+            files[os.path.join(folder, file)] = None
+    return files
+
+
+def _by_paths_here(process: Process, report: dict[str, Any], by_paths: dict[str, Any]) -> dict[str, Any]:
+    if not process.host:
+        return dict(by_paths)
+    folders = report.get("folders", {})
+    instance = next((each for each in process.instances if each.kind in folders), None)
+    if instance is None:
+        return {}
+    shipped = {os.path.relpath(path, folders[instance.kind]): value for path, value in by_paths.items()}
+    return {os.path.normpath(os.path.join(instance.folder, path)): value for path, value in shipped.items()}

@@ -1,0 +1,58 @@
+"""The stored fields that this process may drop, since an operator has gone back to code that lacks them. Pure.
+
+A `Migration` (`changes.py`) refuses a stored field that its class has lost. It asks `may_drop` first. The check before
+a return lets every such field pass, and counts where each was found.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+
+from zactor.values.classes import field_names
+
+accepted: set[str] = set()
+"""The fields that `up --back --drop-field` has named, such as `Paid.currency`."""
+
+_counts: dict[tuple[str, str], set[object]] | None = None
+_found: set[str] = set()
+
+
+def may_drop(kind: type, field: str) -> bool:
+    """Return whether a stored field that a class lacks is dropped, and not refused."""
+    name = f"{kind.__name__.partition('[')[0]}.{field}"
+    if _counts is None:
+        return name in accepted
+    _found.add(name)
+    return True
+
+
+@contextlib.contextmanager
+def counting() -> Iterator[dict[tuple[str, str], set[object]]]:
+    """Let all lost fields pass within the block. Yield the keys that `count` gets, by field and by place."""
+    global _counts
+    _counts = {}
+    try:
+        yield _counts
+    finally:
+        _counts = None
+        _found.clear()
+
+
+def is_counting() -> bool:
+    """Return whether this process checks a return."""
+    return _counts is not None
+
+
+def count(place: str, key: object) -> None:
+    """Assign the fields that were dropped since the last call to one thing, such as the entity `key` of a node."""
+    while _found and _counts is not None:
+        _counts.setdefault((_found.pop(), place), set()).add(key)
+
+
+def exists(name: str) -> bool:
+    """Return whether an imported class has a field such as `Paid.currency`."""
+    owner, _, field = name.rpartition(".")
+    kinds = (getattr(module, "__dict__", {}).get(owner) for module in sys.modules.copy().values())
+    return any(isinstance(kind, type) and field in (field_names(kind) or ()) for kind in kinds)
