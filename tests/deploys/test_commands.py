@@ -1,0 +1,170 @@
+"""What `up --code`, `up --back` and a plain `up` ask of a launcher, which is played here."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.launchers.virtual_runs import built, node
+from zactor.cli import apply, checks
+from zactor.cli.deploys import deploying, partial, returning
+from zactor.cli.deploys.deploying import Deploy
+from zactor.cli.deploys.releasing import ReleaseCommand
+from zactor.cli.deploys.wanted import WantedRelease
+from zactor.errors import Refused, UserError
+from zactor.home.folders import Home, LockFile
+from zactor.launchers.changes import NodeChange, differences
+from zactor.launchers.control import ChangePlan
+from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.gathering import PresentCode
+from zactor.launchers.releases.store import DONE, ReleaseStore, with_code
+from zactor.topology.interfaces import KindInterface
+from zactor.upgrades import code_check
+from zactor.upgrades.code_check import CodeVerdict, NewCode
+from zactor.upgrades.new_code import CodeSurvey
+from zactor.upgrades.state_checks import ReturnVerdict
+
+OLD = with_code(built(node("a", 2, "b", copies=2), node("b", 2, copies=2)), "old")
+CHANGED = {"files": {"/nowhere/shop.py": 1}}
+
+
+class Played:
+    """Takes the place of a launcher, of the processes' reports and of the checks of state."""
+
+    def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
+        self.home = Home(folder, "t")
+        self.running = OLD
+        self.steps: list[list[str]] = []
+        self.failing = ""
+        self.refusal = ""
+        self.verdict = ReturnVerdict()
+        self.survey = CodeSurvey({each.name: CHANGED for each in OLD.processes}, {}, set())
+        self.store = ReleaseStore(self.home, print)
+        patch.setattr("os.fsync", lambda _handle: None)
+        patch.setattr(self.home, "read_run", lambda _run: self.running)
+        patch.setattr(apply, "ask_launcher", self._ask)
+        patch.setattr(deploying, "hide_overrides", lambda: None)
+        patch.setattr(deploying, "survey_code", lambda *_given: self.survey)
+        patch.setattr(code_check, "new_code_of", lambda _, names: NewCode(dict.fromkeys(names, KindInterface(())), {}))
+        patch.setattr(code_check, "compare_layouts", lambda *_given: None)
+        for module in (checks, returning):
+            patch.setattr(module, "state_checks", lambda: self)
+        self.store.end(self.store.begin(OLD, "up", []), DONE)
+
+    def _ask(self, _home: Home, request: Any, on_plan: Any) -> RequestOutcome:
+        changes = differences(self.running, request.topology, {})
+        on_plan(ChangePlan(tuple(changes), keeps_state=True, knows_shards=True))
+        if request.only_show:
+            return RequestOutcome()
+        self.steps.append([each.node for each in changes])
+        self.running = request.topology
+        return RequestOutcome(failed={each.node: "no" for each in changes if each.node == self.failing})
+
+    def try_states(self, *_given: Any, **_how: Any) -> tuple[list[str], str]:
+        return [], self.refusal
+
+    def try_return(self, *_given: Any) -> ReturnVerdict:
+        return self.verdict
+
+    def deploy(self, wanted: WantedRelease | None = None, *dropped: str, is_dry: bool = False) -> int:
+        command = ReleaseCommand(self.home, LockFile(1, "r", "t", "t.yaml"), "up", 1)
+        wanted = wanted or WantedRelease(with_code(OLD, "new"), present=PresentCode())
+        return Deploy(command, wanted, dropped=dropped).run(is_dry=is_dry)
+
+    def outcomes(self) -> list[str]:
+        return [each.outcome for each in self.store.releases()]
+
+
+@pytest.fixture
+def played(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Played:
+    return Played(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("trouble", ["state", "hung", "edited", "dry"])
+def test_a_refused_or_dry_deploy_changes_and_notes_nothing(played: Played, trouble: str, monkeypatch) -> None:
+    def refuse(_self: object) -> None:
+        raise Refused("edited")
+
+    if trouble == "state":
+        played.refusal = "state"
+    elif trouble == "hung":
+        played.survey.unknown["a/0"] = "hung"
+    elif trouble == "edited":
+        monkeypatch.setattr(WantedRelease, "check_unchanged", refuse)
+
+    if trouble == "dry":
+        assert played.deploy(is_dry=True) == 0
+    else:
+        with pytest.raises(Refused):
+            played.deploy()
+    assert (played.steps, played.outcomes()) == ([], ["done"])
+
+
+def test_a_failed_step_ends_the_deploy_and_the_same_command_does_the_rest(played: Played, capsys) -> None:
+    played.failing = "b/1"
+    assert played.deploy() == 1
+    assert "release 2 has stopped halfway; finish it" in capsys.readouterr().err
+    assert [each.code for each in played.running.processes] == ["old", "old", "new", "new"]
+
+    played.survey.reports |= {"b/0": {}, "b/1": {}}
+    assert played.deploy() == 0
+    assert (played.steps, played.outcomes()) == ([["b/0", "b/1"], ["a/0", "a/1"]], ["done", "failed", "done"])
+
+
+def test_a_return_loses_only_the_fields_that_are_named(played: Played, capsys) -> None:
+    played.deploy()
+    played.steps.clear()
+    played.verdict.losses = {"Paid.currency": ["3 entities of a"], "Paid.tax": ["1 run of b"]}
+
+    def back(*dropped: str) -> int:
+        return played.deploy(WantedRelease(OLD, restores=played.store.releases()[0], is_kept=True), *dropped)
+
+    with pytest.raises(Refused, match=r"Paid.tax is stored in 1 run of b(.|\n)*currency --drop-field Paid.tax"):
+        back("Paid.currency")
+    played.verdict.objections = ["a run"]
+    with pytest.raises(Refused, match="a run"):
+        back("Paid.currency", "Paid.tax")
+    assert played.steps == []
+
+    played.verdict.objections = []
+    assert back("Paid.currency", "Paid.tax") == 0
+    assert {each.instances[0].dropped_fields for each in played.running.processes} == {("Paid.currency", "Paid.tax")}
+    with pytest.raises(Refused, match="another command has changed t meanwhile"):
+        back()
+
+
+def test_new_code_cannot_drop_a_field_by_the_flag(played: Played) -> None:
+    with pytest.raises(UserError, match="--drop-field is for a return"):
+        played.deploy(None, "Paid.currency")
+
+
+@pytest.mark.parametrize("verdict", [CodeVerdict(["lost"], [], []), CodeVerdict([], ["lost"], [], ["lost"])])
+def test_a_plain_up_refuses_to_lose_or_park_messages(verdict: CodeVerdict, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks, "check_code", lambda *_given: verdict)
+
+    with pytest.raises(Refused, match=r"lost\n.* up --code"):
+        checks.check_messages(None, OLD, [], None, OLD)
+
+
+def test_a_plain_up_and_a_restart_give_new_code_only_to_a_process_that_can_take_it_whole() -> None:
+    running = with_code(built(*map(node, "abcde"), shared="ab"), "old")
+    survey = CodeSurvey({"shared": CHANGED, "c": CHANGED, "d": CHANGED, "e": {}}, {}, set())
+    changes = [NodeChange("~", "a"), NodeChange("~", "c")]
+
+    def codes(topology: Any) -> list[str]:
+        return [each.code for each in topology.processes]
+
+    assert codes(partial.for_changes(with_code(running, "new"), running, changes, survey)) == [
+        "old",
+        "new",
+        "old",
+        "old",
+    ]
+    topology, given = partial.for_nodes(running, "new", {"a", "c"}, survey, is_restart=True, is_whole=True)
+    assert (codes(topology), given) == (["old", "new", "old", "new"], {"e": "new"})
+
+    wider = with_code(built(*map(node, "abcdef"), shared="abf"), "new")
+    shared = partial.for_changes(wider, running, [NodeChange("+", "f")], survey).processes[0]
+    assert (shared.code, bool(shared.reload)) == ("new", True)

@@ -1,0 +1,133 @@
+"""The list of releases, the way back through it, and the secrets that it lacks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.launchers.virtual_runs import built, node
+from tests.support.user_modules import forgotten_afterwards
+from zactor.errors import UserError
+from zactor.home.folders import Home, Late
+from zactor.launchers.releases import store as stores
+from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
+from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
+from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before, with_code
+from zactor.plugins.kept_code import KeptCode, archive_of
+from zactor.topology import read
+from zactor.values.words import encode
+
+PLAIN = built(node("a"))
+
+
+@pytest.fixture
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReleaseStore:
+    monkeypatch.setattr("os.fsync", lambda _handle: None)
+    monkeypatch.setattr("zactor.home.locks.ATTEMPTS", 1)
+    return ReleaseStore(Home(tmp_path / "t", "t"), print)
+
+
+def deploy(store: ReleaseStore, text: str, outcome: str = DONE) -> str:
+    code = KeptCode(archive_of({"a.py": text.encode()}, "", ["."]), "/t")
+    store.keep(code)
+    release = store.begin(with_code(PLAIN, code.id), "up", ["a"])
+    if outcome:
+        store.end(release, outcome)
+    return code.id
+
+
+def go_back(store: ReleaseStore, outcome: str = DONE) -> int:
+    number = release_before(store.releases())
+    (target,) = (each for each in store.releases() if each.number == number)
+    store.end(store.begin(target.topology, "up --back", ["a"], restores=target), outcome)
+    return number
+
+
+def test_each_return_goes_further_back_and_passes_over_what_has_failed(store: ReleaseStore) -> None:
+    for text, outcome in (("1", DONE), ("2", DONE), ("2", DONE), ("3", FAILED), ("2", DONE), ("5", DONE)):
+        deploy(store, text, outcome)
+
+    assert [go_back(store, FAILED), go_back(store), go_back(store)] == [4, 4, 1]
+    assert (release_before(store.releases()), store.latest().has_returned) == (0, True)
+
+
+def test_a_release_whose_command_has_died_is_done_only_if_all_of_it_has_started(
+    store: ReleaseStore, tmp_path: Path
+) -> None:
+    other = ReleaseStore(Home(tmp_path / "t", "t"), print)
+    store.accept(with_code(PLAIN, deploy(store, "1")))
+    with store.locked("up", 0):
+        code = deploy(store, "2", "")
+        assert other.latest().outcome == IN_PROGRESS
+        with pytest.raises(Late, match="`up`"), other.locked("restart", 0):
+            pass
+    assert other.latest().outcome == HALFWAY
+
+    store.accept(with_code(PLAIN, code))
+    deploy(store, "3")
+    assert [(each.outcome, each.before) for each in other.releases()] == [(DONE, 0), (DONE, 1), (DONE, 2)]
+
+
+def test_old_releases_go_but_not_the_way_back_or_the_code_that_runs(
+    store: ReleaseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stores, "RELEASES_KEPT", 1)
+    store.accept(with_code(PLAIN, running := deploy(store, "1")))
+    codes = [running, deploy(store, "2"), deploy(store, "3"), deploy(store, "4", FAILED), deploy(store, "5", FAILED)]
+
+    assert [each.number for each in store.releases()] == [3, 5]
+    assert [store.code_file(each).exists() for each in codes] == [True, False, True, False, True]
+
+
+def test_a_damaged_release_is_named_and_left_out(store: ReleaseStore, tmp_path: Path, capsys) -> None:
+    deploy(store, "1")
+    deploy(store, "2")
+    (tmp_path / "t/releases/1.json").write_text("{")
+
+    assert [each.number for each in store.releases()] == [2]
+    assert "1.json is damaged" in capsys.readouterr().out
+
+
+def test_the_consent_to_drop_a_field_outlives_the_release_and_a_rename() -> None:
+    before = with_dropped(built(node("a", durable=1), node("plain")), ["Paid.currency"], ["a", "plain"])
+    after = with_dropped_of(before, built(node("b", durable=1, was="a"), node("plain"), node("c", durable=1)))
+
+    assert [each.instances[0].dropped_fields or () for each in after.processes] == [("Paid.currency",), (), ()]
+
+
+KIND = """
+from zactor import Actor, Secret
+
+class Vault(Actor):
+    filed: Secret
+    keys: dict[str, Secret]
+    size: int
+"""
+FILE = """name: t
+env_file: variables
+env: {API_TOKEN: hush1, DB: "pg://me:hush2@db", THREADS: 4}
+nodes:
+  vault: {kind: ./vault_kind.py:Vault, settings: {filed: {file: token}, keys: {a: hush3}, size: 1}}
+"""
+
+
+def test_no_secret_is_kept_and_each_is_read_anew(tmp_path: Path) -> None:
+    for name, text in {"vault_kind.py": KIND, "t.yaml": FILE, "token": "hush4", "variables": "A=hush5"}.items():
+        (tmp_path / name).write_text(text)
+    with forgotten_afterwards():
+        running = read.load(tmp_path / "t.yaml")
+    kept = without_secrets(running)
+    assert b"hush" not in encode(kept)
+    assert with_secrets(kept, running).processes == running.processes
+
+    for name in ("t.yaml", "token", "variables"):
+        (tmp_path / name).write_text((tmp_path / name).read_text().replace("hush", "new").replace("4}", "5}"))
+    (process,) = with_secrets(kept, None).processes
+    assert process.instances[0].settings == {"filed": "new4", "keys": {"a": "new3"}, "size": 1}
+    assert process.environment == {"A": "new5", "API_TOKEN": "new1", "DB": "pg://me:new2@db", "THREADS": "4"}
+
+    (tmp_path / "t.yaml").write_text("name: [")
+    assert with_secrets(kept, running, ["vault.keys.a=given"]).nodes["vault"].settings["keys"] == {"a": "given"}
+    with pytest.raises(UserError, match="API_TOKEN may be a secret, so it was not kept"):
+        with_secrets(kept, None)
