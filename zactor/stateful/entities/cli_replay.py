@@ -62,13 +62,16 @@ def _each_stay(request: ReplayRequest) -> int:
     as_json = request.as_json
     stays, code = _stays(where, address)
     fields = LogFieldComparison(where, address, as_logged, is_entity=True)
-    trial = EntityReplay(address, comparing(request.on_log, fields), request.stop_at, request.debugger)
-    trial.state_of = _state_of_run
+    trials: dict[type, EntityReplay] = {}  # with `--recorded-code`, each release has its own class
     for name, group in itertools.groupby(stays, lambda stay: stay.recording):
         own = list(group)
         head = read(where / name, head_only=True)
         kind = request.project.kind_of(head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
+        if kind not in trials:
+            trials[kind] = EntityReplay(address, comparing(request.on_log, fields), request.stop_at, request.debugger)
+        trial = trials[kind]
+        trial.state_of = _state_of_run
         with fields.listening():
             outcome = run_replay(functools.partial(trial.run, kind, own, *head.head[5:6]), as_json)
         mark_seen(where / name)
@@ -76,7 +79,7 @@ def _each_stay(request: ReplayRequest) -> int:
         say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
         if outcome.stopped_at or (outcome.difference is not None and not outcome.unkept):
             return code
-    if request.stop_at and not trial.has_stopped and not code:
+    if request.stop_at and not any(each.has_stopped for each in trials.values()) and not code:
         raise _not_in(stays, address, format_id(request.stop_at))
     if code == OK and not as_json:
         say(f"compared: {OF_ENTITY}; not compared: what it prints or logs through libraries")
