@@ -255,7 +255,7 @@ class MountedFiles:
         stat = await self._stat_or_none(path)
         for file in self._open_files.get(path, ()):
             version = version_of(file.stat)
-            if file.is_storing or version != versions.get(file, version):  # `stat` may be from before the store
+            if version != versions.get(file, version):  # it was stored meanwhile, and `stat` may be from before
                 return file.status
         shared = self._open_version_of(path, stat)
         if stat is None:

@@ -79,7 +79,6 @@ class OpenFile:
         self.reservation: Reservation | None = None
         self.descriptors: list[Descriptor] = []
         self.lock = asyncio.Lock()
-        self.is_storing = False
         self._remote = remote
         self._folder = folder
         self._draft: IO[bytes] | None = None
@@ -166,11 +165,7 @@ class OpenFile:
     async def store(self) -> None:
         """Make the changes a new version. A file without a name keeps them to itself."""
         if self.change is not None and self.has_name:
-            self.is_storing = True
-            try:
-                await (self._append() if self.change == "append" else self._replace())
-            finally:
-                self.is_storing = False
+            await (self._append() if self.change == "append" else self._replace())
         self.end_reservation()
         for descriptor in self.descriptors:
             descriptor.has_changes = False

@@ -158,6 +158,50 @@ async def test_a_stat_during_a_store_shows_the_draft_and_a_write_waits(m):
         assert await m.files.read("/f") == b"x" + bytes(turns + 9)
 
 
+@pytest.mark.parametrize("call", ["rename", "open", "stat"])
+@with_mounts
+async def test_a_call_may_meet_a_store_at_any_moment(m, call):
+    for turns in range(-6, 18):
+        folder = f"/d{turns}"
+        await m.files.put(b"old", f"{folder}/f", parents=True)
+        handle = await written(m.a, f"{folder}/f", b"newer")
+
+        async def later(count, work):
+            for _ in range(count):
+                await asyncio.sleep(0)
+            return await work
+
+        if call == "rename":
+            work = m.a.rename(folder, f"{folder}-moved")
+        else:
+            work = m.a.open(f"{folder}/f", os.O_RDONLY) if call == "open" else m.a.status(f"{folder}/f")
+        _, result = await asyncio.gather(later(-turns, m.a.sync(handle)), later(turns, work))
+
+        if call == "rename":
+            assert await m.stored(f"{folder}-moved") == {"f": b"newer"}
+        elif call == "open":
+            await m.a.write(handle, b"!", 5)
+            assert await m.a.read(result, 0, 9) == b"newer!", "both share the file"
+        else:
+            assert result.size == 5
+
+
+@with_mounts
+async def test_a_new_file_is_found_when_its_store_overtakes_the_answer_to_a_stat(m, monkeypatch):
+    handle = await written(m.a, "/f", b"new")
+    stat = m.a._files.stat
+
+    async def slow_stat(path, follow):
+        try:
+            return await stat(path, follow)
+        finally:
+            await m.a.sync(handle)
+
+    monkeypatch.setattr(m.a._files, "stat", slow_stat)
+
+    assert (await m.a.status("/f")).size == 3
+
+
 @with_mounts
 async def test_a_duplicate_that_closes_publishes_no_part_of_a_file(m):
     shell, command, child = 1, 2, 3
