@@ -18,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import asdict
 
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Forbidden, Unhandled
 from zactor.kernel.addresses import (
@@ -301,7 +301,7 @@ class ShardRoute:
                 self._flying[previous] = None
             else:
                 call.previous = routed.run_mark
-            calls.append(call if mail.trace is None else TracedCall(*(*astuple(call), mail.trace)))
+            calls.append(call if mail.trace is None else TracedCall(**asdict(call), trace=mail.trace))
             routed.open += 1
         if not calls:
             return False
