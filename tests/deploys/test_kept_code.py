@@ -11,11 +11,14 @@ import random
 import shutil
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
+from zactor.cli.deploys import wanted
+from zactor.errors import Refused
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
@@ -148,3 +151,19 @@ def test_a_host_gets_the_kept_code_and_the_present_data(tmp_path: Path) -> None:
             "app.py": b"old",
             "data.txt": b"new",
         }
+
+
+def test_a_file_that_changes_during_a_deploy_is_not_half_loaded(tmp_path: Path) -> None:
+    topology = replace(project(tmp_path, {"app.py": "first"}), file="t.yaml")
+    seen = []
+
+    def load(**_how: object) -> Topology:
+        seen.append(kept_code.read_bytes(tmp_path / "app.py"))
+        (tmp_path / "app.py").write_text(f"saved {len(seen)}")
+        return topology
+
+    release = wanted.of_files(SimpleNamespace(load=load), began_ns=0)
+
+    assert seen == [b"first", b"saved 1"] == [b"first", release.present.code.content_of(tmp_path / "app.py")]
+    with pytest.raises(Refused, match=r"app\.py has changed again"):
+        release.check_unchanged()

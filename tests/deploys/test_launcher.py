@@ -8,7 +8,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import EVENTS, VirtualRun, built, node, virtual
-from zactor.launchers.releases.store import ReleaseStore, with_code
+from zactor.launchers.control import Control, Nodes
+from zactor.launchers.releases.process_code import with_code
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology.model import Reload
 
@@ -68,3 +70,11 @@ async def test_a_damaged_archive_is_named_and_written_again(tmp_path: Path) -> N
 
         assert store.code_file(run["b"].assignment.code.id).read_bytes() == code.archive
         assert any("was damaged" in news[-1] for news in run.told)
+
+
+@virtual
+async def test_a_restart_by_an_older_command_loads_the_files_that_it_has_checked(tmp_path: Path) -> None:
+    async with VirtualRun(tmp_path, OLD) as run:
+        await Control(run.run, run.home, print)._operate(Nodes("restart", ("b",), 5))
+
+        assert run["b"].assignment.code is None

@@ -13,9 +13,11 @@ from zactor.home.folders import Home, Late
 from zactor.launchers.releases import store as stores
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
 from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
-from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before, with_code
+from zactor.launchers.releases.process_code import with_code
+from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology import read
+from zactor.upgrades.late_modules import late_syntax_errors
 from zactor.values.words import encode
 
 PLAIN = built(node("a"))
@@ -131,3 +133,15 @@ def test_no_secret_is_kept_and_each_is_read_anew(tmp_path: Path) -> None:
     assert with_secrets(kept, running, ["vault.keys.a=given"]).nodes["vault"].settings["keys"] == {"a": "given"}
     with pytest.raises(UserError, match="API_TOKEN may be a secret, so it was not kept"):
         with_secrets(kept, None)
+
+
+def test_a_syntax_error_counts_in_a_changed_module_that_an_import_names(store: ReleaseStore) -> None:
+    def code_with(**files: bytes) -> KeptCode:
+        named = {f"{name}.py": content for name, content in files.items()}
+        return KeptCode(archive_of(named | {"a.py": b"def f(): import late, old"}, "", ["."]), "/t")
+
+    store.keep(running := code_with(late=b"", old=b"("))
+
+    found = late_syntax_errors(store, with_code(PLAIN, running.id), code_with(late=b"(", old=b"(", draft=b"("))
+
+    assert [line.partition(":")[0] for line in found] == ["/t/late.py"]

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance, topology
-from zactor.cli.apply import _apply
+from zactor.cli.apply import request_for
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.launchers.state.memory import Consent
@@ -205,6 +205,6 @@ def test_a_link_follows_only_if_the_code_that_runs_lets_it() -> None:
 
 
 def test_a_plain_up_sends_only_the_fields_that_an_older_launcher_knows() -> None:
-    sent = msgspec.json.decode(encode_line(_apply(topology(instance("a")), True, 1.0, Consent())))
+    sent = msgspec.json.decode(encode_line(request_for(topology(instance("a")), True, 1.0, Consent())))
 
     assert sent.keys() == {"type", "topology", "only_show", "timeout_s"}

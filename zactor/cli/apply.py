@@ -26,7 +26,7 @@ from zactor.home.folders import Home, LockFile, Unreachable, command_name
 from zactor.launchers.changes import NodeChange, chosen, is_named, listing, new
 from zactor.launchers.control import Apply, ChangePlan, FaultRequest, Heal, Nodes, ReleaseHold, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.store import with_code
+from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
 from zactor.plugins import kept_code

@@ -30,6 +30,7 @@ from zactor.launchers.changes import NodeChange
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
 from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.process_code import keeps_code, with_code
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.process import encode_line
@@ -303,12 +304,14 @@ class Control:
             return await run.end_faults(names, request.only, timeout_s, because)
         verb = request.verb
         because = f"{_PAST[verb]} by zactor {verb}"
+        # An older command names no code. It has checked the files on the disk, and expects those to run.
+        code = "" if request.code is None and keeps_code(run.topology) else request.code
         if verb == "start":
-            return await run.start_nodes(names, timeout_s, request.renewed, request.code)
+            return await run.start_nodes(names, timeout_s, request.renewed, code)
         if verb == "stop":
             return await run.stop_nodes(names, because, timeout_s)
         if verb == "restart":
-            return await run.restart_nodes(names, because, timeout_s, request.renewed, request.code)
+            return await run.restart_nodes(names, because, timeout_s, request.renewed, code)
         return await run.kill_nodes(names, because, timeout_s)
 
     async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> ControlDone:
@@ -317,6 +320,8 @@ class Control:
         consent = request.consent or NO_CONSENT
         if wanted.name != run.topology.name:
             raise UserError(f"this launcher runs {run.topology.name}, not {wanted.name}")
+        if keeps_code(run.topology) and not keeps_code(wanted):  # from an older command
+            wanted = with_code(wanted, "")
 
         def show(changes: Sequence[NodeChange], notes: Sequence[str] = ()) -> None:
             if not writer.is_closing():

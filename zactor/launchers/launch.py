@@ -29,8 +29,9 @@ from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.launchers.releases.dropped import with_dropped_of, without_revived
 from zactor.launchers.releases.gathering import present_code
+from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.running import LaunchRelease
-from zactor.launchers.releases.store import ReleaseStore, with_code
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.live.loop import NodeLoop
 from zactor.moved.main_names import MAIN, present_module
 from zactor.plugins import main_file

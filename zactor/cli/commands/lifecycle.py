@@ -29,13 +29,14 @@ from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
 from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
-from zactor.errors import UserError
+from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.plugins import kept_code
 from zactor.topology.model import Process, Topology
+from zactor.upgrades.late_modules import late_syntax_errors
 from zactor.upgrades.new_code import PATIENCE_S, CodeSurvey, survey_code
 from zactor.values.text import one_line
 
@@ -183,6 +184,8 @@ def _load_code(
     elif meant:
         checked = checked_at_a_start(home, wanted.topology, meant)
         check_states(home, wanted.topology, checked, timeout_s, may_erase=yes, command=command.words)
+    if is_changed and (errors := late_syntax_errors(command.store, running, kept_code.current())):
+        raise Refused("nothing was changed: " + "\n".join(errors))
     if not meant or is_dry:
         typer.echo(f"nothing was done: {len(meant)} to restart" if meant else "nothing to restart: no code has changed")
     if is_dry or not (meant or codes):

@@ -35,6 +35,7 @@ from zactor.topology.staying import staying
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import CodeVerdict, NewCode
 from zactor.upgrades.deploy_steps import steps_of
+from zactor.upgrades.late_modules import late_syntax_errors
 from zactor.upgrades.new_code import (
     PATIENCE_S,
     SILENT,
@@ -169,7 +170,7 @@ class Deploy:
         """Import the code of the nodes that start, and check their messages. Return the steps. Raises `Refused`."""
         wanted = self._wanted
         names = {each.node for each in changes if each.sign in "+~"}
-        problems: list[str] = []
+        problems = late_syntax_errors(self._command.store, running, wanted.present and wanted.present.code)
         for part in wanted.by_code(names):
             paths = changed_paths(survey, part, names)
             remove_bytecode(paths)
@@ -189,7 +190,7 @@ class Deploy:
         if names:
             code_check.compare_layouts(self._command.home, wanted.topology, names, survey, self._new, verdict)
         if problems := [*problems, *verdict.unknown, *verdict.misfits, *verdict.in_turns]:
-            raise Refused("nothing was changed: " + "\n".join(problems))
+            raise Refused("nothing was changed: " + "\n".join(dict.fromkeys(problems)))
         return steps.topologies
 
     def _check_state(self, survey: CodeSurvey, changes: Sequence[NodeChange]) -> None:

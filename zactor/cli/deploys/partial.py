@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.releases.dropped import with_dropped_of, without_revived
-from zactor.launchers.releases.store import with_code
+from zactor.launchers.releases.process_code import with_code
 from zactor.topology.model import Process, Reload, Topology
 from zactor.upgrades.new_code import CodeSurvey, changed_processes
 

@@ -12,8 +12,9 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import UseCode, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import writing
-from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, keeps_code, way_on
+from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
 from zactor.topology.model import Topology
 
 

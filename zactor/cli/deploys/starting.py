@@ -18,8 +18,9 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, is_named
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of, without_revived
 from zactor.launchers.releases.gathering import PresentCode, present_code
+from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import LaunchRelease
-from zactor.launchers.releases.store import DONE, ReleaseStore, keeps_code, way_on
+from zactor.launchers.releases.store import DONE, ReleaseStore, way_on
 from zactor.launchers.state.memory import Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline

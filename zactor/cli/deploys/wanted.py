@@ -18,8 +18,9 @@ from zactor.home.folders import Home, NotRunning, chosen_folder, command_name, f
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.gathering import QUIET_NS, PresentCode, present_code
 from zactor.launchers.releases.kept_topology import with_secrets
+from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.running import checksum_of_file
-from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before, with_code
+from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before
 from zactor.plugins import kept_code
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.topology.model import Topology, file_and_class

@@ -11,7 +11,8 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, Late, file_of
 from zactor.launchers.releases.gathering import PresentCode
 from zactor.launchers.releases.kept_topology import without_secrets
-from zactor.launchers.releases.store import DONE, FAILED, Release, ReleaseStore, keeps_code
+from zactor.launchers.releases.process_code import keeps_code
+from zactor.launchers.releases.store import DONE, FAILED, Release, ReleaseStore
 from zactor.live.assignment import CodePlace
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.plugins.loaded_code import checksum_of

@@ -298,19 +298,6 @@ class ReleaseStore:
         return replace(topology, folder=folder, processes=processes)
 
 
-def keeps_code(running: Topology) -> bool:
-    """Return whether a running topology has releases. One that runs inline, in pods or by an older zactor has none."""
-    return any(process.code is not msgspec.UNSET for process in running.processes)
-
-
-def with_code(topology: Topology, code: str, processes: Collection[str] | None = None) -> Topology:
-    """Return a topology in which these processes, or all, have the code with this id."""
-    changed = (
-        replace(each, code=code) if processes is None or each.name in processes else each for each in topology.processes
-    )
-    return replace(topology, processes=tuple(changed))
-
-
 def is_same(one: Topology, other: Topology) -> bool:
     """Return whether two topologies without secrets run the same nodes in the same way, with the same code."""
     codes = [{process.name: process.code for process in each.processes} for each in (one, other)]
