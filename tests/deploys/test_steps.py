@@ -61,6 +61,12 @@ def test_plain_nodes_restart_together_and_a_removed_sender_goes_before_its_handl
     ]
 
 
+def test_a_handler_goes_only_after_the_durable_sender_has_stopped_to_fill_its_outbox() -> None:
+    pair = built(node("a", to="b", durable=1), node("b"))
+
+    assert steps(pair, {"a": SENDS, "b": HANDLES}, pair, dict.fromkeys("ab", IDLE))[0] == ["~a", "~b"]
+
+
 def test_a_message_without_a_handler_is_found_for_good_and_for_a_moment() -> None:
     own = built(copies("a", "a"))
 

@@ -86,6 +86,8 @@ def change_running(
             outcome = _carry_out(command, up, consent, code, planned)
             recorded.failed = outcome.failed
             recorded.cut_short = outcome.cut_short
+        if code is not None and not names:
+            command.store.note_file(wanted.file_checksum)
     for node, because in (outcome.failed | outcome.unfinished()).items():
         say(f"{node}: {because}")
     if planned or outcome.failed:

@@ -89,7 +89,8 @@ class _Order:
             if not group.isdisjoint(moving):
                 group = group - moving if has_moved else group | moving
                 has_moved = True
-            groups.append(group)
+            later = self._losing(group) - moving
+            groups += [group - later, later]
         if not has_moved:
             groups.append(moving)
         removed = [process for name, process in self._before.items() if name not in self._after and name not in moving]
@@ -97,6 +98,17 @@ class _Order:
         for process in removed:
             by_nodes.setdefault(frozenset(_nodes_of(process)), set()).add(process.name)
         return list(filter(None, [*groups, *by_nodes.values()]))
+
+    def _losing(self, group: set[str]) -> set[str]:
+        """Return the processes of a group that lose the handler for a message which a durable sender may still keep."""
+        homes = [(name, each) for name in group & self._after.keys() for each in self._after[name].instances]
+        versions = {each.node: [NodeVersion(self._new[each.name], {})] for _, each in homes if each.name in self._new}
+        for node in self._running.nodes.values():
+            known = (self._old[name] for name in node.instances() if name in self._old)
+            if (node.durable or node.sharding) and (interface := next(known, None)) is not None:
+                versions[f"the outbox of {node.name}"] = [NodeVersion(interface, node.links)]
+        receivers = {each.receiver for each in unknown_among(versions)}
+        return {name for name, each in homes if each.node in receivers}
 
     def _moving(self, relinked: set[str]) -> set[str]:
         """Return the processes of the nodes that are renamed, resized or placed otherwise, and of their senders."""

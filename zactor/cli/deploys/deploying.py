@@ -96,7 +96,7 @@ class Deploy:
             if is_dry:
                 apply.say_dry(changes)
                 return OK
-            with command.recorded(wanted, [each.node for each in changes], is_whole=True) as outcome:
+            with command.recorded(wanted, [each.node for each in changes], is_whole=not wanted.is_kept) as outcome:
                 self._carry_out(running, steps, plan.changes, outcome)
         release = command.release
         if outcome.failed.keys() - outcome.killed().keys() and release is not None:

@@ -124,8 +124,8 @@ class LaunchRelease:
 
 
 def checksum_of_file(topology: Topology) -> int | None:
-    """Return the checksum of a topology's own file as it is now; None if the topology has no file."""
-    return checksum_of(file_of(topology))
+    """Return the checksum of a topology's file; None without a file, and for one that is kept as code."""
+    return None if topology.file.endswith(".py") else checksum_of(file_of(topology))
 
 
 @contextlib.contextmanager

@@ -169,9 +169,9 @@ class ReleaseStore:
         done = next((each for each in reversed(known) if each.outcome == DONE), None)
         is_known = done is not None and is_same(done.topology, kept)
         if last is not None and last is done and is_known and restores is None:
-            if file_checksum not in (None, last.file_checksum):
-                last.file_checksum = file_checksum
-                self._write(f"{last.number}.json", last)
+            last.has_returned &= not is_whole
+            last.file_checksum = last.file_checksum if file_checksum is None else file_checksum
+            self._write(f"{last.number}.json", last, only_if_changed=True)
             return None
         release = Release(
             topology=kept,
@@ -209,6 +209,13 @@ class ReleaseStore:
             self._prune()
         except (OSError, UserError) as problem:
             self._warn(f"the outcome of release {release.number} was not noted: {problem}")
+
+    def note_file(self, checksum: int | None) -> None:
+        """Note that the topology's file with this checksum says what runs, as after a new comment. Raises OSError."""
+        last = self.latest()
+        if last is not None and last.outcome == DONE and last.file_checksum != checksum:
+            last.file_checksum = checksum
+            self._write(f"{last.number}.json", last)
 
     def withdraw(self, release: Release | None) -> None:
         """Remove a release that has changed nothing."""
