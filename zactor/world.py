@@ -401,8 +401,11 @@ class StepItems(Protocol):
     has_threads: bool
     """Whether the kernel goes on while the function of a step blocks."""
 
-    def report(self, deliver: Callable[[list[bytes]], None], item: bytes) -> None:
-        """Take an item in any thread. Deliver it between two turns, in order, and before its step completes."""
+    def report(self, deliver: Callable[[list[bytes]], None], item: bytes, store: object = None, /) -> None:
+        """Take an item in any thread. Deliver it between two turns, in order, and before its step completes.
+
+        The items of one `store` share a commit, so a world may deliver them together.
+        """
 
 
 @runtime_checkable

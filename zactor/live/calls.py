@@ -132,8 +132,7 @@ class LibraryCalls:
         """
         if self._futures.pop(token, None) is None:
             return
-        if self.items.waiting:
-            self.items.deliver()
+        self.items.deliver_all()
         value, error = (None, CallCancelled("the coroutine was cancelled")) if future.cancelled() else future.result()
         if context is not None and inspect.iscoroutine(value):
             self.begin(token, Call(Given(value), ()), context)

@@ -53,7 +53,7 @@ class LoopOnDemand:
         if self._loop is not None:
             self._loop.cancel(token)
 
-    def report(self, deliver: Callable[[list[bytes]], None], item: bytes) -> None:
+    def report(self, deliver: Callable[[list[bytes]], None], item: bytes, _store: object = None) -> None:
         (self._loop or self._make_loop()).report(deliver, item)
 
     def unload(self) -> None:

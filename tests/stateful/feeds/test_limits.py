@@ -186,7 +186,7 @@ def test_no_reader_keeps_an_item_that_was_taken_back_however_far_behind_it_is(bo
 def test_a_thread_waits_at_a_full_window_until_the_commit_or_its_end(is_replaced, monkeypatch):
     monkeypatch.setattr(emitter, "UNAWAITED_SIZE_MAX", emitter.WINDOW_SIZE)
     bodies = []
-    world = SimpleNamespace(has_threads=True, report=lambda _deliver, body: bodies.append(body))
+    world = SimpleNamespace(has_threads=True, report=lambda _deliver, body, _store: bodies.append(body))
     window = emitter.Emitter(world, print, threading.get_ident())
     window.emit(bytes(emitter.WINDOW_SIZE))
     with pytest.raises(Overloaded, match="write `await attempt"):

@@ -46,7 +46,7 @@ def test_a_longer_feed_is_refused_at_its_class():
 
 @pytest.mark.parametrize(("size", "most"), [(1 << 19, 256), (1, 260_000)])
 def test_a_coroutine_that_does_not_await_its_items_is_stopped(size, most):
-    world = SimpleNamespace(has_threads=True, report=lambda _deliver, _body: None)
+    world = SimpleNamespace(has_threads=True, report=lambda _deliver, _body, _store: None)
     emitter = Emitter(world, print, threading.get_ident())
 
     def emit(count):

@@ -263,7 +263,7 @@ class StepRunner:
         """Return the emitter of an attempt, in the thread of its first `emit`."""
         world = self._kernel.world
         assert isinstance(world, StepItems), "the world runs steps"
-        return Emitter(world, functools.partial(self._emitted, job), loop_thread)
+        return Emitter(world, functools.partial(self._emitted, job), loop_thread, self)
 
     def _emitted(self, job: StepJob, bodies: list[bytes]) -> None:
         """Take a batch from the world, between two turns."""

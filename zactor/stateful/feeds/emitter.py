@@ -30,11 +30,17 @@ def replaced() -> Cancelled:
 
 
 class Emitter:
-    """The window of one attempt. Awaiting the emitter waits for room. `deliver` gets each batch, on the loop."""
+    """The window of one attempt. Awaiting the emitter waits for room.
 
-    def __init__(self, world: StepItems, deliver: Callable[[list[bytes]], None], loop_thread: int) -> None:
+    `deliver` gets each batch, on the loop. Emitters with the same `store` share their commits.
+    """
+
+    def __init__(
+        self, world: StepItems, deliver: Callable[[list[bytes]], None], loop_thread: int, store: object = None
+    ) -> None:
         self._world = world
         self._deliver = deliver
+        self._store = store
         self._loop_thread = loop_thread
         self._lock = threading.Lock()
         self._size = 0
@@ -49,7 +55,7 @@ class Emitter:
             if self._is_closed:
                 raise replaced()
             self._size += len(body) + ITEM_OVERHEAD
-            self._world.report(self._deliver, body)
+            self._world.report(self._deliver, body, self._store)
 
     def _hold_back(self) -> None:
         if threading.get_ident() != self._loop_thread:
