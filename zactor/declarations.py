@@ -90,6 +90,8 @@ class ActorLink(msgspec.Struct, frozen=True):
     keyed: bool = False
     limit_class: type[Ref[Any]] | None = None
     """The class `Limit`, if the link leads to a limit. The kernel makes the link from this class."""
+    named: tuple[type, ...] = ()
+    """The classes in the brackets. Those of actors choose among the nodes of a Python file that fit the link."""
 
     @property
     def is_limit(self) -> bool:
@@ -332,7 +334,8 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     if sort is not Ref and sort is not Keyed:
         return None
     options = default if isinstance(default, _LinkOptions) else _LinkOptions()
-    return ActorLink(name, _messages_of(ref), many, optional, options.drop, options.own, options.follow, sort is Keyed)
+    flags = (many, optional, options.drop, options.own, options.follow, sort is Keyed)
+    return ActorLink(name, _messages_of(ref), *flags, named=_classes_in(ref))
 
 
 def has_following_link(kind: type) -> bool:
@@ -345,12 +348,14 @@ def has_following_link(kind: type) -> bool:
 
 def _messages_of(annotation: Any) -> tuple[Any, ...]:
     """Return the classes in the brackets of a `Ref` or a `Topic`. The class of an actor stands for its messages."""
+    return tuple(dict.fromkeys(message for each in _classes_in(annotation) for message in _messages_in(each)))
+
+
+def _classes_in(annotation: Any) -> tuple[Any, ...]:
     takes = typing.get_args(annotation)[0] if typing.get_args(annotation) else Message
     if typing.get_origin(takes) in (typing.Union, types.UnionType):
-        named = typing.get_args(takes)
-    else:
-        named = (takes,) if isinstance(takes, type) and takes is not Message else ()
-    return tuple(dict.fromkeys(message for each in named for message in _messages_in(each)))
+        return typing.get_args(takes)
+    return (takes,) if isinstance(takes, type) and takes is not Message else ()
 
 
 def _messages_in(kind: Any) -> list[Any]:

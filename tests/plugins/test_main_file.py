@@ -14,7 +14,7 @@ from zactor import Failure, Node, Refused, Topology, UserError
 from zactor.kernel.formats.layouts import signed
 from zactor.plugins import registry
 from zactor.storage.statefolder import is_same_kind
-from zactor.topology import build
+from zactor.topology import build, read
 from zactor.values.classes import class_named
 
 KIOSK = """\
@@ -94,6 +94,18 @@ def test_a_script_whose_name_no_module_can_have_runs_only_inline(folder: Path) -
     assert topology_of(script.Seller, inline=True) == "__main__:Seller"
     with pytest.raises(UserError, match="rename the file"):
         topology_of(script.Seller)
+
+
+def test_a_script_without_a_suffix_needs_a_python_file(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+    (folder / "copy").write_text(KIOSK)
+    (folder / "link").symlink_to("kiosk.py")
+
+    script.__file__ = str(folder / "copy")
+    with pytest.raises(UserError, match=r"save it in a file whose name ends with \.py"):
+        read.load(folder / "copy")
+    script.__file__ = str(folder / "link")
+    assert read.load(folder / "link").nodes["seller"].kind == "./kiosk.py:Seller"
 
 
 def test_a_script_that_is_also_imported_runs_its_own_classes_inline(folder: Path) -> None:

@@ -84,6 +84,12 @@ def test_a_link_leads_to_the_one_node_that_fits_and_not_to_its_own() -> None:
     assert found.nodes["front"].links == {"next": ("counter",)}
 
 
+def test_a_link_to_a_class_leads_to_the_node_of_that_class() -> None:
+    found = load(TWO_COUNTERS + "class Front(Actor):\n    one: Ref[Left]\n    other: Ref[Right]\n")
+
+    assert found.nodes["front"].links == {"one": ("left",), "other": ("right",)}
+
+
 @pytest.mark.platform
 def test_keys_decide_between_two_nodes_and_an_entity_may_link_to_its_own_node() -> None:
     found = load(FRONT + CART + "    others: Keyed[Add]\n")
@@ -179,3 +185,12 @@ def test_new_leaves_a_link_that_two_nodes_fit_to_the_user(capsys: pytest.Capture
 
     assert "# Choose a target: `links: {counter: left}`, or right" in Path("till.yaml").read_text()
     assert "left and right fit the link counter of front" in capsys.readouterr().err
+
+
+def test_a_link_to_a_file_finds_the_neighbours_of_that_file() -> None:
+    Path("source").mkdir()
+    Path("source/till_rates.py").write_text("RATE = 2\n")
+    Path("source/real.py").write_text(f"import till_rates\n{TILL}")
+    FILE.symlink_to("source/real.py")
+
+    assert list(GivenTopology.of(FILE).load_to_run().nodes) == ["counter"]

@@ -38,6 +38,18 @@ def script_at(path: Path) -> ModuleType | None:
     return None
 
 
+def python_name_of(path: Path) -> Path:
+    """Return the Python file of a running script that was started by another name, and any other path as it is.
+
+    Raises `UserError` if the script has no such file.
+    """
+    if path.suffix == ".py" or str(path) != getattr(sys.modules.get(MAIN), "__file__", None):
+        return path
+    if path.resolve().suffix != ".py":  # it is no link, such as bin/shop to shop.py
+        raise UserError(f"{path}: each process imports this script, so save it in a file whose name ends with .py")
+    return path.resolve()
+
+
 def rename(module: ModuleType, old: str, new: str) -> None:
     """Rename the classes and functions that a module has defined as `old`. `sys.modules` must have both names.
 

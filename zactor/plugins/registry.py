@@ -476,7 +476,8 @@ def file_and_project(file: str, base: Path) -> tuple[Path, Path | None]:
 
 def folders_for(path: Path, root: Path, project: Path | None) -> tuple[Path, ...]:
     """Return the folders in which the imports of a file are looked for, in their order."""
-    return tuple(dict.fromkeys((path.parent, root, project or root)))
+    real = [Path(os.path.realpath(path)).parent] if os.path.islink(path) else []  # as Python does for a script
+    return tuple(dict.fromkeys((path.parent, root, project or root, *real)))
 
 
 def added_folders() -> tuple[Path, ...]:
@@ -491,7 +492,7 @@ def check_file(file: Path) -> None:
     if not kept_code.is_file(path):
         raise UserError(missing_file(path))
     if not path.stem.isidentifier():
-        raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _")
+        raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _, no digit first")
 
 
 def _load(path: Path, project: Path | None) -> ModuleType:

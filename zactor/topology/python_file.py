@@ -136,6 +136,7 @@ class PythonTopology:
         others = {node: kind for node, kind in self._nodes.items() if node != owner or (link.keyed and _is_keyed(kind))}
         handling = [node for node, kind in others.items() if sent <= kind._handlers.keys()]
         handling = handling or [node for node, kind in others.items() if Opaque in kind._handlers]
+        handling = [node for node in handling if not set(link.named).isdisjoint(others[node].__mro__)] or handling
         fitting = [node for node in handling if _is_keyed(others[node]) == link.keyed]
         if fitting or (not sent and (link.optional or link.many)):
             return fitting

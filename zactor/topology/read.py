@@ -18,7 +18,7 @@ from zactor.actor import Actor, describe
 from zactor.clocks.steps import check_step_max
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
-from zactor.plugins import registry
+from zactor.plugins import main_file, registry
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
 from zactor.topology.diagnostics import Diagnostics, Position, TopologyError, join, word
@@ -97,7 +97,7 @@ def load(path: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> 
     this process; commands use `loading.py` instead. Raises `TopologyError` with all errors, and a plain `UserError`
     when the file is missing, cannot be read, is no UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
     """
-    path, chosen = file_and_class(present_path(path))
+    path, chosen = file_and_class(present_path(main_file.python_name_of(path)))
     if path.suffix == ".py":
         return read_python(path, chosen, inline=inline, overrides=overrides_from(overrides))
     return read(read_text(path), path, inline=inline, overrides=overrides_from(overrides))
