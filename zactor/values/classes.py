@@ -65,14 +65,24 @@ def class_named(module: str, name: str) -> type | None:
                 raise
     head, bracket, arguments = name.partition("[")  # pydantic names a generic model `Page[Item]`
     *outer, last = head.split(".")
+    home = found
     for part in outer:
         found = getattr(found, part, None)
     kind = getattr(found, last + bracket + arguments, None)
     if kind is None and bracket and isinstance(generic := getattr(found, last, None), type):
         kind = next((each for each in with_subclasses(generic) if each.__qualname__ == name), None)
-    if not isinstance(kind, type) and isinstance(found, type) and (handler := vars(found).get("_wires", {}).get(name)):
-        kind = handler.message  # the message of a `@method` that was renamed or written out, and has kept its wire name
-    return kind if isinstance(kind, type) else None
+    if isinstance(kind, type):
+        return kind
+    return _handled_as(name, [found, *getattr(home, "__dict__", {}).values()]) if outer else None
+
+
+def _handled_as(wire: str, values: list[Any]) -> type | None:
+    """Return the message with this wire name, if one of `values` is an actor's class that handles it.
+
+    So a `@method` is found that has kept its wire name when it, or its class, was renamed, or when it was written out.
+    """
+    tables = (type.__getattribute__(each, "__dict__").get("_wires") for each in values if issubclass(type(each), type))
+    return next((table[wire].message for table in tables if isinstance(table, dict) and wire in table), None)
 
 
 def is_shipped(kind: Any) -> bool:

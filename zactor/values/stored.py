@@ -586,6 +586,8 @@ def _type_of(plain: Any, find: Find) -> Any:
     kind: Any = find(module, name)
     if kind is None:
         hint = f"keep that name, as in {name} = NewName, or by an import if the class has moved"
+        if "." in name and name.rpartition(".")[2].islower():
+            hint = f'give the renamed method `wire="{name}"`; if it has a `wire` already, {hint}'
         raise LookupError(f"there is no class {name} in {module} any more: {hint}")
     return kind[_types_of(arguments, find)] if arguments and hasattr(kind, "__class_getitem__") else kind
 

@@ -163,3 +163,17 @@ def test_stored_messages_outlive_a_change_of_form(monkeypatch: pytest.MonkeyPatc
     with deployment.started({"carts": app.Cart}) as stage:
         stage.run(70)
         assert stage.ask("carts:ada", app.Cart.look()) == [5, 7]
+
+
+def test_stored_messages_outlive_a_new_name_of_their_class(monkeypatch: pytest.MonkeyPatch) -> None:
+    deployment = Deployment(monkeypatch)
+    app = _load(monkeypatch, "method")
+    with deployment.started({"carts": app.Cart}) as stage:
+        stage.ask("carts:ada", app.Cart.keep())
+
+    renamed = FORMS["method"].replace("Cart(Keeper)", "Cart(Keeper, version=2)").replace("Cart", "Basket")
+    monkeypatch.setitem(FORMS, "method", renamed)
+    app = _load(monkeypatch, "method", '(wire="Cart.add")')
+    with deployment.started({"carts": app.Basket}) as stage:
+        stage.run(70)
+        assert stage.ask("carts:ada", app.Basket.look()) == [5, 7]
