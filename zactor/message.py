@@ -10,7 +10,7 @@ import functools
 import re
 import typing
 from collections.abc import Callable
-from types import MemberDescriptorType
+from types import MemberDescriptorType, MethodType
 from typing import Any, ClassVar, Generic, Protocol, Self, TypeVar
 
 import msgspec
@@ -264,6 +264,7 @@ else:
         _is_stream: ClassVar[bool] = False
         _is_repeated: ClassVar[bool] = False
         _is_sent_by_users: ClassVar[bool] = False
+        _is_of_method: ClassVar[bool] = False
 
     class Stream(Message[int], Generic[A_co]):
         """A message whose handler yields items of the type `A_co`. Actors and clients read the items with `stream`.
@@ -371,6 +372,36 @@ def may_change(kind: type[Message[Any]]) -> bool:
         else:
             _copiers[kind] = copy or (lambda message: message)
     return kind._may_change
+
+
+def is_of_method(kind: Any) -> bool:
+    """Return whether `@method` has made a class of messages."""
+    return bool(getattr(kind, "_is_of_method", False))
+
+
+def name_of_ref(ref: Any) -> str:
+    """Return the name of the actor behind a ref. Raises TypeError for a class, which may have a setting `name`."""
+    if isinstance(ref, type):
+        raise TypeError(f'{ref.__name__} is a class, and no address; name its node, as in ask("counter", ...)')
+    return str(ref.name)
+
+
+def no_message(value: Any) -> TypeError:
+    """Return the error for a value that was given in place of a message."""
+    if isinstance(value, type) and issubclass(value, Message):
+        return TypeError(f"{value.__qualname__} is a class; call it to make a message: {value.__qualname__}(...)")
+    if isinstance(value, MethodType):
+        made = getattr(type(value.__self__), value.__name__, None)
+        if made is not None and is_of_method(made):
+            return TypeError(f"self.{value.__name__} is the function; its message is {made.__qualname__}(...)")
+    return TypeError(f"{value!r} is no message; make one, such as Greet(name='world') or Counter.add(amount=2)")
+
+
+def no_handler(kind: type, message: object) -> TypeError:
+    """Return the error for the message of a timer that the class of its actor does not handle."""
+    if not isinstance(message, Message):
+        return no_message(message)
+    return TypeError(f"{kind.__name__} has no handler for {type(message).__name__}")
 
 
 def detached(message: M) -> M:

@@ -9,9 +9,11 @@ import enum
 import fnmatch
 from collections import OrderedDict
 from collections.abc import Iterator
-from typing import Annotated, Generic, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
+
+from zactor.message import Message, is_of_method
 
 M = TypeVar("M")
 
@@ -41,7 +43,7 @@ _Word = Annotated[str, msgspec.Meta(max_length=PATTERN_LENGTH_MAX)]
 
 
 class Interest(msgspec.Struct, frozen=True, array_like=True):
-    """A subscriber's filter: a topic, a pattern for keys, and the name of a message's class.
+    """A subscriber's filter: a topic, a pattern for keys, and the name or the wire name of a message's class.
 
     An empty `topic` or `message` matches everything.
     """
@@ -57,9 +59,20 @@ Interests: TypeAlias = Annotated[tuple[Interest, ...], msgspec.Meta(max_length=I
 def wants(interests: Interests, topic: str, kind: type, key: str) -> bool:
     """Return whether any of a subscriber's interests matches a message of the class `kind` with this topic and key."""
     return any(
-        each.topic in ("", topic) and each.message in ("", kind.__name__) and matches(each.key, key)
-        for each in interests
+        each.topic in ("", topic) and is_named(kind, each.message) and matches(each.key, key) for each in interests
     )
+
+
+def interest_in(kind: type[Message[Any]], key: str) -> Interest:
+    """Return a program's interest in a class of messages. Many classes may have a method of one name."""
+    return Interest(key=key, message=kind.wire if is_of_method(kind) else kind.__name__)
+
+
+def is_named(kind: Any, name: str) -> bool:
+    """Return whether the `message` of an `Interest` means this class."""
+    if name in ("", kind.__name__, kind.wire):
+        return True
+    return is_of_method(kind) and name == kind.wire.rpartition(".")[2]  # the written class that the method replaces
 
 
 def is_pattern(text: str) -> bool:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import abc
+import asyncio
 import functools
 import pickle
 import re
+import sys
 import textwrap
+import types
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from typing import Any
 from unittest import mock
 
 import pytest
 
-from zactor import Actor, Bulk, Later, Message, Ref, Refs, Refused, field, method, on
+from zactor import Actor, ActorFailed, AsyncClient, Bulk, Later, Message, Ref, Refs, Refused, Topic, field, method, on
 from zactor.actor import describe
 from zactor.kernel.formats.layouts import layout_of, misfit
 from zactor.testing import Stage
@@ -249,7 +253,7 @@ def test_a_written_message_may_have_the_field_answer() -> None:
 
 
 HEAD = """\
-import functools, threading
+import dataclasses, functools, threading
 from collections.abc import AsyncIterator
 from zactor import *
 from tests.classes.test_methods import Counter, doubled
@@ -278,6 +282,11 @@ REFUSED = {
     "def add(self, amount: int = 1) -> str: ...": "overrides Counter.add",
     "def add(self, amount: int = 2) -> int: ...": "give it the defaults of Counter.add",
     "@staticmethod\ndef f(a: int) -> int: ...": "a `def` that takes `self`",
+    "def f(self, a: int = None) -> int: ...": r"`a` has the default None; add `\| None`",
+    "def f(self, a: object = object()) -> int: ...": "the default of `a` is of the class object",
+    "def f(self, a: list[int] = dataclasses.field(default_factory=list)) -> int: ...": "the class Field.*plain value",
+    "def f(self, a: int = threading.Lock()) -> int: ...": "which no message can hold",
+    "def f(self, _is_stream: bool) -> int: ...": "which each message has",
     "@on\ndef f(self, a: int) -> int: ...": "has both @method and @on",
 }
 
@@ -311,3 +320,128 @@ def test_a_wrong_method_is_refused_with_its_line_and_a_fix(definition: str, expe
 )
 def test_a_wrong_decorator_or_field_is_refused(body: str, expected: str) -> None:
     assert expected in _error_of(body)
+
+
+def _module(monkeypatch: pytest.MonkeyPatch, source: str, first: str = "") -> Any:
+    module = types.ModuleType("written")
+    monkeypatch.setitem(sys.modules, "written", module)
+    exec(compile(first + HEAD + textwrap.dedent(source), "written.py", "exec", dont_inherit=True), vars(module))
+    return module
+
+
+FUTURE = "from __future__ import annotations\n"
+
+
+@pytest.mark.parametrize("call", ["Counter.add(self)", "Counter.add(self, a)", "Wrong.add(self, self.total)"])
+def test_a_call_by_the_class_with_self_is_refused_since_it_would_run_nothing(call: str) -> None:
+    error = _error_of(f"def again(self, a):\n    {call}")
+
+    assert re.match(r"wrong.py:7: \w+.add\(...\) makes a message.*write super\(\).add", error), error
+
+
+def test_a_method_may_make_messages_of_its_own_class(monkeypatch: pytest.MonkeyPatch) -> None:
+    body = "return Counter.add(self.total), Counter.add(a), Counter.add(amount=a), isinstance(a, Counter.add), self"
+
+    _module(monkeypatch, f"class Right(Counter):\n  def one(self, a): {body}\n  def two(self): Counter.add, self")
+
+
+@pytest.mark.parametrize("first", ["", FUTURE], ids=["plain", "future"])
+def test_a_method_may_have_the_name_of_a_type(monkeypatch: pytest.MonkeyPatch, virtual: Stage, first: str) -> None:
+    source = """
+        class Shelf(Actor):
+            items: list[int] = [1]
+
+            @method
+            def list(self) -> list[int]:
+                return self.items
+    """
+    shelf = _module(monkeypatch, source, first).Shelf
+
+    assert virtual.ask(virtual.add("shelf", shelf), shelf.list()) == [1]
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the type is found there")
+def test_a_type_that_a_method_hides_is_refused() -> None:
+    body = "@method\ndef int(self) -> None: ...\n@method\ndef f(self, a: int) -> None: ..."
+
+    assert "the type of `a` is hidden by a method" in _error_of(body)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="the syntax is new")
+def test_a_method_knows_the_type_parameters_of_its_class(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = "class Box[T](Actor):\n  @method\n  def put(self, item: T) -> T: ..."
+
+    assert _module(monkeypatch, source, FUTURE).Box.put(1).item == 1
+
+
+def test_defaults_that_fit_their_types_are_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("numpy")
+    parameters = "a: numpy.ndarray = numpy.ones(2), b: Any = None, c: Annotated[int | None, ''] = None"
+    line = f"def f(self, {parameters}) -> None: ..."
+    source = f"class A(Actor):\n  @method\n  {line}\nclass B(A):\n  {line}"
+    module = _module(monkeypatch, source, "import numpy\nfrom typing import *\n")
+
+    assert module.B.f is module.A.f
+
+
+class Clumsy(Actor):
+    @method
+    def plan(self) -> None:
+        self.every(1, self.plan)  # type: ignore[arg-type]
+
+    @method
+    def pass_on(self, to: Ref[Any]) -> None:
+        self.tell(to, Clumsy.plan)
+
+
+def test_what_is_given_in_place_of_a_message_or_a_node_gets_its_fix(virtual: Stage) -> None:
+    one, other = virtual.add("one", Clumsy), virtual.add("other", Clumsy, process="far")
+    kind: Any = Clumsy.plan
+
+    with pytest.raises(TypeError, match=r"call it to make a message: Clumsy.plan\(...\)"):
+        virtual.ask(one, kind)
+    with pytest.raises(TypeError, match="Clumsy is a class, and no address"):
+        virtual.ask(Clumsy, kind())
+    with pytest.raises(ActorFailed, match=r"self.plan is the function; its message is Clumsy.plan\(...\)"):
+        virtual.ask(one, kind())
+    with pytest.raises(ActorFailed, match="is no message; make one by a call"):
+        virtual.ask(other, Clumsy.pass_on(one))
+
+
+class Prices(Actor):
+    @method
+    def changed(self, value: int) -> None: ...
+
+
+class Stocks(Actor):
+    @method
+    def changed(self, value: int) -> None: ...
+
+    @method(wire="shop.Sold")
+    def sell(self, value: int) -> None: ...
+
+
+class Sold(Message[None], wire="shop.Sold"):
+    value: int
+
+
+class Market(Actor):
+    news: Topic[Prices.changed | Stocks.changed | Stocks.sell]  # type: ignore[valid-type]
+
+    @method
+    def tick(self) -> None:
+        for message in (Prices.changed(1), Stocks.changed(2), Stocks.sell(3)):
+            self.publish(self.news, message)
+
+
+@pytest.mark.parametrize(("kind", "value"), [(Prices.changed, 1), (Stocks.changed, 2), (Stocks.sell, 3), (Sold, 3)])
+def test_a_client_subscribes_to_the_method_of_one_class(virtual: Stage, kind: Any, value: int) -> None:
+    async def first_news(client: AsyncClient) -> Any:
+        news = client.subscribe("market", kind)
+        await asyncio.sleep(0.1)
+        await client.ask("market", Market.tick())
+        return await anext(news)
+
+    virtual.add("market", Market)
+
+    assert virtual.run(first_news) == kind(value=value)

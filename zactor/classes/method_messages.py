@@ -10,9 +10,11 @@ name is `Counter.add`, which is also the name under which a reader of stored val
 from __future__ import annotations
 
 import copy
+import dataclasses
 import functools
 import inspect
 import sys
+import types
 import typing
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Coroutine
 from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, overload
@@ -23,9 +25,10 @@ from zactor.classes.callables import layers_of, place_of
 from zactor.context import Later
 from zactor.introspection.members import FunctionHolder
 from zactor.message import CLASS_ATTRIBUTES, Envelope, Message, MessageType, Ref, Stream, check_sendable
-from zactor.values.hints import signature_of, type_hints
+from zactor.values.codec import is_sendable
+from zactor.values.hints import names_a_member, signature_of, type_hints
 from zactor.values.renames import Renamed, renamed_parameters_of
-from zactor.values.shapes import arms_of, bare, class_of
+from zactor.values.shapes import arms_of, bare, class_of, resolved
 
 A = TypeVar("A")
 K = TypeVar("K")
@@ -34,6 +37,7 @@ P = ParamSpec("P")
 
 _NO_DEFAULT = inspect.Parameter.empty
 _ITERATORS = (AsyncIterator, AsyncGenerator, AsyncIterable)
+_NO_VALUES = (object, dataclasses.Field, type(msgspec.field()))
 
 
 class MessageOptions(NamedTuple):
@@ -138,10 +142,14 @@ class _Signature:
         self.hints = self._hints()
         for each in self.parameters:
             self._check(each.name)
+        for part in (part for part, hint in self.hints.items() if names_a_member(hint)):
+            fix = "write that type in quotes, or rename that method"
+            raise TypeError(f"{self.where}: the type of `{part}` is hidden by a method of the same name; {fix}")
 
     def _hints(self) -> dict[str, Any]:
         names = self.written.__globals__ | getattr(sys.modules.get(self.owner.__module__), "__dict__", {})
         nested = {name: each for name, each in vars(self.owner).items() if isinstance(each, type)}
+        variables = {each.__name__: each for each in getattr(self.owner, "__type_params__", ())}
         needed = {"return", *(each.name for each in self.parameters)}
 
         def is_needed(name: str, known: Any) -> bool:
@@ -150,7 +158,7 @@ class _Signature:
             return name in needed and arms != [Ref]
 
         try:
-            scope = names | nested | {self.owner.__name__: self.owner}
+            scope = names | nested | variables | {self.owner.__name__: self.owner}
             return type_hints(self.written, scope, include_extras=True, is_needed=is_needed)
         except NameError as problem:
             fix = f"define or import it above {self.owner.__name__}, and not under TYPE_CHECKING"
@@ -160,11 +168,22 @@ class _Signature:
         if name not in self.hints:
             fix = f"write its type, as in `{name}: int`"
             raise TypeError(f"{self.where}: its parameter `{name}` has no annotation; {fix}")
-        if name in CLASS_ATTRIBUTES or name.startswith("__"):
+        if name in CLASS_ATTRIBUTES or name.startswith("__") or (name.startswith("_") and hasattr(Stream, name)):
             raise TypeError(f"{self.where} has the parameter `{name}`, which each message has; choose another name")
         if Envelope in arms_of(self.hints[name]):
             fix = "write @on and a class for the message"
             raise TypeError(f"{self.where} takes an Envelope, but each parameter is a field of its message; {fix}")
+
+    def check_default(self, name: str, default: Any) -> None:
+        """Raise TypeError for a default that a caller could not send, and that a gateway would give to the method."""
+        if isinstance(default, Renamed) or default is _NO_DEFAULT:
+            return
+        if default is None:
+            if all(map(_excludes_none, arms_of(resolved(self.hints[name])))):
+                raise TypeError(f"{self.where}: `{name}` has the default None; add `| None` to its type")
+        elif type(default) in _NO_VALUES or not is_sendable(type(default)):
+            what = f"the default of `{name}` is of the class {type(default).__name__}, which no message can hold"
+            raise TypeError(f"{self.where}: {what}; write a plain value such as `[]`, or None")
 
     def base(self) -> Any:
         """Return the base of the message class: `Message[answer]`, or `Stream[item]`."""
@@ -188,18 +207,26 @@ class _Signature:
         return [(each.name, each.kind is each.KEYWORD_ONLY, self.hints[each.name]) for each in self.parameters]
 
 
+def _excludes_none(hint: Any) -> bool:
+    """Return whether a type is a class of which None is certainly no value."""
+    kind = class_of(bare(hint))
+    return type(kind) is type and kind not in (object, type(None), typing.Union, types.UnionType)
+
+
 def _message_class(signature: _Signature, options: MessageOptions) -> type[Message[Any]]:
     base = signature.base()
     renamed = renamed_parameters_of(signature.owner)
     defaults = {each.name: renamed.get(id(each.default), each.default) for each in signature.parameters}
+    for name, default in defaults.items():
+        signature.check_default(name, default)
     _give_function_its_defaults(signature, defaults)
     if (overridden := overridden_method(signature.owner, signature.name)) is not None:
         return _inherited(signature, overridden, base, options)
 
     def body(*, is_keyword_only: bool) -> dict[str, Any]:
-        types = {name: hint for name, is_keyword, hint in signature.fields() if is_keyword is is_keyword_only}
-        given = {name: _field_default(defaults[name]) for name in types if defaults[name] is not _NO_DEFAULT}
-        return {"__module__": signature.owner.__module__, "__annotations__": types, **given}
+        hints = {name: hint for name, is_keyword, hint in signature.fields() if is_keyword is is_keyword_only}
+        given = {name: _field_default(defaults[name]) for name in hints if defaults[name] is not _NO_DEFAULT}
+        return {"__module__": signature.owner.__module__, "__annotations__": hints, **given}
 
     # msgspec makes all fields of one class positional, or none. So the positional ones stand in a base class.
     positional = body(is_keyword_only=False)
@@ -208,6 +235,7 @@ def _message_class(signature: _Signature, options: MessageOptions) -> type[Messa
     namespace = body(is_keyword_only=True) | {
         "__qualname__": f"{signature.owner.__qualname__}.{signature.name}",
         "__doc__": signature.written.__doc__,
+        "_is_of_method": True,
     }
     make_struct: Any = msgspec.StructMeta
     make_message: Any = MessageType
@@ -271,11 +299,16 @@ def _inherited(
     if signature.fields() != theirs.fields() or base != theirs.base():
         wanted = f"def {signature.name}{signature_of(theirs.written)}"
         raise TypeError(f"{first}; write `{wanted}`, or choose another name")
-    if [each.default for each in signature.parameters] != [each.default for each in theirs.parameters]:
+    if not all(map(_have_one_default, signature.parameters, theirs.parameters)):
         raise TypeError(f"{first}, whose defaults the caller fills in; give it the defaults of {kind.__qualname__}")
     if options not in (MessageOptions(), overridden.options):
         raise TypeError(f"{first}; remove `wire`, `idempotent` and `repeated`, which belong to {kind.__qualname__}")
     return kind
+
+
+def _have_one_default(one: inspect.Parameter, other: inspect.Parameter) -> bool:
+    is_equal = one.default is other.default or one.default == other.default
+    return is_equal if isinstance(is_equal, bool) else repr(one.default) == repr(other.default)  # arrays
 
 
 if typing.TYPE_CHECKING:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Collection
+from types import CodeType
 from typing import Any
 
 from zactor.classes.callables import is_async, is_marked, is_method, layers_of, place_of
 from zactor.classes.method_messages import MessageMethod, MessageOptions, overridden_method
 from zactor.classes.methods import OWN_MODULES, classes_of
-from zactor.introspection.attribute_uses import uses_of
+from zactor.introspection.attribute_uses import calls_with, uses_of
 from zactor.introspection.bytecode import code_of
 from zactor.values.hints import written_annotations
 
@@ -44,6 +45,7 @@ def check_method_names(kind: type, yielding: Collection[str]) -> None:
     if not names:
         return
     own = classes_of(kind)
+    _check_calls_by_class(own, names)
     ours = [base for base in kind.__mro__ if base.__module__ in OWN_MODULES]
     assigned = _assignments(own, names)
     for name, member in names.items():
@@ -67,7 +69,20 @@ def _method_names(kind: type) -> dict[str, MessageMethod]:
 
 def _assignments(classes: list[type], names: dict[str, Any]) -> dict[str, int | None]:
     """Return a line for each of these names that a method assigns as an attribute of `self`."""
-    codes = (code_of(member) for owner in classes for member in vars(owner).values())
-    methods = [code for code in codes if code is not None and code.co_argcount]
-    uses = (use for code in methods for use in uses_of(names.keys(), code, code.co_varnames[0]))
+    uses = (use for code in _codes_of(classes) for use in uses_of(names.keys(), code, code.co_varnames[0]))
     return {name: line for name, line, is_assigned in uses if is_assigned}
+
+
+def _check_calls_by_class(classes: list[type], names: dict[str, Any]) -> None:
+    """Raise TypeError for `Base.reset(self)`, which would make a message and run nothing."""
+    members = ((owner, name, inspect.getattr_static(owner, name, None)) for owner in classes for name in names)
+    pairs = {(owner.__name__, name) for owner, name, member in members if type(member) is MessageMethod}
+    for code in _codes_of(classes):
+        for owner, name, line in calls_with(code.co_varnames[0], pairs, code):
+            what = f"{owner}.{name}(...) makes a message, and does not run the method"
+            raise TypeError(f"{code.co_filename}:{line}: {what}; write super().{name}(...) or self.{name}(...)")
+
+
+def _codes_of(classes: list[type]) -> list[CodeType]:
+    codes = (code_of(member) for owner in classes for member in vars(owner).values())
+    return [code for code in codes if code is not None and code.co_argcount]

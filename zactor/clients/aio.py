@@ -43,7 +43,7 @@ from zactor.kernel.connections.rights import Right
 from zactor.kernel.formats.wire import Inspect, Layouts, Taken
 from zactor.live import tells
 from zactor.live.world import Book
-from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream
+from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream, name_of_ref, no_message
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.model import Instance
 from zactor.tracing.current import caller_trace
@@ -642,13 +642,13 @@ class AsyncClient(AsyncRunCalls):
         """Check a message and its address. Return the connection, the target, and whether the kernel routes to it."""
         connection = self._fresh_connection()
         if not isinstance(message, Message):
-            raise TypeError(f"{message!r} is no message; make one, such as Greet(name='world')")
+            raise no_message(message)
         if (
             not connection.kernel.armed
         ):  # an idle kernel has an old stamp, and a trace would show the idle time as a wait
             connection.kernel.hlc = max(connection.kernel.hlc, connection.wall_ns() & WALL_MASK)
         book = connection.book
-        name = node if isinstance(node, str) else node.name
+        name = node if isinstance(node, str) else name_of_ref(node)
         routed = name not in book.nodes and is_routed(book, name)
         if not routed and isinstance(node, str) and name not in book.nodes:
             self.ref(name)  # raises for an unknown name

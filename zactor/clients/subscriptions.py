@@ -22,7 +22,7 @@ from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.topics.missed import MissedCount
 from zactor.kernel.topics.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
-from zactor.topics import PATTERN_LENGTH_MAX, Interest
+from zactor.topics import PATTERN_LENGTH_MAX, interest_in
 
 M = TypeVar("M", bound=Message[Any])
 
@@ -50,7 +50,7 @@ class AsyncSubscription(Generic[M]):
         self._publishers = publishers
         self._holder = _holder_of(given)
         self._node = node  # the name that the program gave: the subscription follows its replicas
-        self._interests = (Interest(key=key, message=kind.__name__),)
+        self._interests = (interest_in(kind, key),)
         self._feeds: dict[str, SubscriptionFeed] = {}  # by publisher
         self._cell: Any = None
         self._earlier: deque[M] = deque()  # unread messages of the run before

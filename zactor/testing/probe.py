@@ -16,7 +16,7 @@ from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
-from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream
+from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream, name_of_ref, no_message
 from zactor.seams.seam import Seam
 from zactor.testing.argument_names import also_named
 from zactor.testing.story import shown, unpacked
@@ -206,6 +206,7 @@ class Probe:
     # --- sending
     def tell(self, target: Any, message: Message[Any]) -> None:
         """Send a message to an actor. Raises `Overloaded` if the actor's mailbox is full."""
+        _check_message(message)
         cell = self._acting()
         cell.kernel.tell(cell, Caller(cell).ref(name_of(target)), message)
 
@@ -224,6 +225,7 @@ class Probe:
         A probe of `Stage.client` repeats an ask to a durable node, as a `Client` does. Such an ask takes effect once,
         or raises `OutcomeUnknown`.
         """
+        _check_message(message)
         stage = self._stage
         cell = self._acting()
         name = name_of(node)
@@ -278,6 +280,11 @@ class Probe:
         return self._cell()
 
 
+def _check_message(message: object) -> None:
+    if not isinstance(message, Message):
+        raise no_message(message)
+
+
 def name_of(target: Any) -> str:
     """Return the actor's name for a name, a ref or a probe."""
-    return target if isinstance(target, str) else str(target.name)
+    return target if isinstance(target, str) else name_of_ref(target)

@@ -19,7 +19,9 @@ from collections.abc import Callable
 from types import FunctionType, MemberDescriptorType, SimpleNamespace
 from typing import Any
 
-_MEMBERS = (FunctionType, MemberDescriptorType, property, staticmethod, classmethod)
+from zactor.introspection.members import FunctionHolder
+
+_MEMBERS = (FunctionType, FunctionHolder, MemberDescriptorType, property, staticmethod, classmethod)
 """The classes of members that may hide a type of the same name, as the field in `date: date` does."""
 
 if sys.version_info >= (3, 14):
@@ -115,6 +117,11 @@ def known_type(annotation: Any, names: dict[str, Any], *, is_field: bool = False
             missing[problem.name] = Any
         except Exception:  # an annotation may be any expression
             return Any
+
+
+def names_a_member(annotation: Any) -> bool:
+    """Return whether an annotation has found a method in place of a type, as `date` does below `def date(self)`."""
+    return _contains(annotation, _MEMBERS)
 
 
 def _evaluated(

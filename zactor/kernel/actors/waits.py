@@ -28,7 +28,7 @@ from zactor.errors import AskTimeout, DiskFailed
 from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
-from zactor.message import Message, Opaque, Ref, detached, format_id
+from zactor.message import Message, Opaque, Ref, detached, format_id, no_handler
 from zactor.tracing.current import outgoing
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
@@ -123,7 +123,7 @@ class Waits:
     def after(self, cell: Cell, span_ns: int, message: Message[object]) -> int:
         """Set a timer that gives an actor a message once. Return the timer's token."""
         if type(message) not in cell.handlers:
-            raise TypeError(f"{cell.kind.__name__} has no handler for {type(message).__name__}")
+            raise no_handler(cell.kind, message)
         token = self.token + 1
         self.token = token
         current = self._kernel.current

@@ -12,7 +12,7 @@ from typing import Annotated
 
 import msgspec
 
-from zactor.topics import Interests, wants
+from zactor.topics import Interests, is_named, wants
 
 DROPPED = "$dropped"
 PUBLISHED = "$published"
@@ -42,7 +42,7 @@ def count_matching(counts: Mapping[tuple[str, type], KeyCounts], interests: Inte
     total = 0
     is_exact = True
     for (topic, kind), by_key in counts.items():
-        meant = [each for each in interests if each.topic in ("", topic) and each.message in ("", kind.__name__)]
+        meant = [each for each in interests if each.topic in ("", topic) and is_named(kind, each.message)]
         if any(each.key == "*" for each in meant):
             total += sum(by_key.values())
         elif meant:

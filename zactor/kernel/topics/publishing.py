@@ -45,7 +45,17 @@ from zactor.message import (
     decoder,
     detached,
 )
-from zactor.topics import PATTERN_LENGTH_MAX, Interests, Keep, RetainedMessages, Topic, key_of, wants
+from zactor.topics import (
+    PATTERN_LENGTH_MAX,
+    Interests,
+    Keep,
+    RetainedMessages,
+    Topic,
+    interest_in,
+    is_named,
+    key_of,
+    wants,
+)
 from zactor.tracing.current import outgoing
 from zactor.values.codec import encoded, packer
 
@@ -485,9 +495,10 @@ class Publishing:
             return f"this program has {most} subscriptions at {publisher} already"
         cell = self._kernel.cells.get(publisher)
         topics = [()] if cell is None else list(describe(cell.kind).topics.values())
-        names = sorted({kind.__name__ for kinds in topics for kind in kinds})
+        published = {kind for kinds in topics for kind in kinds}
+        names = sorted({interest_in(kind, "*").message for kind in published})
         for each in interests:
-            if all(topics) and each.message and each.message not in names:
+            if all(topics) and each.message and not any(is_named(kind, each.message) for kind in published):
                 return f"{publisher} publishes {', '.join(names) or 'nothing'}, not {each.message}"
         return ""
 

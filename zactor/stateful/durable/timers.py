@@ -18,7 +18,7 @@ from zactor.errors import Failure, Unhandled
 from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.versions import read_message
-from zactor.message import BUILT_IN, Message, Opaque
+from zactor.message import BUILT_IN, Message, Opaque, no_handler
 from zactor.stateful.durable.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
 from zactor.stateful.durable.messages import Due
 from zactor.stateful.limits.messages import StepDueByPermit, read_queued
@@ -192,7 +192,7 @@ class Timers:
 
     def _new(self, span_ns: int, message: Message[object], sort: int) -> Timer:
         if type(message) not in self._cell.handlers:
-            raise TypeError(f"{self._cell.kind.__name__} has no handler for {type(message).__name__}")
+            raise no_handler(self._cell.kind, message)
         span_ns = max(0, min(span_ns, SPAN_NS_MAX))
         # A declared timer needs no shapes: each start declares the timer again, with the classes of that time.
         kept = self._entries.message(message) if sort == DECLARED else self._entries.timer_message(message)
