@@ -284,6 +284,9 @@ class Run(Processes):
             for text in step.state.notes:
                 noted(text)
             outcome = await changing.carry_out(step)
+            changed = {each.node for each in step.changes}
+            if held := [name for name in self.held_nodes() if name in changed]:
+                noted(f"not started yet: {', '.join(held)}, since {ON_HOLD}")
             return outcome if step.changes else outcome.and_then(await self._await_starts(timeout_s))
 
     async def _await_starts(self, timeout_s: float) -> RequestOutcome:
