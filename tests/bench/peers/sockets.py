@@ -3,7 +3,7 @@
 `tell` is PUSH to PULL, one message a frame, both blocking: the most that pyzmq gives. `ask-median` and `ask-p99` are
 of round trips between a DEALER and a ROUTER that event loops read by their descriptors, as a kernel does, and as
 nothing beyond that. `bulk` goes from a DEALER to a ROUTER, both blocking, in the parts that a kernel sends, by the copy
-settings and within the window that are best for it.
+settings and within the window that are best for it. TRANSPORT is `ipc`, `tcp`, or `curve`, which is encrypted tcp.
 """
 
 from __future__ import annotations
@@ -33,12 +33,28 @@ WINDOW_BLOCKS = (8 << 20) // BLOCK_BYTES
 
 ACKNOWLEDGE_EVERY = WINDOW_BLOCKS // 4
 
+SECRET_KEY = b"0" * 40
+"""A key in Z85 that protects nothing. Both sides have it, as the processes of a topology share theirs."""
+
+
+def _socket(context: zmq.Context, kind: int, transport: str) -> zmq.Socket[bytes]:
+    socket = context.socket(kind)
+    if transport == "curve":
+        public_key = zmq.curve_public(SECRET_KEY)
+        socket.curve_publickey = public_key
+        socket.curve_secretkey = SECRET_KEY
+        if kind in (zmq.PULL, zmq.ROUTER):
+            socket.curve_server = True
+        else:
+            socket.curve_serverkey = public_key
+    return socket
+
 
 def tell(transport: str, count: int) -> float:
     """Messages a second; the clock stops when the other side has compared them all."""
     context = zmq.Context()
     with _other_side("pull", transport, count) as (endpoint, reports):
-        push = context.socket(zmq.PUSH)
+        push = _socket(context, zmq.PUSH, transport)
         push.connect(endpoint)
         push.send(b"")
         reports.readline()
@@ -68,7 +84,7 @@ def bulk(transport: str, count: int) -> float:
     ring = tuple(zip(BODIES, (block.content for block in blocks()), strict=True))
     context = zmq.Context()
     with _other_side("router", transport, count) as (endpoint, reports):
-        dealer = context.socket(zmq.DEALER)
+        dealer = _socket(context, zmq.DEALER, transport)
         dealer.connect(endpoint)
         dealer.send(b"")
         dealer.recv()
@@ -103,7 +119,7 @@ def ask(transport: str, count: int) -> list[int]:
     """The nanoseconds of each round trip."""
     context = zmq.Context()
     with _other_side("echo", transport, ASKS_UNMEASURED + count) as (endpoint, _):
-        dealer = context.socket(zmq.DEALER)
+        dealer = _socket(context, zmq.DEALER, transport)
         dealer.connect(endpoint)
         spans_ns = asyncio.run(_ask(dealer, ASKS_UNMEASURED + count))
     context.destroy()
@@ -166,16 +182,16 @@ async def _attend(
 def _other_side(name: str, transport: str, count: int) -> Iterator[tuple[str, IO[str]]]:
     """A process that binds; the values are its endpoint and what else it prints."""
     with tempfile.TemporaryDirectory() as folder:
-        endpoint = "tcp://127.0.0.1:*" if transport == "tcp" else f"ipc://{folder}/socket"
-        command = [sys.executable, "-m", "tests.bench.peers.sockets", name, endpoint, str(count)]
+        endpoint = f"ipc://{folder}/socket" if transport == "ipc" else "tcp://127.0.0.1:*"
+        command = [sys.executable, "-m", "tests.bench.peers.sockets", name, transport, str(count), endpoint]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             yield process.stdout.readline().strip(), process.stdout
 
 
-def _be_other_side(name: str, endpoint: str, count: int) -> None:
+def _be_other_side(name: str, transport: str, count: int, endpoint: str) -> None:
     context = zmq.Context()
-    socket = context.socket(zmq.PULL if name == "pull" else zmq.ROUTER)
+    socket = _socket(context, zmq.PULL if name == "pull" else zmq.ROUTER, transport)
     socket.bind(endpoint)
     print(socket.getsockopt_string(zmq.LAST_ENDPOINT), flush=True)
     if name == "pull":
@@ -197,12 +213,12 @@ MEASURES: dict[str, Callable[[str, int], float]] = {
 
 def main() -> None:
     """Measure, or be the other side of who does."""
-    _, name, where, count = sys.argv
+    _, name, transport, count, *endpoint = sys.argv
     measure = MEASURES.get(name)
     if measure is not None:
-        print(measure(where, int(count)))
+        print(measure(transport, int(count)))
     else:
-        _be_other_side(name, where, int(count))
+        _be_other_side(name, transport, int(count), *endpoint)
 
 
 if __name__ == "__main__":

@@ -12,13 +12,14 @@ import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from tests.bench.bench import BLOCK_BYTES, RING, Asker, BlockSender, BlockSink, Crowd, Echo, Flood, Ping
-from tests.bench.harness import Bench, Measure, Peer, Row, Scale, median_us
+from tests.bench.harness import Bench, Measure, Peer, Row, Scale, figure_of, median_us
 from tests.bench.running import CROWD, topology
 from zactor import Actor, Message, Ref
 from zactor.clients.blocking import AsyncClient
@@ -146,6 +147,26 @@ def _keys(keyed: AsyncClient, plain: AsyncClient, scale: int) -> list[Row]:
     ]
 
 
+def _beside_pyzmq(keyed: AsyncClient, scale: int) -> list[Row]:
+    tells = 500 * RING * scale
+    asks = 2_000 * scale
+
+    def bare(name: str, count: int) -> Peer:
+        command = (sys.executable, "-m", "tests.bench.peers.sockets", name, "curve", str(count))
+        return Peer("pyzmq with CURVE", partial(figure_of, *command))
+
+    async def tell() -> float:
+        return await keyed.ask("sender", Flood(count=tells), CASE_S)
+
+    async def ask() -> float:
+        return median_us(await keyed.ask("asker", Ping(count=asks), CASE_S))
+
+    return [
+        Row("CURVE on both sides: tell", "1/s", tell, bare("tell", tells)),
+        Row("CURVE on both sides: ask, median", "us", ask, bare("ask-median", asks)),
+    ]
+
+
 async def _amid_strangers(stack: AsyncExitStack, keyed: AsyncClient, scale: int) -> Row:
     """Asks while strangers begin to come in, beside the same without them."""
     book = keyed.book
@@ -197,7 +218,8 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
         plain = await stack.enter_async_context(topology(HERE / "plain.yaml", "bench-plain"))
         long, short = await wire(stack, TRIP_MS), await wire(stack, 0)
         strangers = await _amid_strangers(stack, keyed, scale)
-        rows = [*_keys(keyed, plain, scale), strangers, *_distance(long, short, scale)]
+        rows = [*_keys(keyed, plain, scale), *_beside_pyzmq(keyed, scale), strangers, *_distance(long, short, scale)]
+        rows = [row for row in rows if wanted.wants(row.case)]
         for row in rows:  # once unmeasured: connections open, and windows grow
             assert row.peer is not None
             await row.measure()

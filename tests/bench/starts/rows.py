@@ -1,4 +1,4 @@
-"""`bench starts`: how long processes take to be ready, and to be there again; what memory they take."""
+"""`bench starts`: how long processes take to be ready, and to be there again; what memory they take; commands."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 from nodes.hello.messages import Greet
 from tests.bench.harness import Bench, Peer, Row, Scale
 from tests.bench.running import launched, zactor
+from tests.bench.starts import commands
 from tests.bench.starts.reloads import CASE, reload_rows
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
@@ -105,9 +106,13 @@ class _Frail:
 @asynccontextmanager
 async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
     async with AsyncExitStack() as stack:
-        rows = [] if wanted.only.startswith(CASE) else await stack.enter_async_context(_start_rows(wanted))
+        rows = []
+        if not wanted.only.startswith((CASE, commands.CASE)):
+            rows += await stack.enter_async_context(_start_rows(wanted))
         if wanted.only in CASE or wanted.only.startswith(CASE):
             rows += await stack.enter_async_context(reload_rows())
+        if any(map(wanted.wants, commands.COMMANDS)):
+            rows += await stack.enter_async_context(commands.command_rows())
         yield rows
 
 
