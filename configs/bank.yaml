@@ -1,4 +1,4 @@
-# A bank that loses money: see zactor/docs/debugging.md, or call: zactor help debugging
+# A bank that loses money: see zactor help debugging
 # Watch for: `ask bank Balance` after a Transfer says less than before.
 name: bank
 nodes:

@@ -21,11 +21,12 @@ import zmq
 from ruamel.yaml import YAML
 
 from tests.cli.transcript import Place
+from tests.docs.pages import page_of
 from tests.support.ports import free_port
 from tests.support.scrape import Scrape
 from zactor.cli.prometheus import exposition
 
-PAGE = Path(__file__).parents[2] / "zactor/docs/monitoring.md"
+PAGE = page_of("monitoring")
 
 Series = dict[str, str]
 """Values by series, in the notation of `promtool`: `0+6x30` begins at 0, and grows by 6 in each of 30 minutes."""

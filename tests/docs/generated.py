@@ -18,7 +18,7 @@ import msgspec
 import typer
 
 from tests.docs.keys import FAULT_EFFECTS, KEYS, WORDS
-from tests.docs.pages import DOCS
+from tests.docs.pages import DOCS, page_of
 from zactor.cli import common
 from zactor.cli.api import PUBLIC_MODULES
 from zactor.cli.api_markdown import module_page
@@ -27,7 +27,7 @@ from zactor.cli.markdown import slug
 from zactor.topology import model, schema, trials
 from zactor.units import DURATION_FORMS, format_duration
 
-TOPOLOGIES = DOCS / "topologies.md"
+TOPOLOGIES = page_of("topologies")
 COMMANDS = DOCS / "commands.md"
 
 SHARED = 6

@@ -13,7 +13,8 @@ from zactor.cli.markdown import sections_of, slug
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "zactor" / "docs"
 
-PAGES = sorted(DOCS.glob("*.md"))
+PAGES = sorted(page for page in DOCS.rglob("*.md") if page.parent.name != "api")
+"""The pages of the manual, without the API reference."""
 
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 _NAMED = re.compile(r"# (\S+\.\w+)\n")
@@ -38,6 +39,12 @@ class Example(NamedTuple):
     def is_test(self) -> bool:
         """Whether it is a whole file that ends with a test."""
         return self.language == "python" and not self.name and "\ndef test_" in self.text
+
+
+def page_of(name: str) -> Path:
+    """The page of the manual with this name, in whatever folder it is."""
+    (page,) = (each for each in PAGES if each.stem == name)
+    return page
 
 
 def examples(page: Path) -> Iterator[Example]:

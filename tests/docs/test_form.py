@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.docs.pages import DOCS, PAGES, ROOT
+from tests.docs.pages import PAGES, ROOT, page_of
 from zactor.cli.markdown import parted, plain, unlinked
 
 TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), ROOT / "zactor/README.md"})
@@ -62,7 +62,7 @@ def test_a_terminal_can_show_every_page():
 
 
 def test_the_page_on_installing_names_all_packages_in_nodes():
-    reserved = (DOCS / "installing.md").read_text().partition("the names of zactor's:")[2].partition("\n- ")[0]
+    reserved = page_of("installing").read_text().partition("the names of zactor's:")[2].partition("\n- ")[0]
 
     assert re.findall(r"`(\w+)`", reserved) == sorted(each.parent.name for each in ROOT.glob("nodes/*/__init__.py"))
 

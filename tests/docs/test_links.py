@@ -13,11 +13,12 @@ TRACKED = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=T
 TEXTS = sorted({*PAGES, *(ROOT / name for name in TRACKED if (ROOT / name).exists())})
 
 
-def test_the_readme_links_the_index_and_the_index_every_page() -> None:
+def test_the_readme_links_the_index_and_some_index_every_page() -> None:
     index = DOCS / "index.md"
 
     assert index in {ROOT / target for target in links(ROOT / "README.md")}
-    assert {DOCS / target for target in links(index)} >= {*PAGES} - {index}
+    listed = {(each.parent / target).resolve() for each in DOCS.rglob("index.md") for target in links(each)}
+    assert listed >= {*PAGES} - {index}
 
 
 @pytest.mark.parametrize("page", TEXTS, ids=lambda page: str(page.relative_to(ROOT)))

@@ -7,10 +7,10 @@ from itertools import takewhile
 import pytest
 
 from tests.cli.transcript import Place
-from tests.docs.pages import DOCS, examples
+from tests.docs.pages import examples, page_of
 from tests.docs.reader import Reader, edit
 
-BLOCKS = list(examples(DOCS / "plugins.md"))
+BLOCKS = list(examples(page_of("plugins")))
 
 
 @pytest.fixture

@@ -9,10 +9,10 @@ from contextlib import suppress
 
 import pytest
 
-from tests.docs.pages import DOCS, anchors, examples
+from tests.docs.pages import anchors, examples, page_of
 from zactor import Refused
 
-PAGE = DOCS / "recipes.md"
+PAGE = page_of("recipes")
 
 
 def test_each_recipe_has_a_test_or_a_session():

@@ -12,15 +12,15 @@ from pathlib import Path
 import pytest
 
 from tests.cli.transcript import TIMEOUT_S, Place, forking, masked
-from tests.docs.pages import DOCS, PAGES, ROOT, examples
+from tests.docs.pages import PAGES, ROOT, examples, page_of
 from tests.docs.reader import edit
 
 pytestmark = pytest.mark.live
 
 README = ROOT / "README.md"
 SESSIONS = [page for page in (README, *PAGES) if any(each.language == "console" for each in examples(page))]
-SESSIONS.remove(DOCS / "tutorial.md")  # it begins without a checkout: see test_tutorial.py
-SESSIONS.remove(DOCS / "plugins.md")  # see test_plugins.py
+SESSIONS.remove(page_of("tutorial"))  # it begins without a checkout: see test_tutorial.py
+SESSIONS.remove(page_of("plugins"))  # see test_plugins.py
 
 ELSEWHERE = "/home/you/zactor"
 

@@ -15,7 +15,7 @@ import pytest
 from ruamel.yaml import YAML
 
 import zactor
-from tests.docs.pages import DOCS
+from tests.docs.pages import DOCS, page_of
 from zactor.cli.prometheus import exposition
 from zactor.errors import Failure, Refused
 from zactor.kernel.asking.jobs import FAILED
@@ -51,7 +51,7 @@ NAMES = {
 
 def rows(page: str, part: str) -> list[list[str]]:
     """The cells of the table in a part of a page, without its head."""
-    found = re.search(rf"<!-- {part} -->\n(.*?)<!-- end -->", (DOCS / f"{page}.md").read_text(), re.DOTALL)
+    found = re.search(rf"<!-- {part} -->\n(.*?)<!-- end -->", page_of(page).read_text(), re.DOTALL)
     assert found is not None
     lines = found[1].splitlines()[2:]
     return [[cell.strip().replace("\\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 
-from tests.docs.pages import DOCS, ROOT
+from tests.docs.pages import ROOT, page_of
 
 
 def says(source: str, words: str) -> bool:
@@ -18,7 +18,7 @@ def says(source: str, words: str) -> bool:
 
 
 def test_the_words_of_each_error_are_in_the_source() -> None:
-    titles = re.findall(r"^### (.+)", (DOCS / "troubleshooting.md").read_text(), re.MULTILINE)
+    titles = re.findall(r"^### (.+)", page_of("troubleshooting").read_text(), re.MULTILINE)
     quoted = [words.strip("`") for title in titles for words in title.split("`, `")]
     sources = [path.read_text() for top in ("zactor", "nodes") for path in (ROOT / top).rglob("*.py")]
 

@@ -12,12 +12,12 @@ import pytest
 
 from tests.cli import forks
 from tests.cli.transcript import Place
-from tests.docs.pages import DOCS, examples
+from tests.docs.pages import examples, page_of
 from tests.docs.reader import Reader, commands, edit, fits, patched
 from tests.hosts.lab import lab, missing
 from tests.support.ports import free_port
 
-PAGE = DOCS / "tutorial.md"
+PAGE = page_of("tutorial")
 BLOCKS = list(examples(PAGE))
 ON_ONE_COMPUTER = [each for each in BLOCKS if each.section != "run-on-three-computers"]
 

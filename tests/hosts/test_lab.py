@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from tests.docs.pages import page_of
 from tests.hosts.lab import PATIENCE_S, ROOT, Lab, lab, missing
 from tests.hosts.topologies import store_on
 from tests.live.running import eventually
@@ -279,7 +280,7 @@ def test_a_host_says_what_it_lacks(hosts: Lab) -> None:
 
 
 def test_the_sessions_of_the_page_say_what_they_say(hosts: Lab) -> None:
-    text = (ROOT / "zactor" / "docs" / "hosts.md").read_text()
+    text = page_of("hosts").read_text()
     files = dict(re.findall(r"```yaml\n# (\S+)\n(.*?)```", text, re.DOTALL))
     session = "".join(block for block in re.findall(r"```text\n(.*?)```", text, re.DOTALL) if block.startswith("a$ "))
     shutil.copytree(ROOT / "configs", hosts.home("a") / "configs", dirs_exist_ok=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import DOCS, ROOT, examples
+from tests.docs.pages import ROOT, examples, page_of
 from tests.docs.test_sessions import steps
 from tests.hosts.serving import curl, streams_are_whole, write_project
 from tests.hosts.test_people import PLANTED, PROJECT
@@ -60,7 +60,7 @@ def test_the_image_is_small_and_runs_as_any_user_on_a_read_only_root(images: lis
 
 
 def test_the_lines_of_the_page_do_what_they_say(cluster: Cluster) -> None:
-    (session,) = [each for each in examples(DOCS / "deployment.md") if each.language == "shell"]
+    (session,) = [each for each in examples(page_of("deployment")) if each.language == "shell"]
     for command, expected in steps(session.text):
         assert cluster.sh(f"timeout 120 {command}").stdout.splitlines() == expected, command
 

@@ -16,7 +16,7 @@ from packaging.version import Version
 from ruamel.yaml import YAML
 
 from tests.cli.transcript import Place
-from tests.docs.pages import DOCS, ROOT, examples
+from tests.docs.pages import ROOT, examples, page_of
 from tests.docs.reader import Reader, commands, edit, fits
 from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
@@ -133,7 +133,7 @@ def try_examples(place):
 
 def try_recipes(place):
     """Run the tests of the recipes, and type their commands. The page leaves out what pip prints."""
-    for example in examples(DOCS / "recipes.md"):
+    for example in examples(page_of("recipes")):
         edit(example, place.folder)
         if example.is_test:
             (place.folder / f"test_{example.section.replace('-', '_')}.py").write_text(example.text)
@@ -201,7 +201,7 @@ def test_with_a_wheel_of_zactor_the_page_on_plugins_leads_to_an_installed_kind(t
     run(*pip, "install", wheel_by(pip, tmp_path), "pytest")
 
     with empty_place(tmp_path) as place:
-        Reader(place.folder, place.environment).follow(examples(DOCS / "plugins.md"))
+        Reader(place.folder, place.environment).follow(examples(page_of("plugins")))
         assert "4 passed, 1 skipped" in said(place, "cd word-count && python -m pytest -q")  # the app needs FastAPI
 
 

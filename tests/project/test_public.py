@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.pages import PAGES
 from zactor.cli.api import PUBLIC_MODULES as PUBLIC
 
 ROOT = Path(__file__).parents[2]
@@ -40,7 +41,7 @@ def test_a_private_import_is_found():
 def test_pages_examples_and_new_projects_import_only_public_names():
     from zactor.cli.commands import new
 
-    pages = [ROOT / "README.md", *ROOT.glob("zactor/docs/*.md"), *ROOT.glob("nodes/**/README.md")]
+    pages = [ROOT / "README.md", *PAGES, *ROOT.glob("nodes/**/README.md")]
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in [*pages, *ROOT.glob("configs/**/*.py")]}
     templates = [each.value for each in ast.walk(ast.parse(inspect.getsource(new))) if isinstance(each, ast.Constant)]
     texts["zactor new"] = "\n".join(each for each in templates if isinstance(each, str))

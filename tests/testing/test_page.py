@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-PAGE = Path(__file__).parents[2] / "zactor" / "docs" / "testing.md"
+from tests.docs.pages import page_of
+
+PAGE = page_of("testing")
 
 STORY_SHOWN = 12
 """Lines of the story on the page."""

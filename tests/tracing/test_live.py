@@ -109,7 +109,7 @@ def test_a_request_is_one_trace_through_a_kill_and_a_failure_is_one_event_of_sen
 
 
 def test_jaeger_shows_that_request_as_one_trace():
-    """`ZACTOR_TEST_PICTURE=zactor/docs/trace.png` also takes the picture for the manual."""
+    """`ZACTOR_TEST_PICTURE=zactor/docs/drawings/trace.png` also takes the picture for the manual."""
     pytest.importorskip("opentelemetry.exporter.zipkin.json", reason="pip install opentelemetry-exporter-zipkin-json")
     with jaeger() as receiver:  # the version of conda-forge is older than its OTLP
         env = {"OTEL_TRACES_EXPORTER": "zipkin_json", "OTEL_EXPORTER_ZIPKIN_ENDPOINT": receiver.receiver}

@@ -16,7 +16,7 @@ import numpy
 import pydantic
 from typing_extensions import TypedDict
 
-from tests.docs.pages import DOCS
+from tests.docs.pages import page_of
 from zactor import Ref, Secret, Table
 
 T = TypeVar("T")
@@ -92,7 +92,7 @@ class Row(NamedTuple):
 
 def table() -> list[Row]:
     """The rows of the manual."""
-    text = (DOCS / "values.md").read_text().partition("<!-- types -->")[2].partition("<!-- end -->")[0]
+    text = page_of("values").read_text().partition("<!-- types -->")[2].partition("<!-- end -->")[0]
     rows = [re.split(r" \| ", line[2:-2]) for line in text.strip().splitlines()[2:]]
     assert {c for _, _, c, _ in rows} == {"yes", "equal", "no"}
     said = {"yes": True, "no": False}

@@ -29,10 +29,10 @@ def main() -> None:
         said(place, f"zactor down && zactor view {TOUR} --html page.html --since {since} --until {until}")
         with chromium() as browser, opened(browser, (place.folder / "page.html").as_uri(), viewport=WINDOW) as page:
             hits(page)
-            page.screenshot(path=DOCS / "page.png")
+            page.screenshot(path=DOCS / "drawings/page.png")
     finally:
         place.close()
-    print(DOCS / "page.png")
+    print(DOCS / "drawings/page.png")
 
 
 def said(place: Place, line: str) -> str:

@@ -1,6 +1,6 @@
 """The exceptions of the gateways' admission: each lets through only the requests that it was made for.
 
-`zactor/docs/http.md` lists them. Those of S3, the viewer and probes are tested with their servers.
+`zactor help http` lists them. Those of S3, the viewer and probes are tested with their servers.
 """
 
 from __future__ import annotations

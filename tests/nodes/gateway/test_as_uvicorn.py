@@ -1,6 +1,6 @@
 """The same apps under uvicorn and in `gateway.asgi`. Each test looks at both, and the two must agree.
 
-`zactor/docs/http.md` has the reason for each difference that remains.
+`zactor help http` has the reason for each difference that remains.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.pages import ROOT
+from tests.docs.pages import page_of
 from tests.live.running import eventually
 from tests.nodes.gateway.serving import HERE, make_certificate, served
 from tests.support.ports import free_port
@@ -58,7 +58,7 @@ OPENS = """(url) => new Promise((resolve) => {
 @contextlib.contextmanager
 def nginx(folder, app_url):
     """Run nginx before an app, and yield its port."""
-    (location,) = re.findall(r"```nginx\n(.*?)```", (ROOT / "zactor/docs/apps.md").read_text(), re.DOTALL)
+    (location,) = re.findall(r"```nginx\n(.*?)```", page_of("apps").read_text(), re.DOTALL)
     make_certificate(folder)
     port = free_port()
     (folder / "nginx.conf").write_text(CONFIGURATION % (port, location.replace("http://127.0.0.1:8000", app_url)))

@@ -18,6 +18,7 @@ import zmq
 from nodes.gateway.actor import Endpoint
 from nodes.gateway.errors import GatewayError
 from nodes.gateway.zeromq import protocol
+from tests.docs.pages import page_of
 from tests.live.running import PATIENCE_S, Launched, eventually, private_runtime, resident_bytes, tried, zactor
 from zactor import Client
 from zactor.live.net import zmtp
@@ -140,7 +141,7 @@ def test_check_refuses_an_address_that_is_wrong_or_not_safe(tmp_path: Path, sett
 @pytest.mark.live
 class TestRequests:
     def test_the_five_lines_of_the_page_get_an_answer(self, api: Api, capsys: pytest.CaptureFixture[str]) -> None:
-        code = re.findall(r"```py\n(.*?)```", (ROOT / "zactor/docs/zeromq.md").read_text(), re.DOTALL)[0]
+        code = re.findall(r"```py\n(.*?)```", page_of("zeromq").read_text(), re.DOTALL)[0]
         names: dict[str, Any] = {}
 
         exec(code.replace("tcp://127.0.0.1:5555", api.address), names)

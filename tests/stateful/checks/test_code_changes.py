@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.docs.pages import DOCS
+from tests.docs.pages import page_of
 from tests.stateful.checks.class_changes import CHANGES
 from tests.stateful.checks.places import give_back
 from tests.stateful.checks.trips import BOOK, Trips, calls, edited, keys, made, source_of
@@ -254,7 +254,13 @@ CASES = [
 
 
 def table_of(page: str) -> list[list[str]]:
-    lines = (DOCS / page).read_text().partition("<!-- changes -->\n")[2].partition("<!-- end -->")[0].splitlines()
+    lines = (
+        page_of(page.removesuffix(".md"))
+        .read_text()
+        .partition("<!-- changes -->\n")[2]
+        .partition("<!-- end -->")[0]
+        .splitlines()
+    )
     return [[cell.strip() for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines[2:]]
 
 

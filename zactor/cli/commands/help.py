@@ -67,7 +67,7 @@ WIDTH_MAX = 110
 LINE_LENGTH_MAX = 150
 """The most characters shown of a line that contains the searched word."""
 
-LISTS = ("api", "commands", "index", "performance")
+LISTS = ("api", "commands", "durable-applications", "framework", "index", "performance")
 """The pages that list things, and explain none."""
 
 GUIDES_MAX = 6
@@ -98,8 +98,14 @@ def help(  # noqa: A001 - the command has this name
 def pages() -> dict[str, str]:
     """Return the text of each page by its name: those of the manual, and the READMEs of the shipped systems."""
     systems = {path.parent.name: path for path in sorted(DOCS.parents[1].glob("nodes/*/README.md"))}
-    manual = {path.stem: path for path in sorted(DOCS.glob("*.md"))}
+    written = (path for path in sorted(DOCS.rglob("*.md")) if path.parent.name != "api")
+    manual = {_name_of(path): path for path in written}
     return {name: read_text(path) for name, path in (manual | systems | manual).items()}
+
+
+def _name_of(page: Path) -> str:
+    """Return the topic that shows a page. The contents of a book have the name of the book's folder."""
+    return page.parent.name if page.stem == "index" and page.parent != DOCS else page.stem
 
 
 def topics() -> list[str]:

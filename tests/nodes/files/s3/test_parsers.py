@@ -16,7 +16,7 @@ from nodes.files.s3.calls import CALLS, call_of
 from nodes.files.s3.errors import S3Error
 from nodes.files.s3.head import head_of, is_wanted, path_of, range_of
 from nodes.files.s3.payload import Payload
-from tests.docs.pages import DOCS, ROOT
+from tests.docs.pages import ROOT, page_of
 from zactor.errors import UserError
 from zactor.topology.read import read
 
@@ -155,4 +155,4 @@ def test_a_topology_with_a_wrong_door_is_refused(more: str, says: str) -> None:
 
 
 def test_the_page_names_every_call() -> None:
-    assert [each.name for each in CALLS.values() if f"`{each.name}`" not in (DOCS / "s3.md").read_text()] == []
+    assert [each.name for each in CALLS.values() if f"`{each.name}`" not in page_of("s3").read_text()] == []
