@@ -8,6 +8,7 @@ docstrings.
 from __future__ import annotations
 
 import functools
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -54,7 +55,12 @@ _PART = re.compile(r"(<!-- keys: (.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 def topologies() -> str:
     """The page with its tables made again."""
     tables = {name: "\n".join(_keys(name)) for name in KEYS} | {"faults": "\n".join(_faults())}
-    return _PART.sub(lambda found: f"{found[1]}{tables[found[2]]}\n{found[3]}", TOPOLOGIES.read_text())
+    return _PART.sub(lambda found: f"{found[1]}{_with_paths(tables[found[2]])}\n{found[3]}", TOPOLOGIES.read_text())
+
+
+def _with_paths(table: str) -> str:
+    """Turn each link that names only a page, as those of `keys.py` do, into a path from the page on topologies."""
+    return re.sub(r"(?<=\]\()([\w-]+)\.md", lambda found: os.path.relpath(page_of(found[1]), TOPOLOGIES.parent), table)
 
 
 def sections() -> dict[str, tuple[Mapping[str, Any], Any]]:

@@ -27,7 +27,7 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "clock": Key(
             "clock: {source: time}",
-            "The node that tells all processes the [time](../../nodes/ntp/README.md): one of kind `ntp.server`. "
+            "The node that tells all processes the [time](../../../../nodes/ntp/README.md): one of kind `ntp.server`. "
             "`step_max` limits the steps of their clocks.",
         ),
         "list_purges": Key(
