@@ -212,8 +212,8 @@ def test_a_changed_file_of_a_shipped_kind_outdates_the_prepared_process(monkeypa
             module.end_child(await prepared.start("p", "mark", [nothing.fileno()] * 3, ["hello.greeter", "./a.py:A"]))
         assert not prepared.is_outdated()
 
-        state = module._state
-        monkeypatch.setattr(module, "_state", lambda file: None if file == nodes.hello.__file__ else state(file))
+        state = module.state_of
+        monkeypatch.setattr(module, "state_of", lambda file: None if file == nodes.hello.__file__ else state(file))
 
         assert prepared.is_outdated()
         prepared.close()

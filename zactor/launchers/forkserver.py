@@ -13,11 +13,12 @@ import sys
 import threading
 import weakref
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from zactor.live import prepared
 from zactor.live.net.openfiles import raise_limit
+from zactor.live.prepared import SHARDS, source_of, state_of
 from zactor.plugins import shipped
 from zactor.system.own_process import adopt_orphans, adopts_orphans
 from zactor.values.text import readable
@@ -62,7 +63,7 @@ class ForkServer:
         """Fork a server from this process, which must have one thread, no loop, and no code of users yet."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         launcher = os.getpid()
-        source = _source()
+        source = source_of("zactor")
         pid = os.fork()
         if pid == 0:
             prepared.forget_all_but(there)
@@ -74,7 +75,7 @@ class ForkServer:
     def spawned(cls, variables: Iterable[tuple[str, str]] = ()) -> ForkServer:
         """Start a server as a new Python: for a program that has threads or its own code, or to set these variables."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        source = _source()  # taken before the import, so that later changes count as outdated
+        source = source_of("zactor")  # taken before the import, so that later changes count as outdated
         with there:
             streams = (there.fileno(), subprocess.DEVNULL, subprocess.DEVNULL)
             pid = spawn(prepared.__name__, [str(os.getpid()), prepared.ROOM], streams, os.environ | dict(variables))
@@ -82,18 +83,21 @@ class ForkServer:
 
     def is_outdated(self) -> bool:
         """Return whether zactor's files, the folder, the environment or the limits have changed since the start."""
-        return self._inherited != _inheritance() or any(_state(file) != was for file, was in self._source.items())
+        return self._inherited != _inheritance() or any(state_of(file) != was for file, was in self._source.items())
 
-    async def start(self, process: str, mark: str, streams: Sequence[int], kinds: Iterable[str] = ()) -> int:
+    async def start(self, process: str, mark: str, streams: Sequence[int], kinds: Collection[str] = ()) -> int:
         """Fork a process of a topology, with `mark` in its environment, and return the process id.
 
-        Calls must not overlap. Raises `Gone`, and `OSError` when the system cannot start another process.
+        `kinds` may have `SHARDS`. Calls must not overlap. Raises `Gone`, and `OSError` when the system cannot start
+        another process.
         """
         packages = _shipped_packages(kinds)
         if not packages <= self._packages:
             self._packages |= packages
             # the server is about to import the packages
-            self._source = {**_source(shipped.NAME), **_source(), **self._source}
+            self._source = {**source_of(shipped.NAME), **source_of("zactor"), **self._source}
+        if SHARDS in kinds:
+            packages.add(SHARDS)
         try:
             _adopt(+1)
             try:
@@ -183,21 +187,6 @@ def _shipped_packages(kinds: Iterable[str]) -> set[str]:
     names = {f"{shipped.NAME}.{kind.partition('.')[0]}" for kind in kinds}
     files = {name: str(getattr(sys.modules.get(name), "__file__", "")) for name in names}
     return {name for name, file in files.items() if file.startswith(shipped.FOLDER + os.sep)}
-
-
-def _source(package: str = "zactor") -> dict[str, object]:
-    """Return the inode, time and size of each loaded file of a package, by which another version is noticed."""
-    modules = sys.modules.copy()  # other threads may import something
-    files = [getattr(module, "__file__", None) for name, module in modules.items() if name.split(".")[0] == package]
-    return {file: _state(file) for file in files if file is not None}
-
-
-def _state(file: str) -> object:
-    try:
-        about = os.stat(file)
-    except OSError:  # the file is being replaced
-        return None
-    return about.st_ino, about.st_mtime_ns, about.st_size
 
 
 _adopting = int(adopts_orphans())

@@ -26,6 +26,7 @@ from zactor.live.faults import ProcessFault
 from zactor.live.listeners import Listeners
 from zactor.live.net.openfiles import first_limit, raise_limit
 from zactor.live.orphans import MARK, end_leftovers
+from zactor.live.prepared import SHARDS
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
 from zactor.system.processes import ChildProcess, Pidfd
@@ -232,7 +233,8 @@ class Local(Engine):
         if not CAN_FORK:
             return _spawn(process, mark, streams, variables)
         # An import may depend on the environment, so a process with its own environment imports its kinds itself.
-        kinds = () if assignment.environment else {each.kind for each in assignment.instances}
+        instances = () if assignment.environment else assignment.instances
+        kinds = {each.kind for each in instances} | {SHARDS for each in instances if each.sharding is not msgspec.UNSET}
         if variables not in self._prepared or self._prepared[variables].is_outdated():
             self._prepared[variables] = ForkServer.spawned(variables)
         try:

@@ -2,7 +2,7 @@
 
 A request comes by a socket: the name of a process, its mark, the packages of its shipped kinds, and its three standard
 streams. The server imports the packages, forks, and answers with the new process id. The server has no thread, no loop
-and no ZeroMQ socket, so a fork can break nothing.
+and no ZeroMQ socket, so a fork can break nothing. `SHARDS` among the packages stands for the code that runs shards.
 
 The launcher adopts each new process. So the launcher waits for the process, the process dies with the launcher, and the
 end of the fork server does not affect it. If the launcher is killed, only the fork server is left to end the orphans of
@@ -20,13 +20,15 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
 from typing import NoReturn
 
 from zactor.live import main as live
 from zactor.live.exit import end_after
 from zactor.live.orphans import MARK, end_all, variable
-from zactor.plugins import registry
+from zactor.plugins import registry, shipped
+from zactor.seams.seam import Seam
 from zactor.system.files import open_handles
 from zactor.system.own_process import die_with_parent, show_command_line
 from zactor.system.processes import command_line_of
@@ -40,6 +42,11 @@ STREAMS = 3
 
 ROOM = " " * 256
 """Padding in the command line of a fork server that was started by exec. Children write their arguments over it."""
+
+SHARDS = "@shards"
+
+SHARD_CODE: Seam[Callable[[], None]] = Seam("shard_code")
+"""Imports the code that each process with shards needs. That takes longer than the rest of such a process's start."""
 
 
 class LauncherGone(BaseException):
@@ -73,6 +80,7 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
     gc.collect()
     gc.freeze()
     started: dict[int, str] = {}
+    shard_files: dict[str, object] = {}
     try:
         signal.signal(signal.SIGTERM, _raise_gone)
         while True:
@@ -80,7 +88,11 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
             if not request:
                 raise LauncherGone
             process, mark, *packages = request.decode().split(" ")
-            _import_once(packages)
+            _import_once([each for each in packages if each != SHARDS])
+            if SHARDS in packages and not shard_files:
+                shard_files = _import_shard_code()
+            elif any(state_of(file) != was for file, was in shard_files.items()):
+                os._exit(1)  # the launcher does not know these files; it goes on without this server
             child = _fork()
             if child == 0:
                 channel.close()
@@ -111,6 +123,33 @@ def _import_once(packages: Sequence[str]) -> None:
         with contextlib.suppress(Exception):  # the process tries again, and reports it
             importlib.import_module(package)
         gc.freeze()
+
+
+def _import_shard_code() -> dict[str, object]:
+    """Import the code that runs shards, and return the states of all loaded files of zactor."""
+    with contextlib.suppress(Exception):  # the process tries again, and reports it
+        package = find_spec(shipped.NAME)
+        is_ours = package is not None and os.path.dirname(package.origin or "") == shipped.FOLDER
+        if is_ours and (load := SHARD_CODE.find()) is not None:  # a user's package of that name must not run here
+            load()
+    gc.freeze()
+    return source_of("zactor") | source_of(shipped.NAME)
+
+
+def source_of(package: str) -> dict[str, object]:
+    """Return the inode, time and size of each loaded file of a package, by which another version is noticed."""
+    modules = sys.modules.copy()  # other threads may import something
+    files = [getattr(module, "__file__", None) for name, module in modules.items() if name.split(".")[0] == package]
+    return {file: state_of(file) for file in files if file is not None}
+
+
+def state_of(file: str) -> object:
+    """Return the inode, time and size of a file; None while the file is being replaced."""
+    try:
+        about = os.stat(file)
+    except OSError:
+        return None
+    return about.st_ino, about.st_mtime_ns, about.st_size
 
 
 def _raise_gone(_number: int, _frame: object) -> NoReturn:

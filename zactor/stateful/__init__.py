@@ -5,6 +5,8 @@ SEAMS = {
     "durable_classes": "zactor.stateful.durable.kinds:make_durable",
     "routers": "zactor.stateful.entities.routing.router:ShardRouter",
     "limit_links": "zactor.stateful.limits.link:Limit",
+    # processes
+    "shard_code": "zactor.stateful.entities.preloading:preload",
     # clients
     "client_calls": "zactor.stateful.client:StatefulCalls",
     "run_messages": "zactor.stateful.workflows.client:MESSAGES",
