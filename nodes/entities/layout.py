@@ -16,7 +16,7 @@ Layout: TypeAlias = tuple[tuple[int, ...], ...]
 """For each shard, the numbers of the processes with a copy. The first one is the preferred leader."""
 
 FOUNDER = 0
-"""The process that founds all groups. They move to their places before they serve."""
+"""The process that decides on the founding of a node: see `founding.py`."""
 
 
 @lru_cache(maxsize=64)
@@ -64,18 +64,28 @@ def _take_copies(rows: list[list[int]], zones: Sequence[str], new: int) -> None:
     """Give a new process the copies that are safer in the new zone, and then a share from the fullest processes."""
     load = Counter(number for row in rows for number in row)
     leads = Counter(row[0] for row in rows)
+    offers: dict[tuple[int, int], list[tuple[int, int]]] = {}  # shard and place, by the gain and the old process
+    for shard, row in enumerate(rows):
+        row_zones = [zones[number] for number in row]
+        for place, old in enumerate(row):
+            gain = 0 if zones[old] == zones[new] else row_zones.count(zones[old]) - 1 - row_zones.count(zones[new])
+            offers.setdefault((gain, old), []).append((shard, place))
     while True:
-        offers = []
-        for shard, row in enumerate(rows):
-            for place, old in enumerate(row if new not in row else ()):
-                rest = [zones[number] for number in row if number != old]
-                gain = rest.count(zones[old]) - rest.count(zones[new])
-                if gain > 0 or (gain == 0 and load[old] > load[new] + 1):
-                    suits = (place == 0) == (leads[old] > leads[new] + 1)
-                    offers.append((gain, load[old], suits, shard, place))
-        if not offers:
+        good = [(gain, old) for gain, old in offers if gain > 0 or (gain == 0 and load[old] > load[new] + 1)]
+        if not good:
             return
-        *_, shard, place = max(offers)
+        best = max([(gain, load[old]) for gain, old in good])
+        ranked = [
+            ((place == 0) == (leads[old] > leads[new] + 1), shard, place)
+            for gain, old in good
+            if (gain, load[old]) == best
+            for shard, place in offers[gain, old]
+            if new not in rows[shard]
+        ]
+        if not ranked:  # the new process has all those shards by now
+            offers = {(gain, old): each for (gain, old), each in offers.items() if (gain, load[old]) != best}
+            continue
+        _, shard, place = max(ranked)
         old = rows[shard][place]
         rows[shard][place] = new
         load.update({old: -1, new: 1})
