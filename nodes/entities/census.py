@@ -75,7 +75,9 @@ class Census:
         if last is None or (last.start, last.serial) != (report.start, report.serial):
             self.reports[number] = report
             self._gists[number] = report.gist
-        self._forget()
+            self._forget()
+        elif number in self.silent_ns:
+            self._forget()
         self.strangers.pop(number, None)
         if number not in self.down:
             self.silent_ns.pop(number, None)

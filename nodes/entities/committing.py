@@ -15,7 +15,7 @@ from nodes.raft.core import RaftReady
 from zactor.stateful.entities.store import RowChanges, wake
 
 from .interfaces import CopyHost, TermStore
-from .pacing import pacer_of, rest
+from .pacing import rest
 
 
 class RecordCommitter:
@@ -24,13 +24,11 @@ class RecordCommitter:
     def __init__(self, copy: CopyHost) -> None:
         self._copy = copy
         self._kernel = copy._cell.kernel
-        self._pacer = pacer_of(copy.runtime)
         self._is_woken = False
 
-    def keep(self, store: TermStore, changes: RowChanges, done: Callable[[], None]) -> None:
-        """Commit a record together with all that wait, as soon as the pacer of the process allows."""
-        is_first = self._copy.records.keep(changes, done)
-        if is_first and self._pacer.ask(self._kernel, partial(self._commit_soon, store)):
+    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record: now, or with all that wait for the end of the commit in progress."""
+        if self._copy.records.keep(changes, done):
             self._commit()
 
     def commit_after_rest(self, began_ns: int) -> None:
@@ -89,9 +87,11 @@ class RecordCommitter:
         is_only_voter = raft.members.voters == (raft.me,) and not raft.members.outgoing
         if is_only_voter and records.reads.is_idle:
             done()
-        else:
-            records.reads.confirm(done)
-            self.wake_copy()
+            return
+        group_sleep = self._copy.group_sleep
+        group_sleep.was_read = True
+        records.reads.confirm(group_sleep.wake_for_read(done) if group_sleep.is_asleep else done)
+        self.wake_copy()
 
     def wake_copy(self) -> None:
         """Give the copy a turn soon. At the end of that turn the actions of its core are carried out."""

@@ -103,6 +103,11 @@ class CopyCondition:
         return any(entry.kind is EntryType.COMMAND for entry in log.slice(log.first_index, log.last_index))
 
     @property
+    def has_first_rows(self) -> bool:
+        """Whether the folder has imported rows, with which only the founder can begin the group."""
+        return self._folder.has_first_rows
+
+    @property
     def oversize(self) -> str:
         """The warning for files above `SHARD_SIZE_MAX`, or "". Nothing is refused for the size."""
         storage = self._copy.storage

@@ -22,6 +22,7 @@ from nodes.raft.core import Raft, RaftReady
 from nodes.raft.messages import (
     AppendEntries,
     BulkEntries,
+    HeartbeatReply,
     RaftRpc,
     RaftStatus,
     RequestVote,
@@ -61,6 +62,7 @@ from .records import RecordService
 from .repair import BlockRepair, FetchRows, RepairBlocks, RowSlice
 from .replica import ShardReplica
 from .scrubbing import Scrub, Scrubber
+from .sleeping import GroupSleep
 from .storage import READS, ShardStorage, machine_name
 from .table import RowTable
 from .ticking import CopyTimer
@@ -158,6 +160,7 @@ class ShardCopy(CopyHost):
         self.condition: CopyCondition = CopyCondition(self, self._folder)
         self.candidacy: Candidacy = Candidacy(self, census)
         self.delays: LeaderDelays = LeaderDelays(self, census)
+        self.group_sleep: GroupSleep = GroupSleep(self, census)
         self.repair: BlockRepair = BlockRepair(self, census)
         self._scrubber = Scrubber(self, self._folder)
         self.pilot: GroupPilot | None = None  # only while this copy leads
@@ -176,14 +179,14 @@ class ShardCopy(CopyHost):
         await self._folder.prepare(setback)
         for attempt in range(1, READS + 1):  # a read can go wrong although the file is whole
             try:
-                await self.open_files(partial(InvitedJoining, self, self._folder.take))
+                await self.open_files(partial(InvitedJoining, self, self._folder.take), self._folder.was_empty)
                 return
             except Corrupt as error:
                 if attempt == READS:
                     self._folder.damage = str(error)
 
-    async def open_files(self, new_joining: Callable[[], InvitedJoining]) -> None:
-        """Create the parts that work on the files, and read the log. Raises `Corrupt`, `UserError`."""
+    async def open_files(self, new_joining: Callable[[], InvitedJoining], is_empty: bool = False) -> None:
+        """Create the parts that work on the files, and read the log, if any. Raises `Corrupt`, `UserError`."""
         sharding = self.runtime.sharding
         self.log = RoutineLog(self._cell)
         self.snapshot_bytes = self.runtime.snapshot_bytes
@@ -198,6 +201,8 @@ class ShardCopy(CopyHost):
         self.parts.founding = new_joining()
         self.regrouping = RaftRegrouping(self, partial(best_voter, self))
         self.set_up((), self.service(), self.storage, ShardCutting(self, self.storage))
+        if is_empty:
+            return
         try:
             await finish_setting_aside(self.disk)
             await self.parts.founding.start(await self.storage.open())
@@ -229,6 +234,7 @@ class ShardCopy(CopyHost):
     @on
     def report(self, message: Status) -> RaftStatus:  # noqa: ARG002
         """Return the status of this copy. Raises `Refused` while it has no group."""
+        self.group_sleep.count_heartbeats()
         return status_of(self)
 
     async def _resume(self) -> None:
@@ -274,6 +280,7 @@ class ShardCopy(CopyHost):
         """End the shard, if it runs."""
         if hasattr(self, "replica"):  # else the actor is stopped before its start
             self.replica.end_term("its copy stops")
+            self.group_sleep.end()
 
     # --- orders of the placement
     @on
@@ -325,6 +332,7 @@ class ShardCopy(CopyHost):
     @on
     def review_copy(self, message: ReviewCopy) -> None:  # noqa: ARG002
         """Follow the census."""
+        self.group_sleep.end()
         if self.condition.unfit_until_ns and self.now_ns() >= self.condition.unfit_until_ns:
             self.condition.unfit_until_ns = 0
             self.placement.note_change()
@@ -356,6 +364,9 @@ class ShardCopy(CopyHost):
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source or self.parts.snapshotter.is_installing:
             return
+        # A leader falls asleep just after its last heartbeat, whose replies are no news.
+        if self.group_sleep.is_asleep and not isinstance(message, HeartbeatReply):
+            self.group_sleep.end()
         if isinstance(message, TimeoutNow | RequestVote) and (
             self.saving.is_full or not self.candidacy.may_heed(message)
         ):
@@ -414,6 +425,7 @@ class ShardCopy(CopyHost):
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as a Raft peer does, and of damaged blocks."""
+        self.group_sleep.count_heartbeats()
         found = with_lost_entries(self, super().early_warnings(down))
         if warning := self.block_damage.warning:
             found["state_damaged"] = warning
@@ -474,6 +486,7 @@ class ShardCopy(CopyHost):
     def wants_other_leader(self, because: str) -> None:
         """End the shard, and avoid leading for a while."""
         self.log.warning("shard_handed_over", shard=self.shard, because=because)
+        self.group_sleep.end()
         self.condition.unfit_until_ns = self.now_ns() + UNFIT_NS
         self.after(UNFIT_NS / 1e9, ReviewCopy())
         self.placement.note_change()
@@ -488,8 +501,11 @@ class ShardCopy(CopyHost):
     def look_around(self) -> None:
         """Steer the group, and tell the placement what has changed."""
         raft = self.core
+        if self.group_sleep.is_asleep:
+            self.group_sleep.check(raft)
         if self.pilot is not None and self.pilot.leadership is not raft.leadership:
             self.pilot = None
+            self.group_sleep.on_deposed()
         facts = raft.log.members_index, raft.is_whole, self.pilot, self.saving.is_full
         if facts != self._seen:
             self._seen = facts

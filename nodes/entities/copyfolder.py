@@ -89,6 +89,9 @@ class CopyFolder:
         self.damage = ""
         self.has_replaced = False
         """The files of the copy before this one are still there."""
+        self.has_first_rows = False
+        """The folder had rows to begin a group with, when this actor started."""
+        self.was_empty = False
 
     @property
     def identity(self) -> str:
@@ -102,7 +105,12 @@ class CopyFolder:
 
     async def prepare(self, setback: Setback | None) -> None:
         """Read the file, finish a removal, and write down what follows from a setback. Raises `DiskFull`."""
-        self.has_replaced = any(name.startswith(REPLACED) for name in await self._disk.list())
+        names = await self._disk.list()
+        self.has_replaced = any(name.startswith(REPLACED) for name in names)
+        self.has_first_rows = FIRST_ROWS in names
+        self.was_empty = not names
+        if self.was_empty:
+            return
         try:
             memory = await read_note(self._disk, COPY, CopyMemory)
             self.memory = memory

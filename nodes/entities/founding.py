@@ -3,14 +3,20 @@
 An empty folder does not show whether the node is new or the folder was lost. If an empty process simply began new
 groups, a lost disk would look like a node without entities. So a founding has three phases:
 
-1. The founder hears from every process that the node is not open. The founder creates all groups, and draws a
-   `genesis`.
-2. The other processes write the genesis down, and the groups move to their places. Nothing is served yet, so the
-   founder may begin again, with another genesis, if a folder is lost meanwhile.
+1. The founder hears from every process that the node is not open. The founder draws a `genesis`, and plans which
+   process creates each group.
+2. The other processes write the genesis down. Each creates its groups, which then get their other copies. Nothing is
+   served yet, so the founder may begin again, with another genesis, if a folder is lost meanwhile.
 3. The founder asks the others to open the node. Each process writes that down, the founder after at least one other.
    Shards serve.
 
 So two folders know of an open node before the node has data, and empty processes cannot found the node again.
+
+A process whose folder was lost could create a group for the second time. So the plan names one *start* of a process,
+which does its part once. If a start ends before that, the group is missing, and the founder begins again.
+
+With imported rows, or beside a process of zactor 0.3.0, there is no plan. The founder then creates all groups before it
+draws the genesis, and they move to their places.
 """
 
 from __future__ import annotations
@@ -60,6 +66,24 @@ def next_in_founding(memory: PlacementMemory, census: Census) -> PlacementMemory
     return replace(memory, is_open=True) if len(census.names) == 1 else None
 
 
+def plan_founders(census: Census) -> tuple[int, ...]:
+    """Return the start of the process that creates each group: its first leader. Empty if the founder creates all."""
+    present = census.present
+    if len(present) == 1 or census.wanted is None or not all(each.may_found for each in present.values()):
+        return ()
+    if any(each.held for each in present.values() if not each.genesis):  # the founder had begun without a plan
+        return ()
+    return tuple([present[row[0]].start for row in census.wanted])
+
+
+def planned_here(memory: PlacementMemory, census: Census) -> list[int]:
+    """Return the shards whose groups this process creates, by the plan for its genesis."""
+    founder = census.reports.get(FOUNDER)
+    if memory.is_open or founder is None or founder.genesis != memory.genesis:
+        return []
+    return [shard for shard, start in enumerate(founder.founders) if start == census.reports[census.me].start]
+
+
 def obstacle(census: Census) -> str:
     """Return why the groups cannot be founded now, or ""."""
     present = census.present
@@ -92,5 +116,8 @@ def may_open(memory: PlacementMemory, census: Census) -> bool:
 def has_failed(memory: PlacementMemory, census: Census) -> bool:
     """Return whether the founder should begin again: all processes answer, and a group has no majority."""
     if census.me != FOUNDER or not memory.genesis or memory.is_open or memory.has_rows or census.silent_ns:
+        return False
+    planned = set(census.reports[FOUNDER].founders)
+    if any(each.start in planned and each.founded != memory.genesis for each in census.present.values()):
         return False
     return not all(map(census.has_majority, range(census.shards)))

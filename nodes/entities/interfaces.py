@@ -10,7 +10,7 @@ The members of the two classes are declared for type checkers only: at run time,
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nodes.raft.core import Raft
@@ -50,6 +50,7 @@ class PlacementHost(Actor):
         setback: Setback | None
         intake: SnapshotIntake
         troubles: TroubleCalls
+        heartbeats: HeartbeatCalls
 
         @property
         def is_informed(self) -> bool: ...
@@ -80,6 +81,7 @@ class CopyHost(Member[Raft]):
         condition: ConditionCalls
         delays: DelayCalls
         fetcher: FetcherCalls
+        group_sleep: SleepCalls
         pilot: PilotCalls | None
         records: RecordCalls
         repair: RepairCalls
@@ -145,9 +147,10 @@ class CandidacyCalls(Protocol):
 class CommitterCalls(Protocol):
     """The commits of a leader's records: see `committing.py`."""
 
-    def keep(self, store: TermStore, changes: RowChanges, done: Done) -> None: ...
+    def keep(self, changes: RowChanges, done: Done) -> None: ...
     def confirm(self, done: Done) -> None: ...
     def commit_after_rest(self, began_ns: int) -> None: ...
+    def wake_copy(self) -> None: ...
 
 
 class ConditionCalls(Protocol):
@@ -184,8 +187,34 @@ class FetcherCalls(Protocol):
     def request(self, store: TermStore, miss: NotCached, done: Done) -> None: ...
 
 
+class SleepCalls(Protocol):
+    """The sleep of an idle group: see `sleeping.py`."""
+
+    is_asleep: bool
+    was_read: bool
+
+    def look(self, raft: Raft, now_ns: int) -> None: ...
+    def follow(self, term: int, leader: str) -> bool: ...
+    def check(self, raft: Raft) -> None: ...
+    def interrupt(self, *, has_lost_leader: bool = False) -> None: ...
+    def wake_for_read(self, done: Done) -> Done: ...
+
+
+class HeartbeatCalls(Protocol):
+    """The heartbeats that sleeping groups share: see `heartbeats.py`."""
+
+    heard_ns: dict[int, int]
+
+    def can_share(self, number: int) -> bool: ...
+    def lead(self, shard: int, term: int, leader: str, followers: Mapping[int, int]) -> None: ...
+    def forget(self, shard: int) -> None: ...
+    def present_until_ns(self, number: int) -> int: ...
+
+
 class PilotCalls(Protocol):
     """The leader's steering of its group: see `pilot.py`."""
+
+    is_steering: bool
 
     def summary(self) -> LeaderReport | None: ...
 
@@ -200,6 +229,8 @@ class RecordCalls(Protocol):
     def reads(self) -> ConfirmationCalls: ...
     @property
     def joiner(self) -> JoinerCalls: ...
+    @property
+    def is_idle(self) -> bool: ...
     @property
     def has_erasure(self) -> bool: ...
     @property

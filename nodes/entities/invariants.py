@@ -21,6 +21,7 @@ from zactor.stateful.entities import rows
 from zactor.values.codec import decode_any
 
 from .copy import ShardCopy
+from .heartbeats import BEAT_NS
 from .records import PartJoiner
 from .reports import number_of
 
@@ -30,6 +31,9 @@ Rows = dict[bytes, bytes]
 OWN_ROWS_MAX = 256
 """Rows of a shard without entities, after a trial with few callers. Idempotency keys and parked messages have limits
 of their own."""
+
+SLEEP_ALONE_NS_MAX = 2_200_000_000
+"""An election timeout, and time for a heartbeat that is still on its way and for a process that is late."""
 
 
 class _ReadsRows:
@@ -136,6 +140,35 @@ class CopiesAreSafe(_ReadsRows):
             return _difference(self.rows_of(copy), wanted, f"its log up to entry {copy.records.whole_index}")
         except Corrupt as error:
             return f"has a file that nobody has damaged: {error}"
+
+
+class _SleepWithoutLeader(NamedTuple):
+    seen_ns: int
+    awake_ns: int  # the time for which the copy's process has run since
+
+
+class SleepersNoticeLosses:
+    """No follower sleeps on for longer than an election timeout when its leader has gone, or leads no more."""
+
+    def __init__(self) -> None:
+        self._alone: dict[ShardCopy, _SleepWithoutLeader] = {}
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe a violation."""
+        copies = [copy for copy in actors.values() if isinstance(copy, ShardCopy) and copy.has_group]
+        leaders = {(copy.core.me, copy.core.term) for copy in copies if copy.core.leadership is not None}
+        before = self._alone
+        self._alone = {}
+        for copy in copies:
+            if not copy.group_sleep.is_asleep or (copy.core.leader, copy.core.term) in leaders:
+                continue
+            now_ns = copy._cell.kernel.now_ns
+            seen_ns, awake_ns = before.get(copy, (now_ns, 0))
+            awake_ns += min(now_ns - seen_ns, BEAT_NS)  # a longer step of its clock is a pause of its process
+            if awake_ns > SLEEP_ALONE_NS_MAX:
+                return f"{copy.ref.name} still sleeps, {awake_ns / 1e9:.1f} s after its leader {copy.core.leader} ended"
+            self._alone[copy] = _SleepWithoutLeader(now_ns, awake_ns)
+        return None
 
 
 class CopiesAreAtRest(_ReadsRows):

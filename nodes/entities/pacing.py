@@ -1,8 +1,8 @@
-"""The shards of one process take turns to commit: one in each pass of the kernel, in the order in which they asked.
+"""The shards of one process take turns to commit: a few in each pass of the kernel, in the order in which they asked.
 
 Each commit costs a sync, and with copies some messages. A busy process touches most of its shards in every pass. If
 they all committed each time, each commit would have one or two messages, and the process would mostly wait for its
-disk. In turns, the records of the others grow meanwhile. A process with little to do makes its passes at once.
+disk. In turns, the others keep their records open meanwhile. A process with little to do makes its passes at once.
 
 A shard that gets records during a commit rests for as long as that commit took. Else its callers would form two
 groups that take turns for ever, and each commit would have half of them. A single caller never meets a rest.
@@ -20,6 +20,14 @@ from zactor.stateful.entities.store import ShardRuntime
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
+COMMITS_MAX = 4
+QUEUE_SHARE = 3
+"""A pass has the commits of a third of the shards that wait, and at most four.
+
+A pass costs about as much as a commit, in this process and in the callers. But the answers of a pass leave together,
+so with more commits the callers wait for each other, and each commit has fewer calls.
+"""
+
 REST_NS_MAX = 20_000_000
 """The longest rest of a shard. A commit that takes longer has waited for a distant copy, or for a stalled disk."""
 
@@ -36,14 +44,14 @@ class CommitPacer:
         self._waiting: deque[Callable[[], None]] = deque()
         self._last_ns = -1  # the time of the turn or pass in which the last one began
 
-    def ask(self, kernel: Kernel, commit: Callable[[], None]) -> bool:
-        """Return whether a shard may commit now. If not, `commit` is called in a later pass, outside of all turns."""
+    def ask(self, kernel: Kernel, on_turn: Callable[[], None]) -> bool:
+        """Return whether a shard may commit now. If not, `on_turn` is called in a later pass, outside of all turns."""
         if not self._waiting and kernel.now_ns != self._last_ns:
             self._last_ns = kernel.now_ns
             return True
         if not self._waiting:
             self._plan(kernel)
-        self._waiting.append(commit)
+        self._waiting.append(on_turn)
         return False
 
     def _plan(self, kernel: Kernel) -> None:
@@ -51,7 +59,8 @@ class CommitPacer:
 
     def _release(self, kernel: Kernel) -> None:
         self._last_ns = kernel.now_ns
-        self._waiting.popleft()()
+        for _ in range(min(COMMITS_MAX, 1 + len(self._waiting) // QUEUE_SHARE)):
+            self._waiting.popleft()()
         if self._waiting:
             self._plan(kernel)
 

@@ -153,6 +153,7 @@ class GroupPilot:
         census = self._census
         shard = self._copy.shard
         members = raft.members
+        memory = self._copy.placement.memory
         current = self._current(now_ns)
         wanted = census.wanted[shard] if census.wanted else tuple(sorted(map(number_of, members.all)))
         copies = census.copies_of(shard).values()
@@ -170,6 +171,7 @@ class GroupPilot:
             frozenset([name for name in members.all if name not in current and self._is_void(name, now_ns)]),
             frozenset([each.identity for each in copies if each.flaw and each.takes_part]),
             tuple([each.identity for each in sound if each.identity not in members.all]),
+            is_new=not (memory.is_open or memory.has_rows),
         )
 
     def _current(self, now_ns: int) -> frozenset[str]:

@@ -5,7 +5,7 @@ own, and could act on an outdated view. So there is none. The processes exchange
 `layout`, and each leader steers its own group. A placement removes a copy only when the leader has committed members
 without that copy. An outdated report therefore delays a move, and never loses data.
 
-All work follows a change: a node whose layout is reached has no timer here. Read `_review` first.
+All work follows a change: once the layout is reached, only `heartbeats` has a timer here. Read `_review` first.
 """
 
 from __future__ import annotations
@@ -31,7 +31,17 @@ from .census import Census, number_in
 from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, ShardCopy
 from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
-from .founding import PlacementMemory, has_failed, is_all_lost, may_open, next_in_founding, obstacle
+from .founding import (
+    PlacementMemory,
+    has_failed,
+    is_all_lost,
+    may_open,
+    next_in_founding,
+    obstacle,
+    plan_founders,
+    planned_here,
+)
+from .heartbeats import SendHeartbeats, SharedHeartbeat, SharedHeartbeats, StayAwake
 from .intake import SnapshotIntake
 from .interfaces import PlacementHost
 from .patience import RefusalPatience
@@ -45,7 +55,10 @@ from .troubles import ShardTroubles
 MEMORY = "placement"
 
 REST_NS = 10_000_000
-"""Least time between two reviews, so that one serves the changes of many shards."""
+"""Least time between two reviews, for each two processes of the node.
+
+One review then serves the changes of many shards. A report goes to all processes, so a large node rests longer.
+"""
 
 SECOND_NS = 10**9
 PATIENCE_NS = {
@@ -89,6 +102,7 @@ class ShardPlacement(PlacementHost):
         self.purges = ProcessPurges(self, self.reclaimer)
         await self.purges.open()
         self._copies: dict[int, ShardCopy] = {}
+        self.heartbeats: SharedHeartbeats = SharedHeartbeats(self, self.census, self._copies)
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
         self._due_ns = {"informed": self.now_ns() + PATIENCE_NS["informed"]}
@@ -108,6 +122,9 @@ class ShardPlacement(PlacementHost):
         self._is_running = False  # all copies have read their folders
         self._opens = False  # as the founder, this process asks the others to open the node
         self._undoes = False  # the copies of a failed founding are being removed
+        self._plans: dict[int, tuple[int, ...]] = {}  # as the founder: the plan for the last genesis that was drawn
+        self._begun: set[int] = set()  # each genesis for which this process has begun to create groups
+        self._founded = 0
         self._follow_instances()
         self._report()
         if len(self.census.names) > 1:
@@ -232,12 +249,22 @@ class ShardPlacement(PlacementHost):
         self._check_running()
         return self._report() if message.is_fresh else self.census.reports[self.census.me]
 
+    @on
+    def heartbeat(self, message: SharedHeartbeat | StayAwake | SendHeartbeats) -> None:
+        """Keep the sleeping groups alive."""
+        if isinstance(message, SharedHeartbeat):
+            self.heartbeats.on_heartbeat(message)
+        elif isinstance(message, StayAwake):
+            self.heartbeats.on_stay_awake(message)
+        else:
+            self.heartbeats.on_timer()
+
     def hear(self, report: ProcessReport) -> None:
         """Take the report of another process."""
         census = self.census
         memory = self.memory
         name = census.name(report.number)
-        before = census.gist
+        before = None if self._is_changed else census.gist
         if report.shards != memory.shards:
             census.on_stranger(report.number, f"{name} has {report.shards} shards, not {memory.shards}", self.now_ns())
         elif report.is_open and memory.is_open and report.genesis != memory.genesis:
@@ -246,7 +273,7 @@ class ShardPlacement(PlacementHost):
         else:
             census.hear(report)
             self.purges.hear(report.purged)
-        self._is_changed |= census.gist != before
+        self._is_changed = self._is_changed or census.gist != before
 
     def _report(self) -> ProcessReport:
         """Make a new report of this process, and note whether the others must hear of a change."""
@@ -281,6 +308,10 @@ class ShardPlacement(PlacementHost):
             given_up=census.give_up(self.now_ns()),
             wanted=census.wanted,
             purged=self.purges.stamp,
+            may_sleep=True,
+            may_found=self._may_found,
+            founders=() if memory.is_open else self._plans.get(memory.genesis, ()),
+            founded=self._founded,
         )
         census.hear(report)
         if (gist := census.own_gist) != self._said:
@@ -288,6 +319,12 @@ class ShardPlacement(PlacementHost):
             self._is_changed = True
             self._exchange.news += 1
         return report
+
+    @property
+    def _may_found(self) -> bool:
+        if self.memory.is_open or not self._is_running:
+            return False
+        return not any(copy.condition.has_first_rows for copy in self._copies.values())
 
     @property
     def _wary(self) -> list[int]:
@@ -332,9 +369,10 @@ class ShardPlacement(PlacementHost):
         known = (census.gist, self.is_informed, self._wary)
         is_news = known != self._known
         self._known = known
+        is_going = census.me in census.going
         for shard, copy in self._living().items():
             if not copy.is_busy and self.memory.genesis and not self._undoes:
-                self._follow_leader(shard, copy)
+                self._follow_leader(shard, copy, is_going=is_going)
             if is_news and copy.wants_review:
                 self.tell(copy.ref, ReviewCopy())
         self._exchange.send(now_ns)
@@ -342,7 +380,7 @@ class ShardPlacement(PlacementHost):
         if is_news:
             self.troubles.renew()
         self._is_changed = False
-        self._rested_ns = now_ns + REST_NS
+        self._rested_ns = now_ns + REST_NS * max(1, len(census.names) // 2)
         due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), census.next_repair_ns(now_ns)]
         self._set_timer(min(filter(None, due), default=0), now_ns)
 
@@ -370,7 +408,7 @@ class ShardPlacement(PlacementHost):
         copy.is_busy = True
         self.tell(copy.ref, message)
 
-    def _follow_leader(self, shard: int, copy: ShardCopy) -> None:
+    def _follow_leader(self, shard: int, copy: ShardCopy, *, is_going: bool) -> None:
         """Create or remove the copy of a shard, as its leader wants."""
         census = self.census
         found = census.leader_of(shard)
@@ -378,7 +416,7 @@ class ShardPlacement(PlacementHost):
         if found is None:
             return
         leading, leader = found
-        is_wanted = census.me in leader.wanted and census.me not in census.going
+        is_wanted = census.me in leader.wanted and not is_going
         if own is None:
             if is_wanted:
                 self._order(copy, CreateCopy(lineage=leading.lineage))
@@ -398,19 +436,21 @@ class ShardPlacement(PlacementHost):
         held = census.reports[census.me].held
         action = "undo" if self._undoes else next_in_founding(memory, census)
         if action == "undo":
-            self._undoes = bool(held)
+            self._undoes = bool(held or memory.genesis)  # until then, a leader elsewhere must get no new copy here
             for shard in held:
                 self._order(copies[shard], RemoveCopy(progress=None, keeps_files=memory.has_rows))
             if not held:
                 self._remember(replace(memory, genesis=0, has_rows=False))
         elif action == "found":
-            for shard in copies.keys() - held.keys():
+            self._found(copies)
+        elif action is None and memory.genesis not in self._begun and (planned := planned_here(memory, census)):
+            self._begun.add(memory.genesis)
+            for shard in planned:
                 self._order(copies[shard], CreateCopy(is_first=True))
-            if len(held) == census.shards:
-                has_rows = any(copy.condition.has_rows for copy in copies.values())
-                is_open = len(census.names) == 1
-                self._remember(replace(memory, genesis=new_token(self), has_rows=has_rows, is_open=is_open))
         else:
+            if memory.genesis in self._begun and self._founded != memory.genesis:
+                self._founded = memory.genesis
+                self._report()
             if not self._opens and may_open(memory, census):
                 self._opens = True
                 self._report()
@@ -424,6 +464,22 @@ class ShardPlacement(PlacementHost):
             wanted = replace(wanted, drained=tuple(sorted(self._drained)))
             if wanted != memory:
                 self._remember(wanted)
+
+    def _found(self, copies: dict[int, ShardCopy]) -> None:
+        """As the founder, draw the genesis: with a plan, or when this process has created all groups."""
+        census = self.census
+        held = census.reports[census.me].held
+        if founders := plan_founders(census):
+            genesis = new_token(self)
+            self._plans = {genesis: founders}
+            self._remember(replace(self.memory, genesis=genesis))
+            return
+        for shard in copies.keys() - held.keys():
+            self._order(copies[shard], CreateCopy(is_first=True))
+        if len(held) == census.shards:
+            has_rows = any(copy.condition.has_rows for copy in copies.values())
+            is_open = len(census.names) == 1
+            self._remember(replace(self.memory, genesis=new_token(self), has_rows=has_rows, is_open=is_open))
 
     def _remember(self, memory: PlacementMemory) -> None:
         if not self._is_writing:

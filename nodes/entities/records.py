@@ -132,10 +132,15 @@ class RecordService(Service):
         """Forget the uncommitted records, since the shard has ended. Entries in the log may still be applied."""
         self._changes: RowChanges = {}  # of the records that wait
         self._dones: list[Callable[[], None]] = []
-        self.may_propose = False  # the pacer has given this shard its turn
+        self.may_propose = False  # the records that wait are to be the next batch
         self._batch: _Batch | None = None  # the records in flight
         self._bodies: deque[bytes] = deque()  # of that batch, which the log has not taken yet
         self._began_ns = 0
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no record waits, or is in flight."""
+        return not self._dones and self._batch is None
 
     @property
     def has_erasure(self) -> bool:

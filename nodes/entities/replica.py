@@ -9,10 +9,12 @@ ends, those changes may be lost, even if the same copy is elected again. So the 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from zactor.stateful.entities.store import NotCached, RowChanges, wake
 
 from .interfaces import CopyHost
+from .pacing import pacer_of
 
 FULL = "its disk is full; it goes on when there is free space"
 STALLED = "its disk has stalled"
@@ -49,6 +51,10 @@ class LeaderStore:
         self.shard = copy.shard
         self.term = copy.core.term
         self.scan = copy.table.scan
+        self._table = copy.table
+        self._pacer = pacer_of(copy.runtime)
+        self._is_queued = False  # for a turn to commit
+        self._has_turn = False
 
     @property
     def is_open(self) -> bool:
@@ -79,13 +85,31 @@ class LeaderStore:
 
     def release(self) -> None:
         """Free the blocks that were fetched."""
+        if self._table.fetched and self.is_open:
+            self._table.fetched.clear()
+
+    def may_keep(self, on_turn: Callable[[], None]) -> bool:
+        """Return whether it is this shard's turn to commit. If not, queue for a turn, and call `on_turn` then."""
+        if self._is_queued:
+            return False
+        if (
+            self._has_turn or not self.is_open or not self._copy.records.is_idle
+        ):  # a further record joins the next batch
+            return True
+        self._is_queued = not self._pacer.ask(self._copy._cell.kernel, partial(self._on_turn, on_turn))
+        return not self._is_queued
+
+    def _on_turn(self, on_turn: Callable[[], None]) -> None:
+        self._is_queued = False
+        self._has_turn = True
         if self.is_open:
-            self._copy.table.fetched.clear()
+            on_turn()
 
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
         """Commit a record. `done` may be called before this returns."""
+        self._has_turn = False
         if self.is_open:
-            self._copy.committer.keep(self, changes, done)
+            self._copy.committer.keep(changes, done)
 
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when a majority has confirmed, after now, that this process leads."""

@@ -91,6 +91,14 @@ class ProcessReport(msgspec.Struct, frozen=True):
     wanted: Layout | None = None
     purged: int = 0
     """The stamp of its last purge: see `purges.py`."""
+    may_sleep: bool = False
+    """The process knows the messages of `heartbeats.py`, which zactor 0.3.0 does not."""
+    may_found: bool = False
+    """The process can found the groups that it is to lead. These three fields are explained in `founding.py`."""
+    founders: tuple[int, ...] = ()
+    """The founder's plan: for each shard, the `start` of the process that founds its group."""
+    founded: int = 0
+    """The genesis for which this process has done its part of that plan."""
 
     @property
     def gist(self) -> object:

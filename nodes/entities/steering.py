@@ -3,6 +3,8 @@
 Swapping a voter for an empty one would leave the group one loss away from a stop until the new copy has caught up. So a
 copy moves by four changes: add a learner, promote the learner, hand over if the leader goes, remove the old voter. A
 working voter is removed only when all wanted voters are up to date, so a move never leaves fewer copies than before.
+
+A new group has nothing to catch up on, and nothing to lose. It gets all its voters by one change.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ class GroupView(msgspec.Struct, frozen=True):
 
     `wanted`: numbers of processes. `leaders`: the voters that should lead, the best first. `current`: the members that
     answer and have caught up. `void`: members whose folder or process is gone for good. `damaged`: members with a
-    damaged block. `offered`: copies that are no members yet.
+    damaged block. `offered`: copies that are no members yet. `is_new`: the group has never served, and has no rows.
     """
 
     me: str
@@ -32,6 +34,7 @@ class GroupView(msgspec.Struct, frozen=True):
     void: frozenset[str] = frozenset()
     damaged: frozenset[str] = frozenset()
     offered: tuple[str, ...] = ()
+    is_new: bool = False
 
 
 class ChangeMembers(msgspec.Struct, frozen=True):
@@ -56,6 +59,9 @@ def next_change(group: GroupView) -> ChangeMembers | HandOver | None:
     kept = tuple([name for name in learners if name not in useless and number_of(name) in group.wanted])
     taken = set(map(number_of, (*voters, *learners)))
     new = [name for name in group.offered if number_of(name) in group.wanted and number_of(name) not in taken]
+    if group.is_new and voters == (group.me,) and not learners and not taken.issuperset(group.wanted):
+        is_complete = taken.union(map(number_of, new)).issuperset(group.wanted)
+        return ChangeMembers((*voters, *new), (), "the group is new") if is_complete else None
     if new or kept != learners:
         return ChangeMembers(voters, (*kept, *new), "the layout has other copies")
     for name in learners:

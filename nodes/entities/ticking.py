@@ -2,7 +2,7 @@
 
 A process has a copy of each of many shards. With a timer of its own for each, an idle process would wake hundreds of
 times a second. So all leaders of a process tick on one grid, and their heartbeats share frames. A group of one has
-nobody to send heartbeats to, and ticks only to notice a disk that stalls.
+nobody to send heartbeats to, and ticks only to notice a disk that stalls. A copy that sleeps has no timer.
 """
 
 from __future__ import annotations
@@ -28,6 +28,11 @@ class CopyTimer(CoreTimer):
     def arm(self, core: Raft) -> None:  # type: ignore[override]
         """Set the timer at the end of a turn, as the copy's role demands."""
         copy = self._member
+        group_sleep = copy.group_sleep
+        if group_sleep.is_asleep:
+            group_sleep.check(core)
+            if group_sleep.is_asleep:
+                return
         if core.leadership is None:
             if not copy.candidacy.is_superseded:
                 super().arm(core)
@@ -35,6 +40,19 @@ class CopyTimer(CoreTimer):
             self._arm_for_disk()
         elif not self._timer or self._due_ns > core.now_ns + copy.heartbeat:
             self._arm_on_grid()
+
+    def on_tick(self, core: Core | None) -> None:
+        """Tell the core the time, unless the copy has fallen asleep since the timer was set."""
+        copy = self._member
+        if copy.group_sleep.is_asleep:
+            self._timer = 0
+            self._is_late = False
+            self._is_patient = False
+            copy.placement.troubles.note_delay(copy.shard, "")
+            return
+        super().on_tick(core)
+        if (raft := copy.raft) is not None and raft.leadership is not None:
+            copy.group_sleep.look(raft, copy.now_ns())
 
     def _arm_for_disk(self) -> None:
         copy = self._member

@@ -50,6 +50,6 @@ class ShardTroubles:
         for shard, copy in copies.items():
             if copy.condition.damage:
                 found.setdefault("state_damaged", f"shard {shard}: {copy.condition.damage}")
-            if copy.condition.oversize:
+            if copy.has_group and copy.condition.oversize:
                 found.setdefault("shard_too_large", copy.condition.oversize)
         return found

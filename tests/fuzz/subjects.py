@@ -181,6 +181,7 @@ ENTITIES = (
         [half_fault_mutants.ENTITIES, entities.KEPT_BYTES],
         _ENTITIES_UNITS,
     ),
+    Trial("entities/sleep", _trial("entities-sleep"), entities.ASLEEP, _ENTITIES_UNITS),
     Trial("entities/few-sessions", _trial("entities"), patch=entities.FEW_SESSIONS),
     SeededTests(
         "entities/damage", ["stateful/entities/test_trials.py::test_one_damaged_disk_costs_three_copies_nothing"]

@@ -124,6 +124,9 @@ class LiveDisk:
             if isinstance(operation, Peek) and not path.exists():
                 self._loop.call_soon(self._complete, token, None, None)
                 return
+            if isinstance(operation, List) and "/@" in operation.folder and not path.exists():
+                self._loop.call_soon(self._complete, token, (), None)  # a child that only looks gets no folder
+                return
             folder = self._folders[operation.folder] = LiveFolder(path, partial(self._open, operation.folder, path))
             folder.snapshot = self._snapshot_of(path)
         is_quick = self._is_quick(operation, folder.unsynced_bytes)

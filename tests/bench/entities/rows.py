@@ -250,6 +250,19 @@ async def _failover(stack: AsyncExitStack, _size: int) -> list[Row]:
                 os.kill(pid, signal.SIGCONT)
         await asyncio.sleep(1.5)  # it comes back under load
 
+    async def after_sleep(number: int) -> float:
+        """Return the seconds from a signal to the answers of all shards, whose groups slept."""
+        await asyncio.sleep(4)
+        pid = running.pids()[next(victims)]
+        began_s = time.perf_counter()
+        os.kill(pid, number)
+        try:
+            await _all(ours.add(caller, f"steady-{caller}") for caller in range(WORKFLOWS))
+            return time.perf_counter() - began_s
+        finally:
+            if number == signal.SIGSTOP:
+                os.kill(pid, signal.SIGCONT)
+
     async def resized() -> None:
         for replicas in (5, 3):
             await running.up(_nodes(replicas, 3))
@@ -265,6 +278,8 @@ async def _failover(stack: AsyncExitStack, _size: int) -> list[Row]:
         Row("failover: CPU in an idle second", "s", idle, once=True),
         Row("failover: longest call, kill -9", "s", partial(ours.longest, killed)),
         Row("failover: longest call, a process hangs", "s", partial(ours.longest, stopped)),
+        Row("failover: first calls after a sleep, kill -9", "s", partial(after_sleep, signal.SIGKILL)),
+        Row("failover: first calls after a sleep, a process hangs", "s", partial(after_sleep, signal.SIGSTOP)),
         Row("failover: longest call, 3 to 5 to 3 processes", "s", partial(ours.longest, resized)),
     ]
 
@@ -376,6 +391,29 @@ async def _shards(stack: AsyncExitStack, size: int) -> list[Row]:
             case = f"shards: {shards} in {replicas} processes, copies {copies}"
             rows.append(Row(case, "1/s", partial(ours.many, 15 * size, keys)))
     return rows
+
+
+async def _many_shards(_stack: AsyncExitStack, size: int) -> list[Row]:
+    """The start and the idle CPU of a large node. Its groups sleep."""
+    shape = (16, 3, 64) if size > 1 else (4, 3, 16)
+    figures: list[float] = []
+
+    async def measure(index: int) -> float:
+        if not figures:
+            async with AsyncExitStack() as stack:
+                running = Running(stack, "many-shards")
+                up_s = await running.up(_nodes(*shape))
+                await asyncio.sleep(12 if size > 1 else 2)  # the first pass of scrubbing
+                before_s = cpu_s(*running.pids())
+                await asyncio.sleep(4 * size)
+                figures.extend((up_s, (cpu_s(*running.pids()) - before_s) / (4 * size)))
+        return figures[index]
+
+    name = "many shards: {} processes, copies {}, shards {}".format(*shape)
+    return [
+        Row(f"{name}: up", "s", partial(measure, 0), once=True),
+        Row(f"{name}: CPU in an idle second", "s", partial(measure, 1), once=True),
+    ]
 
 
 async def _purge(stack: AsyncExitStack, size: int) -> list[Row]:
@@ -497,6 +535,7 @@ GROUPS = {
     "limits": _limits,
     "backlog": _backlog,
     "shards": _shards,
+    "many shards": _many_shards,
     "purge": _purge,
     "query": lambda stack, size: query_rows(Running(stack, "query"), size),
 }

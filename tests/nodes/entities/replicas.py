@@ -7,6 +7,7 @@ from typing import Any
 
 from nodes.entities.copy import CopyParts, ShardCopy
 from nodes.entities.replica import ShardReplica
+from nodes.entities.sleeping import GroupSleep
 from nodes.raft.actions import RaftActions
 from nodes.raft.actor import RaftPeer
 from nodes.raft.membership import Joining
@@ -96,6 +97,7 @@ class HostedReplica(ShardCopy, RaftPeer):
         self.condition = SimpleNamespace(flaw="")
         self.placement = SimpleNamespace(note_change=lambda: None)
         self.candidacy = SimpleNamespace(hold_back=lambda: None)
+        self.group_sleep = GroupSleep(self, None)
         self.repair = SimpleNamespace(begin=lambda: False)
         await self.open_files(self._new_joining)
 

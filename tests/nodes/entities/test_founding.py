@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from nodes.entities.census import Census
-from nodes.entities.founding import PlacementMemory, has_failed, may_open, next_in_founding
+from nodes.entities.founding import PlacementMemory, has_failed, may_open, next_in_founding, plan_founders, planned_here
 from nodes.entities.reports import ProcessReport
 from tests.nodes.entities.censuses import A, census_with, copy, led, report
 
@@ -102,3 +102,39 @@ def test_a_founding_begins_again_only_if_no_row_can_be_lost(
     memory: PlacementMemory, census: Census, begins_again: bool
 ) -> None:
     assert has_failed(memory, census) == begins_again
+
+
+def able(number: int, **fields: Any) -> ProcessReport:
+    return empty(number, **{"may_found": True, "start": 10 + number} | fields)
+
+
+@pytest.mark.parametrize(
+    ("census", "has_plan"),
+    [
+        (census_with(able(0), able(1), able(2)), True),
+        (census_with(able(0), able(1), empty(2)), False),
+        (census_with(able(0, held=copy(A)), able(1), able(2)), False),
+        (census_with(able(0, copies=1)), False),
+    ],
+    ids=["all can", "one is older, or has imported rows", "the founder has begun", "the founder is alone"],
+)
+def test_the_plan_names_the_start_of_each_first_leader(census: Census, has_plan: bool) -> None:
+    assert plan_founders(census) == ((10 + census.wanted[0][0],) if has_plan else ())
+
+
+@pytest.mark.parametrize(
+    ("memory", "start", "shards"),
+    [(FOUNDED, 11, [0]), (FOUNDED, 12, []), (PlacementMemory(1, genesis=2), 11, []), (OPEN, 11, [])],
+    ids=["it is named", "it has started again", "the plan is for another genesis", "the node is open"],
+)
+def test_only_the_start_that_the_plan_names_founds_a_group(memory: PlacementMemory, start: int, shards: list) -> None:
+    census = census_with(able(0, genesis=1, founders=(11,)), able(1, start=start), me=1)
+
+    assert planned_here(memory, census) == shards
+
+
+@pytest.mark.parametrize(("fields", "begins_again"), [({}, False), ({"founded": 1}, True), ({"start": 12}, True)])
+def test_a_missing_group_is_awaited_while_its_process_works_on_the_plan(fields: dict, begins_again: bool) -> None:
+    census = census_with(able(0, genesis=1, founders=(11,)), able(1, genesis=1, **fields))
+
+    assert has_failed(FOUNDED, census) == begins_again

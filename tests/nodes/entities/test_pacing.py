@@ -1,8 +1,10 @@
-"""What the shards of a process cost: one commit in each pass when it is busy, and nothing when it is idle."""
+"""What the shards of a process cost: a few commits in each pass when it is busy, and nothing when it is idle."""
 
 from __future__ import annotations
 
-from nodes.entities import records
+from collections import Counter
+
+from nodes.entities import pacing, records
 from nodes.entities.records import RecordService
 from tests.launchers.shardkeepers import Add, Cart
 from zactor import Actor, Keyed, Message, on
@@ -20,8 +22,8 @@ class Caller(Actor):
         return max([await self.ask(self.carts[self.ref.name], Add()) for _ in range(message.count)])
 
 
-def test_the_shards_of_a_busy_process_commit_one_after_the_other(virtual, monkeypatch):
-    virtual.add("carts", Cart, shards=6)
+def test_the_shards_of_a_busy_process_commit_in_turns(virtual, monkeypatch):
+    virtual.add("carts", Cart, shards=24)
     virtual.ask("carts:first", Add())
     kernel, times, propose = virtual.kernel("carts"), [], RecordService.propose
 
@@ -29,9 +31,10 @@ def test_the_shards_of_a_busy_process_commit_one_after_the_other(virtual, monkey
         propose(service, lambda body: (times.append(kernel.now_ns), order(body))[1], no_space)
 
     monkeypatch.setattr(RecordService, "propose", noting)
-    answers = [virtual.start_ask(f"carts:{number}", Add()) for number in range(60)]
-    assert [answer.result() for answer in answers] == [1] * 60
-    assert 6 <= len(times) == len(set(times)) < 20
+    answers = [virtual.start_ask(f"carts:{number}", Add()) for number in range(200)]
+    assert [answer.result() for answer in answers] == [1] * 200
+    assert 24 <= len(times) < 50
+    assert 1 < max(Counter(times).values()) <= pacing.COMMITS_MAX + 1
 
 
 def test_groups_of_one_have_no_timer_while_they_are_idle(virtual):

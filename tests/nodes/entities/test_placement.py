@@ -300,8 +300,8 @@ def test_a_damaged_copy_rejoins(file):
 
         cluster.until_served()
         replaced = [node for node, _ in cluster.logged("copy_removed") + cluster.logged("copy_given_up")]
-        if file == "snapshot":  # only the damaged block is repaired
-            assert ([node for node, _ in cluster.logged("block_repaired")], replaced) == (["carts/1/shards/0"], [])
+        if file == "snapshot":  # only the damaged blocks are repaired
+            assert ({node for node, _ in cluster.logged("block_repaired")}, replaced) == ({"carts/1/shards/0"}, [])
         else:
             assert replaced == ["carts/1/shards/0"] or (file == "journal" and cluster.logged("journal_damaged"))
 
@@ -451,3 +451,45 @@ def test_a_leader_steers_again_after_a_disk_was_full_only_between_two_checks():
 @pytest.mark.extra
 def test_no_answered_record_is_lost_in_faults_and_moves(seed):
     storm(seed)
+
+
+@pytest.mark.parametrize("copies", [1, 3])
+def test_each_group_is_founded_where_it_leads_and_gets_its_voters_at_once(copies):
+    with Cluster(4, copies, write_s=0) as cluster:
+        cluster.settle()
+
+        assert len(cluster.logged("copy_created")) == copies * cluster.shards
+        assert len(cluster.logged("copies_change")) == (cluster.shards if copies > 1 else 0)
+        assert not cluster.logged("transfer_begun")
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_founding_begins_again_without_a_second_group_when_a_planned_process_restarts(is_lost):
+    with Cluster(3, 1, shards=3, write_s=0) as cluster:
+        while not (cluster.logged("copy_created") if is_lost else cluster.placement("carts/0") and _plan(cluster)):
+            cluster.run(0.0002)
+        name = next(node[:7] for node, _ in cluster.logged("copy_created")) if is_lost else "carts/1"
+        genesis = cluster.placement("carts/0").memory.genesis
+        cluster.kill(name)
+        if is_lost:
+            cluster.put_back(name, {})
+        cluster.start(name)
+        cluster.settle()
+
+        assert cluster.placement("carts/0").memory.genesis != genesis
+        assert cluster.holders() == places(cluster, 3)
+
+
+def _plan(cluster):
+    return cluster.placement("carts/0").census.reports[0].founders
+
+
+def test_a_founder_that_begins_again_takes_no_copy_from_a_leader_of_the_old_founding():
+    with Cluster(3, 3, shards=3, write_s=0, knobs=Knobs(sync_ns=20_000_000)) as cluster:
+        while not cluster.logged("copies_change"):
+            cluster.run(0.002)
+        founder = cluster.placement("carts/0")
+        founder._undoes = True
+        founder.note_change()
+
+        cluster.settle(seconds=2.5)

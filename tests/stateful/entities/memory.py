@@ -32,6 +32,12 @@ class MemoryStore:
     def release(self):
         self._fetched.clear()
 
+    def may_keep(self, on_turn):
+        if self._rng.random() < 0.3:
+            wake(self._actor, on_turn)
+            return False
+        return True
+
     def keep(self, changes, done):
         self.held.append((changes, done))
         self.commit()

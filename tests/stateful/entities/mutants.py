@@ -202,6 +202,22 @@ APART = (
 )
 """These do not count: the trial finds them without faults, too. Each has a sibling above that needs a fault."""
 
+ASLEEP = (
+    Mutant(
+        "of the groups that sleep under a silent process, only those in their first term wake",
+        "nodes/entities/heartbeats.py",
+        "            for shard in list(self._followed[number]):\n",
+        "            for shard in [shard for shard, (term, _) in self._followed[number].items() if term == 1]:\n",
+    ),
+    _after(
+        "a read that wakes a later leader takes the shared heartbeats for a lease",
+        "nodes/entities/committing.py",
+        "        group_sleep.was_read = True\n",
+        "        if group_sleep.is_asleep and raft.term > 1:\n            return done()\n",
+    ),
+)
+"""Found by the trial of groups that sleep."""
+
 KEPT_BYTES = Mutant(
     "a copy that installs a snapshot after merges of its own no longer notices erasures",
     "nodes/entities/storage.py",

@@ -134,6 +134,7 @@ class Shard:
         self._fetches = 0
         self._fetched: list[Callable[[], None]] = []
         self._is_writing_soon = False
+        self._is_collecting = False  # the record stays open until it is this shard's turn to commit
         self._later: dict[int, Callable[[], None]] = {}  # by the token of the kernel's timer
 
     # --- the term
@@ -212,7 +213,7 @@ class Shard:
     @property
     def is_syncing(self) -> bool:
         """Whether answers or messages wait."""
-        return bool(self.commits.turns or self._waiting)
+        return bool(self.commits.turns or self._waiting or self._is_collecting)
 
     # --- messages
     def takes_at_once(self) -> bool:
@@ -488,6 +489,12 @@ class Shard:
             shell.delivery.flush()
         if self._size >= RECORD_SIZE:
             shell.must_write = True
+        # One record for several turns costs less than a record for each, and would be committed no sooner.
+        self._is_collecting = shell.must_write and self._size < RECORD_SIZE and not self.store.may_keep(self.wake)
+        if self._is_collecting:
+            if shell.readers is not None and shell.readers.due:
+                shell.readers.answer_due()
+            return
         shell.end_turn()
         self._release()
 

@@ -102,6 +102,9 @@ class ShardStore(Protocol):
     def release(self) -> None:
         """Free the blocks that were fetched."""
 
+    def may_keep(self, on_turn: Callable[[], None]) -> bool:
+        """Return False while a record would wait for other shards. `on_turn` is then called once, when it would not."""
+
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
         """Commit a record of any size, wholly or not at all. Call `done` when `scan` shows the changes.
 

@@ -1,0 +1,145 @@
+"""A group that has nothing to do sleeps: its copies have no timers, and send nothing. So do TiKV and CockroachDB.
+
+The leader decides, and its process then names the group in a heartbeat that all sleeping groups share
+(`heartbeats.py`). A copy that wakes takes the last of these as the last heartbeat of its own group. So its election
+timeout ends when it would have ended without the sleep.
+
+Sleep only delays elections, and is no lease. A sleeping leader may have been deposed, so a read wakes the group and
+waits for a majority, as always.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from nodes.raft.core import Raft
+
+from .census import Census
+from .interfaces import CopyHost
+from .reports import number_of
+
+QUIET_NS = 10**9
+"""The time without a write or a read after which a group sleeps. Its followers learn the last commit meanwhile."""
+
+
+class GroupSleep:
+    """The sleep of one copy, as a leader or as a follower."""
+
+    def __init__(self, copy: CopyHost, census: Census) -> None:
+        self._copy = copy
+        self._census = census
+        self.is_asleep = False
+        self.was_read = False  # since the last tick of the leader
+        self._term = 0  # these two as of falling asleep
+        self._leader = ""
+        self._last_index = 0  # as of the last tick of the leader
+        self._quiet_ns = 0  # since when the group has nothing to do
+        self._has_waking_read = False  # the read that has woken this leader is not confirmed yet
+
+    # --- falling asleep
+    def look(self, raft: Raft, now_ns: int) -> None:
+        """Let the group sleep if it has been quiet for long enough. Call this after each tick of a leader."""
+        if self.was_read or raft.log.last_index != self._last_index or not self._is_quiet(raft):
+            self.was_read = False
+            self._last_index = raft.log.last_index
+            self._quiet_ns = now_ns
+            return
+        assert raft.leadership is not None, "only a leader is quiet"
+        followers = {number_of(name): each.heard_ns for name, each in raft.leadership.progress.items()}
+        if now_ns - self._quiet_ns < QUIET_NS or not followers:
+            return
+        heartbeats = self._copy.placement.heartbeats
+        if now_ns - min(followers.values()) < 2 * self._copy.heartbeat and all(map(heartbeats.can_share, followers)):
+            heartbeats.lead(self._copy.shard, raft.term, raft.me, followers)
+            self._begin(raft)
+            self._copy.log.info("group_sleeps", shard=self._copy.shard, term=raft.term)
+
+    def follow(self, term: int, leader: str) -> bool:
+        """Sleep as a follower of this leader, if nothing is left to do. Return whether this copy sleeps."""
+        copy = self._copy
+        raft = copy.raft
+        if copy._cell is None or raft is None or (raft.term, raft.leader) != (term, leader):
+            return False
+        if self.is_asleep or not (self._is_at_rest(raft) and raft.is_whole and copy.may_stand):
+            return False
+        self._begin(raft)
+        return True
+
+    def _begin(self, raft: Raft) -> None:
+        self.is_asleep = True
+        self._term = raft.term
+        self._leader = raft.leader
+
+    def _is_at_rest(self, raft: Raft) -> bool:
+        """Return whether this copy has applied its whole log, and has no trouble with its disk."""
+        copy = self._copy
+        is_applied = copy.applied_index == raft.log.last_index == raft.durable_index
+        return is_applied and not (copy.saving.is_writing or copy.saving.is_full or copy.condition.disk_trouble)
+
+    def _is_quiet(self, raft: Raft) -> bool:
+        """Return whether this copy leads, no work waits, and each follower has the whole log."""
+        copy = self._copy
+        if raft.leadership is None or copy.pilot is None or copy.pilot.is_steering:
+            return False
+        if not (copy.records.is_idle and copy.records.reads.is_idle and self._is_at_rest(raft)):
+            return False
+        return all(each.match_index == raft.log.last_index for each in raft.leadership.progress.values())
+
+    # --- waking
+    def check(self, raft: Raft) -> None:
+        """Wake if this turn has changed anything. Call this at the end of each turn of a sleeping copy."""
+        is_same = (raft.term, raft.leader) == (self._term, self._leader)
+        if not is_same or not (self._is_quiet(raft) if self._leader == raft.me else self._is_at_rest(raft)):
+            self.end()
+
+    def interrupt(self, *, has_lost_leader: bool = False) -> None:
+        """Wake from the turn of another actor, and get a turn that sets the timer."""
+        self.end(has_lost_leader=has_lost_leader)
+        self._copy.committer.wake_copy()
+
+    def wake_for_read(self, done: Callable[[], None]) -> Callable[[], None]:
+        """Wake a leader for a read. Return the function to call in the place of `done`, once a majority confirms."""
+        self.end()
+        self._has_waking_read = True
+        return partial(self._on_confirmed, done)
+
+    def _on_confirmed(self, done: Callable[[], None]) -> None:
+        self._has_waking_read = False
+        done()
+
+    def on_deposed(self) -> None:
+        """Note that this copy has stopped leading."""
+        if self._has_waking_read:
+            self._has_waking_read = False
+            self._copy.log.info("read_woke_deposed_leader", shard=self._copy.shard, rule="Raft thesis 6.4")
+
+    def end(self, *, has_lost_leader: bool = False) -> None:
+        """Wake, if this copy sleeps. The end of the copy's turn sets its timer."""
+        if not self.is_asleep:
+            return
+        copy = self._copy
+        raft = copy.core
+        self.count_heartbeats()
+        self.is_asleep = False
+        self._quiet_ns = copy.now_ns()
+        copy.placement.heartbeats.forget(copy.shard)
+        if raft.leadership is not None:
+            raft.leadership.postpone_check(copy.now_ns())
+        elif has_lost_leader or number_of(self._leader) in self._census.down:
+            copy.log.info("leader_lost_in_sleep", shard=copy.shard, leader=self._leader, term=self._term)
+
+    def count_heartbeats(self) -> None:
+        """Tell a sleeping core when the shared heartbeats have last shown the other members to be alive."""
+        raft = self._copy.raft
+        if not self.is_asleep or raft is None or (raft.term, raft.leader) != (self._term, self._leader):
+            return
+        heartbeats = self._copy.placement.heartbeats
+        now_ns = self._copy.now_ns()
+        if raft.leadership is not None:
+            for name, each in raft.leadership.progress.items():
+                each.heard_ns = max(each.heard_ns, min(now_ns, heartbeats.present_until_ns(number_of(name))))
+        elif (heard_ns := heartbeats.heard_ns[number_of(self._leader)]) > raft.leader_heard_ns:
+            raft.now_ns = raft.leader_heard_ns = heard_ns
+            raft.wait_for_leader()
+        raft.now_ns = now_ns
