@@ -114,9 +114,9 @@ def test_a_changed_at_once_counts_for_the_steps_that_wait(site, before, after):
     site.begin(at_once=before)
     site.submit_many(before, "old", takes_s=3)
     site.finish(before)
-    site.submit_many(6, "new", takes_s=1)
+    site.submit_many(9, "new", takes_s=1)  # some begin after the old ones have ended
     restart_within_process(site.stage, "crm", at_once=after)
-    site.finish(before + 6)
+    site.finish(before + 9)
 
     assert outside.peak("new") == after
 
