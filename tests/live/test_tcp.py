@@ -90,6 +90,22 @@ async def assert_answered(inbox, member, count):
     read_until(member, b"welcome")
 
 
+def test_a_quiet_inbox_runs_the_kernel_at_the_first_frame_and_misses_no_other():
+    async def main():
+        with inbox_and_peers() as (inbox, member, _, _):
+            inbox.connect(member, b"member", b"hello")
+            await assert_answered(inbox, member, 1)
+            counts = []  # of frames, at each pass of the kernel
+            inbox.tcp._take_in = lambda work, *arguments: (work(*arguments), counts.append(inbox.read))
+
+            send(member, *[b"hello"] * 5)
+            await eventually_in_loop(lambda: inbox.read == 6)
+
+            assert min(count for count in counts if count > 1) == 2
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("was_shut_out", [False, True])
 def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_out, monkeypatch):
     monkeypatch.setattr(tcp_monitor, "LEFT_BEHIND_S", 0.0)  # a busy process reads it later than that

@@ -170,9 +170,10 @@ class Tcp:
         self._context = _CONTEXTS.take(is_client=is_client)
         self._inbox: Socket | None = None
         self._monitor: TcpMonitor | None = None
-        self._drains: dict[Socket, Callable[[], None]] = {}  # functions that read a socket
+        self._drains: dict[Socket, Callable[[], None]] = {}  # functions that read a socket, and run the kernel
         self._looking: set[Socket] = set()  # sockets with a scheduled read
         self._is_behind = False  # the inbox has more frames than were read at once
+        self._is_quiet = False  # the last edge of the inbox has brought a single frame
         self._sources: dict[bytes, str] = {}  # by identity of the sender: its name for the kernel
         self._identities: dict[str, bytes] = {}
         self._outcasts: dict[bytes, int] = {}  # with the descriptors of their closed connections
@@ -199,7 +200,7 @@ class Tcp:
             inbox, bound, self._ended, self._note_rejection, lambda: self._is_behind, has_keys=self._keys is not None
         )
         self._inbox = inbox
-        self._read(inbox, self._drain_inbox)
+        self._read(inbox, self._on_inbox_ready)
         return bound[0], bound[1]
 
     def _not_admitted(self, address: str, key: str) -> None:
@@ -243,7 +244,7 @@ class Tcp:
         source = str(to)
         dealer.routing_id = identity
         if not self._owner.is_bound or to.lane == CONTROL:  # from a process, only GOAWAY comes back by it
-            self._read(dealer, lambda: self._drain_dealer(source, dealer))
+            self._read(dealer, partial(self._take_in, self._drain_dealer, source, dealer))
         if to.lane == CONTROL:
             self._monitors[dealer] = self._watch(dealer, to, address)
         dealer.set(zmq.AFFINITY, LARGE if to.lane == BULK else SMALL)
@@ -290,8 +291,8 @@ class Tcp:
 
     def _read(self, socket: Socket, drain: Callable[[], None]) -> None:
         self._drains[socket] = drain
-        polling.add_reader(int(socket.get(zmq.FD)), partial(self._take_in, drain))
-        self._loop.call_soon(self._take_in, drain)  # the first edge comes only after a first check
+        polling.add_reader(int(socket.get(zmq.FD)), drain)
+        self._loop.call_soon(drain)  # the first edge comes only after a first check
 
     def look_again(self, socket: Socket) -> None:
         """Schedule a read if a socket has input after a send: its edge-triggered descriptor may not announce that."""
@@ -303,10 +304,21 @@ class Tcp:
         self._looking.discard(socket)
         drain = self._drains.get(socket)
         if drain is not None:
-            self._take_in(drain)
+            drain()
 
     # --- in
-    def _drain_inbox(self) -> None:
+    def _on_inbox_ready(self) -> None:
+        """Read the inbox. While frames come one at a time, the kernel runs before the check for a second frame."""
+        if not self._is_quiet:
+            self._take_in(self._drain_inbox)
+            return
+        self._take_in(self._drain_inbox, True)
+        if self._inbox is not None and Bare.get(self._inbox, EVENTS) & POLLIN:
+            self._take_in(self._drain_inbox)
+            self._is_quiet = False
+
+    def _drain_inbox(self, is_single: bool = False) -> None:
+        """Give frames to the kernel. With `is_single` only one, and the caller has to check for more."""
         inbox = self._inbox
         if inbox is None:
             return
@@ -325,10 +337,12 @@ class Tcp:
                     self._take(inbox, identity, source)
                 taken += 1
                 # Asking first costs less than an `Again` error. Whatever comes afterwards triggers a new edge.
-                if not Bare.get(inbox, EVENTS) & POLLIN:
+                if is_single or not Bare.get(inbox, EVENTS) & POLLIN:
+                    self._is_quiet = taken == 1
                     break
                 if taken == DRAIN_FRAMES:
                     self._is_behind = True
+                    self._is_quiet = False
                     self._loop.call_soon(self._take_in, self._drain_inbox)
                     break
         except zmq.Again:
