@@ -43,7 +43,7 @@ class RaftActions:
         # A node `kv` without replicas becomes `kv/0` when it gets some, and its folder still says `kv`.
         if f"{me}/0" in (member.own_name, *log.members.all):
             me = f"{me}/0"
-        settings = RaftSettings(member.heartbeat, member.election_timeout)
+        settings = RaftSettings(int(member.heartbeat), int(member.election_timeout))  # a `Duration` calculates slowly
         self._raft: Raft = Raft(me, log, found.hard_state, settings, member.rng, member.now_ns())
         self._parts.use_core(self._raft, self)
         self._parts.log_service.start(head.index, head.applied, head.time_ns)

@@ -468,6 +468,26 @@ def test_the_free_bytes_are_those_of_the_file_system(tmp_path: Path) -> None:
     assert 0 < run(tmp_path, scenario) <= os.statvfs(tmp_path).f_blocks * os.statvfs(tmp_path).f_frsize
 
 
+def test_a_quick_sync_does_not_overtake_the_failed_write_before_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(_handle: int, _data: bytes, _offset: int) -> int:
+        raise OSError(28, "No space left on device")
+
+    async def scenario(rig: Rig) -> None:
+        await rig.perform(Append("n", "file", b"1"))
+        rig.disk._wary_until_s = 0.0
+        monkeypatch.setattr(os, "pwrite", full)
+        rig.begin(Append("n", "file", b"2"))
+        rig.begin(Sync("n", ("file",)))
+        rig.disk.complete_ended()
+        await asyncio.sleep(0)  # the loop completes none of them again
+
+        assert [(token, type(error)) for token, _, error in rig.done[1:]] == [(2, DiskFull), (3, type(None))]
+
+    run(tmp_path, scenario)
+
+
 def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_a_while_after_a_slow_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

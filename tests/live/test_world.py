@@ -101,6 +101,20 @@ async def outcome(wait: Any) -> Any:
     return wait.value if wait.error is None else wait.error
 
 
+def test_a_quick_sync_completes_before_the_loop_goes_on(tmp_path: Path) -> None:
+    async def work(world: LiveWorld, actor: Actor) -> None:
+        await outcome(actor.disk.append("file", b"1"))
+        world.disk._wary_until_s = 0.0
+        synced = actor.disk.synced()
+        synced.notify = lambda _wait: None
+
+        await asyncio.sleep(0)
+
+        assert synced.done
+
+    in_world(work, state=tmp_path)
+
+
 def test_an_alarm_never_comes_early(tmp_path: Path) -> None:
     spans_ns = [0, 1, 1_000, 300_000, 1_000_000, 1_500_001, 7_000_000]
 

@@ -102,6 +102,7 @@ class LiveDisk:
         self._loop = asyncio.get_running_loop()
         self._folders: dict[str, LiveFolder] = {}
         self._closed = False
+        self.ended: deque[tuple[int, Any, BaseException | None]] = deque()  # without a thread, and not completed yet
         self.warnings = DiskWarnings()
         self.late_s = 0.0  # a fault: each sync takes this much longer
         self._wary_until_s = float("inf")  # until then every sync goes to a thread, as the first one does
@@ -117,7 +118,7 @@ class LiveDisk:
         self._settled: Callable[[], None] = lambda: None
 
     def begin(self, token: int, operation: DiskOperation) -> None:
-        """Start an operation. Its completion comes in a later pass of the loop."""
+        """Start an operation. Its completion comes in a later pass of the loop, or by `complete_ended`."""
         folder = self._folders.get(operation.folder)
         if folder is None:
             path = self._root / operation.folder
@@ -138,10 +139,21 @@ class LiveDisk:
             folder.unsynced_bytes = 0
         if not folder.busy and self._held is None and is_quick:
             value, error = _attempt(folder, operation, self._work_of(folder, operation))
-            self._loop.call_soon(self._complete if error is None else self._end, token, value, error)
+            if not self.ended:
+                self._loop.call_soon(self.complete_ended)
+            self.ended.append((token, value, error))
         else:
             folder.queue.append((token, operation))
             self._advance(folder)
+
+    def complete_ended(self) -> None:
+        """Complete the operations that needed no thread, in their order: a sync must not overtake a failed write."""
+        while self.ended:
+            token, value, error = self.ended.popleft()
+            if error is None:
+                self._complete(token, value, None)
+            else:
+                self._end(token, value, error)
 
     def write_synced(self, write: Write) -> bool:
         """Write and sync without a thread, if the disk is fast and the folder idle. Return whether that was done.

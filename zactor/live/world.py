@@ -245,7 +245,13 @@ class LiveWorld:
     def _step(self) -> None:
         if self._closed:
             return
-        if self.kernel.run():
+        has_more = self.kernel.run()
+        if not has_more and self.disk is not None and self.disk.ended:
+            # An acknowledgement may wait for a sync that has just ended. It leaves two iterations of the loop sooner.
+            self.kernel.armed = True
+            self.disk.complete_ended()
+            has_more = self.kernel.run()
+        if has_more:
             self.loop.call_soon(self._step)
         if self._left is not None and not self._left.done() and self.kernel.peers.left():
             self._left.set_result(None)
