@@ -18,8 +18,11 @@ from typing import TypeAlias
 
 Deliver: TypeAlias = Callable[[list[bytes]], None]
 
-PAUSE_S = 0.001
-"""The least pause after a delivery. It bounds the syncs that the items of a process cause."""
+PAUSE_S = 0.0015
+"""The least pause after a delivery. It bounds the syncs that the items of a process cause.
+
+With 64 steps in 12 shards, 1 ms would cut the delay by a further third, but cost up to a sixth more CPU.
+"""
 
 ROUND_S_MAX = 0.005
 """A few stores take longer pauses: a round of them lasts `PAUSE_S` for each step that had items, up to this time."""
