@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 
 from zactor.message import Message, Ref
+from zactor.replication.coretimer import TICK_NS
 from zactor.stateful.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, wake
 from zactor.storage.statefolder import PLACEMENT_NAME
 
@@ -170,6 +171,6 @@ class SharedHeartbeats:
             return
         now_ns = self._placement.now_ns()
         heard_ns = min([self.heard_ns[number] for number in self._followed], default=now_ns)
-        silent_ns = max(heard_ns + ELECTION_TIMEOUT_NS, self._reading_ns, now_ns + 1)
+        silent_ns = max(heard_ns + ELECTION_TIMEOUT_NS, self._reading_ns, now_ns + TICK_NS)
         self._due_ns = min(now_ns - now_ns % BEAT_NS + BEAT_NS, silent_ns)
         self._placement.after((self._due_ns - now_ns) / 1e9, SendHeartbeats())
