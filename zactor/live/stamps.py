@@ -285,12 +285,20 @@ def _changed_ns(folder: Path) -> int:
     The entries of zactor itself, which begin with `@`, do not count.
     """
     try:
+        shards = os.path.join(folder, SHARDS)
+        names = os.listdir(shards) if os.path.isdir(shards) else []
+    except OSError:  # the folder was removed meanwhile
+        return 0
+    return max(map(_files_changed_ns, [folder, *(f"{shards}/{name}" for name in names if name[1:].isdecimal())]))
+
+
+def _files_changed_ns(folder: Path | str) -> int:
+    try:
         with os.scandir(folder) as entries:
             own = [each.stat().st_mtime_ns for each in islice(entries, FILES_MAX) if each.name[0] != "@"]
-        copies = entries_of(folder / SHARDS) if (folder / SHARDS).is_dir() else []
-        return max([*own, *(_changed_ns(each) for each in copies if each.name[1:].isdecimal())], default=0)
     except OSError:  # an entry was removed meanwhile
         return 0
+    return max(own, default=0)
 
 
 def _inode(path: Path) -> int:
