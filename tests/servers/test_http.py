@@ -8,6 +8,7 @@ import json
 import re
 import socket
 import ssl
+from contextvars import ContextVar
 from random import Random
 
 import pytest
@@ -192,6 +193,27 @@ def test_damaged_heads_raise_only_faults_and_what_passes_has_one_host_and_a_path
             assert (target[:1], re.search(rb"[@/\s]", host)) == (b"/", None)
             passed += 1
     assert passed > 100
+
+
+def test_the_shortcut_does_not_get_the_context_variables_of_the_request_that_has_resumed_the_reading():
+    variable = ContextVar("variable", default="none")
+    found = []
+
+    async def test(running):
+        tables = running.server._tables
+        tables.shortcut = lambda _connection, _body: found.append(variable.get())
+        reader, writer = await running.connect()
+        await running.until(lambda: tables.idle)
+        [connection] = tables.idle
+        connection.flow.pause_reading()
+        variable.set("of the last request")
+        connection.flow.resume_reading()
+        writer.write(get(more=b"Connection: close\r\n").replace(b"GET", b"POST"))
+        await reader.read()
+
+    serving(test)
+
+    assert found == ["none"]
 
 
 # --- limits

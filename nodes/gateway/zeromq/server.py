@@ -69,6 +69,7 @@ class ZeroMQServer:
         # set when a client's backlog has left; its streams wait for that
         self._rooms: dict[RouterClient, asyncio.Event] = {}
         self._spans = sidecar.span_maker()
+        self._variables = copy_context()
         self._checked_bytes = 0
         self._in_flight = 0
         self._refused = 0
@@ -125,7 +126,8 @@ class ZeroMQServer:
             refused = self._on_refused
             router = RouterServer(listener, secret, refused) if secret else PlainRouterServer(listener, refused)
             self._router = router
-            router.on_message = self._on_message
+            # A router reads again after a reply, with the context variables, and so the trace, of the reply's request.
+            router.on_message = partial(self._variables.copy().run, self._on_message)
             router.on_room = self._on_room
             router.on_end = self._on_end
             router.on_slow = self._on_slow
@@ -154,10 +156,14 @@ class ZeroMQServer:
     def _on_refused(self, reason: str, host: str) -> None:
         self._refused = count = self._refused + 1
         if count <= EVENTS_MAX or count & (count - 1) == 0:
-            sidecar.log("warning", "connection_refused", {"reason": reason, "client": host, "count": count})
+            self._warn("connection_refused", {"reason": reason, "client": host, "count": count})
 
     def _on_slow(self, host: str, because: str) -> None:
-        sidecar.log("warning", "reader_too_slow", {"client": host, "because": because})
+        self._warn("reader_too_slow", {"client": host, "because": because})
+
+    def _warn(self, event: str, fields: dict[str, object]) -> None:
+        """Log an event of a connection, outside of the trace of any request."""
+        self._variables.copy().run(sidecar.log, "warning", event, fields)
 
     # --- requests
     def _on_message(self, client: RouterClient, frames: list[bytes]) -> None:

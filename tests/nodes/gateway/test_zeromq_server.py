@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextvars import copy_context
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,6 +18,7 @@ from nodes.gateway.zeromq.protocol import ENVELOPE_BYTES_MAX
 from zactor.kernel.connections.rights import Rights
 from zactor.servers.http.tokens import hash_of_token
 from zactor.servers.replies import RouterClient
+from zactor.tracing.current import caller_trace, make_current
 
 
 class Router:
@@ -55,6 +57,7 @@ class Gateway:
         self.keys: dict[str, Rights] = {}
         self.routers: list[Router] = []
         self.asked: list[tuple[str, asyncio.Future[Any]]] = []
+        self.traces: list[bytes | None] = []
         self._listeners: list[Callable[[], None]] = []
         self.count_request = lambda _route, _status: None
         self.report = SimpleNamespace(requests=0)
@@ -81,6 +84,7 @@ class Gateway:
         return SimpleNamespace(is_stream=False)
 
     def ask(self, _route: Any, _message: Any, _key: Any, owner: str, _body: bytes) -> tuple[int, Any]:
+        self.traces.append(caller_trace())
         self.asked.append((owner, asyncio.get_running_loop().create_future()))
         return len(self.asked), self.asked[-1][1]
 
@@ -201,3 +205,12 @@ def test_a_connection_is_refused_beyond_each_of_its_limits(serve: Any, monkeypat
         assert (router.replies, len(gateway.asked)) == ([(b"behind 1", 503), (400,), (b"3", 503)], 4)
 
     serve(story)
+
+
+def test_a_request_that_is_read_after_a_reply_does_not_get_the_trace_of_that_reply(serve: Any) -> None:
+    async def story(gateway: Gateway) -> None:
+        of_the_reply = copy_context()
+        of_the_reply.run(make_current, b"\x01" * 25)
+        of_the_reply.run(gateway.router.ask, gateway.router.connect(), b"next")
+
+    assert serve(story).traces == [None]

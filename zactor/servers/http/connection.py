@@ -472,7 +472,9 @@ class HttpConnection(HttpToolsProtocol):
         if self._is_offer or self._fault is not None or self.transport.is_closing():
             return
         shortcut = self.tables.shortcut
-        if self._short_body is not None and shortcut is not None and shortcut(self, self._short_body):
+        body = self._short_body
+        # As in `pass_to_application`, the present context may be that of the last request.
+        if body is not None and shortcut is not None and self.tables.context.copy().run(shortcut, self, body):
             return
         self.pass_to_application()
         if self._fault is None:
