@@ -413,6 +413,7 @@ class ZactorFileSystem(AbstractFileSystem):
                 return reader.read(first, max(0, last - first))
 
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **options: Any) -> None:
+        _check_mode(mode)
         if self._intrans:  # the file must wait for the end of the transaction
             super().pipe_file(path, value, mode=mode, **options)
             return
@@ -434,6 +435,7 @@ class ZactorFileSystem(AbstractFileSystem):
     def put_file(
         self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **options: Any
     ) -> None:
+        _check_mode(mode)
         if os.path.isdir(lpath):
             self.makedirs(rpath, exist_ok=True)
             return
@@ -620,3 +622,9 @@ def disconnect() -> None:
 
 
 atexit.register(disconnect)
+
+
+def _check_mode(mode: str) -> None:
+    """Refuse an unknown mode of `pipe_file` or `put_file`. fsspec would replace the file, also for "append"."""
+    if mode not in ("overwrite", "create"):
+        raise ValueError(f"the mode is 'overwrite' or 'create', not {mode!r}; to append, open the file with mode 'ab'")

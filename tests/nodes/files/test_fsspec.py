@@ -400,6 +400,17 @@ def test_mode_a_adds_all_bytes_at_the_close_or_none(fs: ZactorFileSystem) -> Non
     assert fs.cat("/new/a") == before + LARGE
 
 
+def test_a_mode_that_fsspec_does_not_know_replaces_nothing(fs: ZactorFileSystem) -> None:
+    fs.pipe("/log", b"kept")
+
+    with pytest.raises(ValueError, match="to append, open the file"):
+        fs.pipe("/log", b"more", mode="append")
+    with pytest.raises(ValueError, match="to append, open the file"):
+        fs.put(__file__, "/log", mode="a")
+
+    assert fs.cat("/log") == b"kept"
+
+
 def test_a_copy_shares_its_content_and_a_snapshot_is_read_only(fs: ZactorFileSystem) -> None:
     fs.pipe("/d/a", b"kept")
     top = fs.files.snapshot("/d", "s").path
