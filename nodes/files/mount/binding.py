@@ -1,6 +1,7 @@
 """The binding to FUSE, by mfusepy: libfuse's threads pass each call of the kernel to `MountedFiles`, in its loop.
 
-The kernel caches nothing. It has one cache for each name, which would mix the versions that several readers have open.
+The kernel has one cache for each name, which would mix the versions that several readers have open. So reads go past
+it. Only `mmap` and `sendfile` cannot: each `open` empties the cache, and `read_for_cache` says who may fill it.
 The names and arguments of the methods of `FuseCalls` are those of `mfusepy.Operations`.
 """
 
@@ -132,21 +133,31 @@ class FuseCalls:
 
     # --- open files
     def open(self, path: str, info: Any) -> None:
-        """Serve open(2)."""
-        self.create(path, 0, info)
+        """Serve open(2) of a file that the kernel has just found. The kernel has then taken `O_CREAT` out."""
+        try:
+            self.create(path, 0, info)
+        except FileNotFoundError:
+            if info.flags & os.O_ACCMODE == os.O_RDONLY:
+                raise
+            # After ESTALE the kernel looks again, and makes the file if the program has asked for that.
+            raise OSError(errno.ESTALE, "another client has removed the file meanwhile") from None
 
     def create(self, path: str, mode: int, info: Any) -> None:
         """Serve open(2) with `O_CREAT`."""
         info.fh = self._call(self._files.open(path, info.flags, stat.S_IMODE(mode), self._thread()))
 
     def read(self, _path: None, size: int, offset: int, info: Any) -> bytes:
-        """Serve read(2)."""
-        return self._call(self._files.read(info.fh, offset, size))
+        """Serve read(2), or fill the kernel's cache: then the call has no owner."""
+        read = self._files.read if info.lock_owner else self._files.read_for_cache
+        return self._call(read(info.fh, offset, size))
 
     def write(self, _path: None, content: bytes, offset: int, info: Any) -> int:
-        """Serve write(2)."""
+        """Serve write(2). The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
         start = None if info.flags & os.O_APPEND else offset
-        return self._call(self._files.write(info.fh, content, start, self._thread()))
+        written = self._call(self._files.write(info.fh, content, start, self._thread()))
+        if info.flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
+            self._call(self._files.sync(info.fh))
+        return written
 
     def truncate(self, path: bytes | None, size: int, info: Any) -> None:
         """Serve truncate(2), or ftruncate(2) if the pointer `info` is not null."""

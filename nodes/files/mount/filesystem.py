@@ -54,18 +54,17 @@ class MountedFiles:
         self._handles = itertools.count(1)
         self._descriptors: dict[int, Descriptor] = {}
         self._open_folders: dict[int, str] = {}
-        self._open_files: dict[str, list[OpenFile]] = {}  # by path; several if they are of several versions
+        self._open_files: dict[str, list[OpenFile]] = {}  # by path; one for each version, the oldest first
 
     # --- opening and closing
     async def open(self, path: str, flags: int, mode: int = 0o644, thread: int = 0) -> int:
         """Open a file as open(2) does, for the thread with this id. Return a handle."""
-        may_write = flags & os.O_ACCMODE != os.O_RDONLY
         async with _locked(self._open_files.get(path, ())):  # so that a store in progress ends first
             if flags & os.O_CREAT and flags & os.O_EXCL:
                 file = await self._reserve(path, mode)
             else:
                 file = await self._find_or_make(path, flags, mode)
-            descriptor = Descriptor(file, thread, may_write=may_write)
+            descriptor = Descriptor(file, thread, flags)
             descriptor.has_changes = not file.descriptors and (file.stat is None or file.reservation is not None)
             if not file.descriptors:
                 self._open_files.setdefault(path, []).append(file)
@@ -214,6 +213,22 @@ class MountedFiles:
         """Return up to `size` bytes from `offset` on."""
         descriptor = self._descriptors[handle]
         return await descriptor.file.read(descriptor, offset, size)
+
+    async def read_for_cache(self, handle: int, offset: int, size: int) -> bytes:
+        """Read for the kernel's cache, which all versions of a name share. Raises ESTALE if they would mix there.
+
+        That is so if a newer version is open for reading, or if an older open version has used the cache.
+        """
+        content = await self.read(handle, offset, size)
+        file = self._descriptors[handle].file
+        versions = self._open_files[file.path] if file.has_name else [file]
+        index = versions.index(file)
+        has_newer = any(each.may_read for newer in versions[index + 1 :] for each in newer.descriptors)
+        if has_newer or any(older.uses_cache for older in versions[:index]):
+            self._remote.say(f"{file.path}: mmap or sendfile has failed, since two versions of the file are open")
+            raise _error(errno.ESTALE, file.path)
+        file.uses_cache = True
+        return content
 
     async def write(self, handle: int, content: bytes, offset: int | None, thread: int = 0) -> int:
         """Write at `offset`, or with None at the end, as `O_APPEND` does. Return the number of written bytes."""

@@ -45,10 +45,11 @@ def version_of(stat: Stat | None) -> int | None:
 class Descriptor:
     """One `open` of a file, with all its duplicates. `opener` is the id of the thread that has opened the file."""
 
-    def __init__(self, file: OpenFile, opener: int, *, may_write: bool) -> None:
+    def __init__(self, file: OpenFile, opener: int, flags: int) -> None:
         self.file = file
         self.opener = opener
-        self.may_write = may_write
+        self.may_read = flags & os.O_ACCMODE != os.O_WRONLY
+        self.may_write = flags & os.O_ACCMODE != os.O_RDONLY
         self.has_changes = False  # it has made, cut or written the file since the last store
         self.last_writer: int | None = None  # a thread
         self.ahead: ReadAhead | None = None
@@ -78,6 +79,7 @@ class OpenFile:
         self.version: StoredVersion | None = None  # opened only for those who need the stored bytes
         self.reservation: Reservation | None = None
         self.descriptors: list[Descriptor] = []
+        self.uses_cache = False  # the kernel has read it for `mmap` or `sendfile`
         self.lock = asyncio.Lock()
         self._remote = remote
         self._folder = folder

@@ -45,6 +45,51 @@ async def test_o_append_ignores_the_offset_that_the_kernel_has_guessed(m):
     assert (found["st_mode"], found["st_size"], found["st_blocks"]) == (stat.S_IFREG | 0o640, 7, 1)
 
 
+@pytest.mark.parametrize("flag", ["O_SYNC", "O_DSYNC"])
+@with_mounts
+async def test_a_synchronous_write_is_stored_when_it_returns(m, flag):
+    calls = calls_of(m)
+    info = SimpleNamespace(flags=APPEND | getattr(os, flag))
+    await asyncio.to_thread(calls.open, "/f", info)
+
+    assert await asyncio.to_thread(calls.write, None, b"safe", 0, info) == 4
+    assert await m.stored() == {"f": b"safe"}
+
+
+@with_mounts
+async def test_two_versions_never_both_fill_the_cache_of_the_kernel(m):
+    calls = calls_of(m)
+
+    def read(handle, lock_owner=0):
+        return asyncio.to_thread(calls.read, None, 9, 0, SimpleNamespace(fh=handle, lock_owner=lock_owner))
+
+    async def open_version(content, flags=os.O_RDONLY):
+        await m.files.put(content, "/f")
+        return await m.a.open("/f", flags)
+
+    await open_version(b"of tail")
+    old = await open_version(b"old")
+    await open_version(b"of a log", APPEND)
+    assert await read(old) == b"old"
+    new = await open_version(b"new")
+
+    assert await errno_of(read(old)) == await errno_of(read(new)) == errno.ESTALE
+    assert (await read(old, lock_owner=1), await read(new, lock_owner=1)) == (b"old", b"new")
+
+    await m.a.release(old)
+    assert await read(new) == b"new"
+    await m.a.remove("/f")
+    assert await read(new) == b"new"
+
+
+@pytest.mark.parametrize(("flags", "number"), [(os.O_WRONLY | os.O_APPEND, errno.ESTALE), (os.O_RDONLY, errno.ENOENT)])
+@with_mounts
+async def test_the_kernel_looks_again_if_the_file_of_a_writer_has_gone_since_it_was_found(m, flags, number):
+    opening = asyncio.to_thread(calls_of(m).open, "/rotated", SimpleNamespace(flags=flags))
+
+    assert await errno_of(opening) == number
+
+
 @with_mounts
 async def test_a_time_may_be_left_out_or_be_now(m):
     await m.files.create("/f", mtime_ns=5)
@@ -83,7 +128,7 @@ async def test_what_cannot_work_has_its_error_number(m):
 async def test_a_fault_is_printed_and_an_ended_mount_serves_nothing(m):
     calls = calls_of(m)
 
-    assert await errno_of(asyncio.to_thread(calls.read, None, 1, 0, SimpleNamespace(fh=99))) == errno.EIO
+    assert await errno_of(asyncio.to_thread(calls.read, None, 1, 0, SimpleNamespace(fh=99, lock_owner=1))) == errno.EIO
     assert "KeyError: 99" in m.said[0]
 
     await calls.stop()

@@ -59,7 +59,7 @@ used_before=$(used)
 df_before=$(df a)
 mkdir a/work plain
 
-git clone -q --no-hardlinks "$REPOSITORY" a/work/clone &
+git clone -q --no-local "$REPOSITORY" a/work/clone &
 cloning=$!
 soon test -e b/work/clone/README.md
 kill_some store/0
@@ -118,7 +118,7 @@ print(max(leaders, key=lambda row: row["term"])["node"] if leaders else "")
 """
 
 SYSTEM_CALLS = """
-import errno, fcntl, mmap, os, subprocess, tempfile
+import errno, fcntl, mmap, os, shutil, subprocess, tempfile
 from pathlib import Path
 
 def errno_of(call, *arguments):
@@ -136,6 +136,10 @@ with open("a/f", "w") as file:
     subprocess.run(["true"], check=True)  # the child closes its duplicate
     assert Path("b/f").read_text() == "old"
 assert (Path("b/f").read_text(), os.read(reader, 99)) == ("newer", b"old")
+newer = os.open("b/f", os.O_RDONLY)
+assert errno_of(os.sendfile, os.open("copy", os.O_WRONLY | os.O_CREAT), reader, 0, 9) == "ESTALE"
+assert Path(shutil.copyfile("b/f", "copy")).read_text() == "newer"
+os.close(newer)
 os.write(slower, b"x")
 assert errno_of(os.close, slower) == "ESTALE"
 open("a/f", "w").close()
