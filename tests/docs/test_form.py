@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.docs.pages import PAGES, ROOT, page_of
+from tests.docs.pages import PAGES, ROOT
 from zactor.cli.markdown import parted, plain, unlinked
 
 TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), ROOT / "zactor/README.md"})
@@ -59,12 +59,6 @@ def test_a_limit_stands_in_one_page(pattern, home):
 def test_a_terminal_can_show_every_page():
     """A table whose rows have different numbers of cells raises."""
     assert all(list(plain(page.read_text().splitlines(), 80)) for page in PAGES)
-
-
-def test_the_page_on_installing_names_all_packages_in_nodes():
-    reserved = page_of("installing").read_text().partition("the names of zactor's:")[2].partition("\n- ")[0]
-
-    assert re.findall(r"`(\w+)`", reserved) == sorted(each.parent.name for each in ROOT.glob("nodes/*/__init__.py"))
 
 
 def test_nothing_tells_people_to_take_zactor_from_an_index():

@@ -73,7 +73,7 @@ def test_a_setting_of_a_type_has_the_value_that_the_table_shows(row: list[str]) 
 
 
 def test_every_failure_of_an_ask_is_in_the_table() -> None:
-    shown = {first_code(row[0]) for row in rows("asks", "failures")}
+    shown = {first_code(row[0]) for page in ("asks", "differences") for row in rows(page, "failures")}
     known = {name: getattr(zactor, name) for name in zactor.__all__}
     failures = {name: each for name, each in known.items() if isinstance(each, type) and issubclass(each, Failure)}
 

@@ -97,6 +97,12 @@ def test_a_kind_is_found_in_the_package_before_the_dot(shelf: Path) -> None:
     assert "bakery.oven" in registry.names()
 
 
+def test_an_installed_package_gives_a_machine_a_name(shelf: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    put_entry_point(monkeypatch, "zactor.machines", "tally.sum", "tally:Tally")
+
+    assert registry.machines()["tally.sum"] == "tally:Tally"
+
+
 def test_a_misspelt_kind_gets_the_nearest_name(shelf: Path) -> None:
     put_package(shelf, "bakery", KIND.format(name="Oven") + "KINDS = {'bakery.oven': Oven}")
 

@@ -91,12 +91,22 @@ class Row(NamedTuple):
 
 
 def table() -> list[Row]:
-    """The rows of the manual."""
-    text = page_of("values").read_text().partition("<!-- types -->")[2].partition("<!-- end -->")[0]
+    """The rows of the manual: its tables of the values that travel, and of the further ones that are kept."""
+    kept = _rows("stored-values", "kept")
+    return [
+        *(Row(*each, "yes", True) for each in _rows("values", "types")),
+        *(Row(*each, "equal", True) for each in _rows("values", "equal")),
+        *(Row(*each, "no", True) for each in kept),
+        *(Row(*each, "no", False) for each in _rows("values", "refused") if each not in kept),
+    ]
+
+
+def _rows(page: str, mark: str) -> list[tuple[str, str]]:
+    """The type and the example of each row of a marked table."""
+    text = page_of(page).read_text().partition(f"<!-- {mark} -->")[2].partition("<!-- end -->")[0]
     rows = [re.split(r" \| ", line[2:-2]) for line in text.strip().splitlines()[2:]]
-    assert {c for _, _, c, _ in rows} == {"yes", "equal", "no"}
-    said = {"yes": True, "no": False}
-    return [Row(a.split("`")[1].replace("\\|", "|"), b.strip("`"), c, said[d]) for a, b, c, d in rows]
+    assert rows
+    return [(kind.split("`")[1].replace("\\|", "|"), example.strip("`")) for kind, example in rows]
 
 
 def module(source: str, name: str = "generated") -> Any:

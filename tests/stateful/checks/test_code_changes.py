@@ -274,7 +274,7 @@ def test_each_row_of_the_manual_has_cases_with_its_verdict() -> None:
 
 
 def test_each_row_on_stored_classes_is_in_the_table_of_class_changes() -> None:
-    rows = table_of("values.md")
+    rows = table_of("stored-values.md")
 
     assert {change for change, _ in rows} == {each.row for each in CHANGES.values()} - {""}
     for change, needs in rows:

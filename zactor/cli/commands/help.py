@@ -33,14 +33,21 @@ FORMER_NAMES = {
     "programs": "clients",
     "where": "deployment",
     "a-state-that-went-back": "state adopt",
+    "an-input-that-waits": "Client.map",
     "cause-faults": "disturb a running topology",
+    "gateways-entities": "differences entities at a gateway",
     "judge-a-history": "judges",
     "libraries-and-slow-code": "libraries",
     "monitor": "monitoring",
+    "overload": "balancer what is promised",
+    "pools-with-other-features": "pools start a pool",
     "run-as-a-service": "deployment",
     "simulate-a-topology": "simulation",
     "state-in-recordings": "replay checkpoints",
     "steps-of-durable-actors": "durable call the outside world",
+    "times": "logging size of a log",
+    "values-change-a-class-that-is-stored": "stored-values change a class that is stored",
+    "values-that-differ-from-their-annotation": "values what a receiver shares with the sender",
 }
 """The present topic for each name that a page or a section had in an earlier version."""
 

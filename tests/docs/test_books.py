@@ -1,0 +1,78 @@
+"""The first book can be read without the second, and `zactor help` still finds the pages of earlier versions."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import DOCS, PAGES, links
+from zactor.cli.commands import help as manual
+
+FIRST_BOOK = DOCS / "framework"
+
+SECOND_BOOK_WORDS = re.compile(
+    r"\bdurable(=|[\s-]+(actor|application|class|dataclass|handler|node|state|subscriber|worker))|\[durable\]"
+    r"|\bentit(y|ies)\b|\bkeyed\b|\bshard|\bworkflow|\bself\.step\b|\bfeeds?\b|\bSQL\b|\bpurg(e|ing)"
+    r"|(?<!settings: \{)\bcopies: \d",
+    re.IGNORECASE,
+)
+"""A synced write may be called durable, a clock makes steps, and the file system has a setting `copies`."""
+
+NOT_YET_APART = {
+    "backup",
+    "debugging",
+    "deployment",
+    "design",
+    "guarantees",
+    "hosts",
+    "limits",
+    "monitoring",
+    "operating",
+    "replay",
+    "simulation",
+    "state",
+    "testing",
+    "topologies",
+    "tracing",
+    "troubleshooting",
+    "viewer",
+}
+"""The pages of the first book that still have words of the second."""
+
+PAGES_OF_0_3 = """
+    actors agents api apps asks backup choosing clients commands contributing copies damage debugging deployment
+    design durable entities erasing extending feeds gateways glossary guarantees handlers hosts http index
+    installing jobs judges libraries limits links logging messages monitoring new-code operating performance plugins
+    pools recipes replay s3 secrets settings simulation sql state steps stopping storage streams supervision tasks
+    testing timers topics topologies troubleshooting tutorial upgrading values viewer why workflows zeromq
+""".split()  # noqa: SIM905 - a list would take a line for each name
+
+
+def first_book() -> list[Path]:
+    """The pages of the first book, and the READMEs of the systems that its index lists."""
+    listed = ((FIRST_BOOK / target).resolve() for target in links(FIRST_BOOK / "index.md"))
+    systems = [each for each in listed if each.name == "README.md"]
+    assert systems
+    return [*(page for page in PAGES if FIRST_BOOK in page.parents), *systems]
+
+
+def test_the_first_book_has_no_word_of_the_second() -> None:
+    found = []
+    for page in (each for each in first_book() if each.stem not in NOT_YET_APART):
+        text = page.read_text()
+        if page == FIRST_BOOK / "index.md":  # its last line may lead to the second book
+            text = text.rstrip().rpartition("\n")[0]
+        found += [f"{page.parent.name}/{page.name}: {each[0]}" for each in SECOND_BOOK_WORDS.finditer(text)]
+
+    assert found == [], "\n".join(found)
+
+
+def test_help_finds_each_page_name_of_0_3(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A list of the sections that contain the word does not count."""
+    known = manual.pages()
+    monkeypatch.setattr(manual, "pages", lambda: known)
+
+    assert [name for name in PAGES_OF_0_3 if name not in known and name not in manual.FORMER_NAMES] == []
+    assert [name for name in PAGES_OF_0_3 if not manual.found(name).startswith("#")] == []
