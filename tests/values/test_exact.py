@@ -39,7 +39,7 @@ def test_two_different_values_never_look_alike() -> None:
 
 
 def test_the_examples_of_the_manual_hold() -> None:
-    text = page_of("values").read_text().partition("| value | with `--exact` |")[2]
+    text = page_of("values").read_text().partition("| value | with `--exact` |")[2].partition("\n\n")[0]
     rows = re.findall(r"^\| `(.+)` \| `(.+)` \|$", text, re.MULTILINE)
 
     assert [exact_json(module(f"value = {source}").value).decode() for source, _ in rows] == [each for _, each in rows]
