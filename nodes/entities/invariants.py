@@ -145,10 +145,11 @@ class CopiesAreSafe(_ReadsRows):
 class _SleepWithoutLeader(NamedTuple):
     seen_ns: int
     awake_ns: int  # the time for which the copy's process has run since
+    heard_ns: int  # the last heartbeat of the leader's process
 
 
 class SleepersNoticeLosses:
-    """No follower sleeps on for longer than an election timeout when its leader has gone, or leads no more."""
+    """No follower sleeps on for longer than an election timeout when its leader is silent, or leads no more."""
 
     def __init__(self) -> None:
         self._alone: dict[ShardCopy, _SleepWithoutLeader] = {}
@@ -160,14 +161,17 @@ class SleepersNoticeLosses:
         before = self._alone
         self._alone = {}
         for copy in copies:
-            if not copy.group_sleep.is_asleep or (copy.core.leader, copy.core.term) in leaders:
+            if not copy.group_sleep.is_asleep or copy.core.leadership is not None:
                 continue
             now_ns = copy._cell.kernel.now_ns
-            seen_ns, awake_ns = before.get(copy, (now_ns, 0))
+            heard_ns = copy.placement.heartbeats.heard_ns[number_of(copy.core.leader)]
+            seen_ns, awake_ns, was_heard_ns = before.get(copy, (now_ns, 0, heard_ns))
+            if heard_ns != was_heard_ns and (copy.core.leader, copy.core.term) in leaders:
+                continue
             awake_ns += min(now_ns - seen_ns, BEAT_NS)  # a longer step of its clock is a pause of its process
             if awake_ns > SLEEP_ALONE_NS_MAX:
-                return f"{copy.ref.name} still sleeps, {awake_ns / 1e9:.1f} s after its leader {copy.core.leader} ended"
-            self._alone[copy] = _SleepWithoutLeader(now_ns, awake_ns)
+                return f"{copy.ref.name} still sleeps, {awake_ns / 1e9:.1f} s after it has lost its leader"
+            self._alone[copy] = _SleepWithoutLeader(now_ns, awake_ns, heard_ns)
         return None
 
 
