@@ -94,7 +94,7 @@ class ForkServer:
         packages = _shipped_packages(kinds)
         if not packages <= self._packages:
             self._packages |= packages
-            # the server is about to import the packages
+            # The server is about to import the packages. It watches the files that are not loaded here.
             self._source = {**source_of(shipped.NAME), **source_of("zactor"), **self._source}
         if SHARDS in kinds:
             packages.add(SHARDS)
@@ -181,12 +181,10 @@ def _inheritance() -> object:
 
 
 def _shipped_packages(kinds: Iterable[str]) -> set[str]:
-    """Return the packages of the kinds that ship with zactor and are loaded here, so that their files are known."""
-    if not str(getattr(sys.modules.get(shipped.NAME), "__file__", "")).startswith(shipped.FOLDER + os.sep):
-        return set()  # a user's package has that name, too
-    names = {f"{shipped.NAME}.{kind.partition('.')[0]}" for kind in kinds}
-    files = {name: str(getattr(sys.modules.get(name), "__file__", "")) for name in names}
-    return {name for name, file in files.items() if file.startswith(shipped.FOLDER + os.sep)}
+    """Return the packages of the kinds that ship with zactor."""
+    names = {kind.partition(".")[0] for kind in kinds if ":" not in kind}
+    found = (name for name in names if os.path.isfile(os.path.join(shipped.FOLDER, name, "__init__.py")))
+    return {f"{shipped.NAME}.{name}" for name in found if name.isidentifier()}
 
 
 _adopting = int(adopts_orphans())

@@ -80,7 +80,8 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
     gc.collect()
     gc.freeze()
     started: dict[int, str] = {}
-    shard_files: dict[str, object] = {}
+    imported: set[str] = set()
+    files: dict[str, object] = {}  # the states of the files that were imported for requests
     try:
         signal.signal(signal.SIGTERM, _raise_gone)
         while True:
@@ -88,11 +89,11 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
             if not request:
                 raise LauncherGone
             process, mark, *packages = request.decode().split(" ")
-            _import_once([each for each in packages if each != SHARDS])
-            if SHARDS in packages and not shard_files:
-                shard_files = _import_shard_code()
-            elif any(state_of(file) != was for file, was in shard_files.items()):
+            if any(state_of(file) != was for file, was in files.items()):
                 os._exit(1)  # the launcher does not know these files; it goes on without this server
+            if new := [each for each in packages if each not in imported]:
+                imported.update(new)
+                files = _import_for_all(new) | files
             child = _fork()
             if child == 0:
                 channel.close()
@@ -117,23 +118,26 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
         os._exit(1)  # the launcher notices, and starts the next process without it
 
 
-def _import_once(packages: Sequence[str]) -> None:
-    """Import packages of shipped kinds once, for all processes that are forked later."""
-    for package in (each for each in packages if each not in sys.modules):
+def _import_for_all(packages: Sequence[str]) -> dict[str, object]:
+    """Import packages of shipped kinds, or the code of `SHARDS`, for all later forks. Return the new files' states."""
+    before = source_of("zactor") | source_of(shipped.NAME)
+    for package in packages if _is_shipped_package_ours() else ():
         with contextlib.suppress(Exception):  # the process tries again, and reports it
-            importlib.import_module(package)
-        gc.freeze()
-
-
-def _import_shard_code() -> dict[str, object]:
-    """Import the code that runs shards, and return the states of all loaded files of zactor."""
-    with contextlib.suppress(Exception):  # the process tries again, and reports it
-        package = find_spec(shipped.NAME)
-        is_ours = package is not None and os.path.dirname(package.origin or "") == shipped.FOLDER
-        if is_ours and (load := SHARD_CODE.find()) is not None:  # a user's package of that name must not run here
-            load()
+            if package != SHARDS:
+                importlib.import_module(package)
+            elif (load := SHARD_CODE.find()) is not None:
+                load()
     gc.freeze()
-    return source_of("zactor") | source_of(shipped.NAME)
+    after = source_of("zactor") | source_of(shipped.NAME)
+    return {file: state for file, state in after.items() if file not in before}
+
+
+def _is_shipped_package_ours() -> bool:
+    """Return False if a user's package has the name of the shipped kinds' package. That code must not run here."""
+    with contextlib.suppress(ValueError, ImportError):
+        package = find_spec(shipped.NAME)
+        return package is not None and os.path.dirname(package.origin or "") == shipped.FOLDER
+    return False
 
 
 def source_of(package: str) -> dict[str, object]:

@@ -10,6 +10,7 @@ The archive is a zip file. Its comment is the digest of all bytes before, which 
 from __future__ import annotations
 
 import contextlib
+import encodings.cp437  # noqa: F401 - `zipfile` needs it, and here all forks share it
 import hashlib
 import io
 import os
