@@ -158,9 +158,15 @@ def guarded(
             _install(is_guarded=False)
 
 
+def watch_this_thread() -> None:
+    """Guard the calling thread from now on, since that thread runs in place of the one before."""
+    if _watches:
+        _watches[-1].thread = threading.get_ident()
+
+
 def escape(because: str) -> SimulationEscape:
     """Return a `SimulationEscape` that names the user's calling line. The escape is noted, in case it is caught."""
-    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)) if _is_foreign(frame.f_code.co_filename))
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)) if is_users_file(frame.f_code.co_filename))
     text = next((f"{frame.f_code.co_filename}:{frame.f_lineno}: {because}" for frame in frames), because)
     if _watches:
         _watches[-1].escapes.append(text)
@@ -225,14 +231,15 @@ def _caller_of(frame: FrameType | None) -> _Caller:
             return _Caller("", is_package=False)
         if file.startswith(_OWN):
             break
-        if _is_foreign(file):
+        if is_users_file(file):
             return _Caller(f"{file}:{frame.f_lineno}", is_package)
         is_package = is_package or _is_installed(file)
         frame = frame.f_back
     return _Caller("", is_package or (frame is not None and frame.f_code.co_name == _CALLS_STEPS))
 
 
-def _is_foreign(file: str) -> bool:
+def is_users_file(file: str) -> bool:
+    """Return whether a file belongs neither to zactor, nor to Python, nor to an installed package."""
     return not (file.startswith((_OWN, "<frozen", *_LIBRARIES)) or _is_installed(file))
 
 
@@ -318,7 +325,7 @@ def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
     """Replace the names that a module of a user or a package has imported, as by `from time import time`."""
     names = getattr(module, "__dict__", {})
     file = names.get("__file__") or _OWN
-    is_foreign = _is_foreign(file)
+    is_foreign = is_users_file(file)
     is_watched = is_foreign or (not file.startswith(_OWN) and _is_installed(file))
     if not is_watched or _BY_IDENTITY.keys().isdisjoint(map(id, list(names.values()))):
         (_plain_others if is_foreign else _plain_libraries)[title] = module

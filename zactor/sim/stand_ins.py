@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from zactor.errors import Cancelled
 from zactor.kernel.events import step_owner
 from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
+from zactor.sim.waiting_steps import in_turns, is_attempt, may_ask
 from zactor.system.names import addresses_of, only_localhost
 from zactor.values.hints import signature_of
 from zactor.world import Call, CallCancelled, InThread, Iterate, Iteration, as_result
@@ -43,6 +44,8 @@ def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, B
     try:
         if isinstance(operation, Iterate):
             return _iterated(operation, function, stand_ins), None
+        if isinstance(operation, InThread) and (waiting := _waiting_step(operation, function)) is not None:
+            return waiting, None
         value = function(*operation.values, **operation.keywords)
         return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
     except BaseException as error:
@@ -54,6 +57,16 @@ def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, B
         if isinstance(operation, InThread) and operation.threads is not None and operation.threads.on_error:
             operation.threads.on_error(error)
         return None, as_result(error)
+
+
+def _waiting_step(operation: InThread, function: Callable[..., Any]) -> AsyncStep | None:
+    """Return the coroutine for a step that is a `def`, if that may wait in `Attempt.ask`."""
+    if not any(map(is_attempt, (*operation.values, *operation.keywords.values()))):
+        return None
+    call = partial(function, *operation.values, **operation.keywords)
+    if inspect.iscoroutinefunction(function) or not may_ask(call):
+        return None
+    return AsyncStep(in_turns(call, None if operation.threads is None else operation.threads.on_error))
 
 
 def timed_stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[int, Any, BaseException | None]:

@@ -539,6 +539,9 @@ class Stage(ClientCalls):
             if self._clients is not None:
                 self._escapes.clear()  # the test has got them already
                 self._clients.close()
+            for kernel in self._backend.kernels().values():
+                world: Any = kernel.world
+                world.steps.unload()  # a step that waits in a thread would keep the whole stage in memory
         finally:
             capture.leave(self._libraries)
             self._guard.__exit__(kind, error, place)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -9,7 +12,8 @@ import pytest
 from tests.nodes.gateway.serving import served
 from tests.stateful.workflows import askers
 from tests.stateful.workflows.askers import Add, Adding, Counter, Counters, DurableCounter, Go
-from zactor import Attempt, Failure, Refused, RunParked
+from zactor import ActorStopped, Attempt, Cancelled, Failure, Refused, RunParked, Workflow
+from zactor.testing import Simulated
 
 
 def result_of(stage, key, **fields):
@@ -39,7 +43,7 @@ def test_a_step_asks_each_sort_of_node_and_a_key_makes_its_attempts_count_once(s
         ({"node": "durable", "count": -1}, Refused, "^no$"),
         ({"node": "plain"}, RunParked, "plain is not durable"),
         ({"node": "nobody", "has_key": False}, Failure, "nobody"),
-        ({"node": "durable", "is_async": False}, RunParked, "await attempt.ask_async"),
+        ({"node": "durable", "count": -1, "is_async": False}, Refused, "^no$"),
     ],
 )
 def test_the_step_gets_the_error_of_its_ask(virtual, fields, error, text):
@@ -47,6 +51,84 @@ def test_the_step_gets_the_error_of_its_ask(virtual, fields, error, text):
 
     with pytest.raises(error, match=text):
         result_of(virtual, 1, **fields)
+
+
+class Importer:
+    def __init__(self, attempt):
+        self.attempt = attempt
+
+    def store(self, row):
+        time.sleep(1)
+        return self.attempt.ask("durable", Add(), 30, idempotency_key=f"{self.attempt.key} {row}")
+
+
+def by_a_helper(go, attempt: Attempt):
+    began_s = time.monotonic()
+    return [Importer(attempt).store(row) for row in range(3)], round(time.monotonic() - began_s)
+
+
+async def by_a_thread(go, attempt: Attempt):
+    return await asyncio.to_thread(by_a_helper, go, attempt)
+
+
+def without_an_ask(go, attempt: Attempt):
+    return threading.current_thread() is threading.main_thread()
+
+
+def by_a_hidden_name(go, attempt: Attempt):
+    return getattr(attempt, "ASK".lower())("durable", Add())
+
+
+class Importing(Workflow):
+    async def run(self, go: Go):
+        return await self.step(globals()[go.node], go)
+
+
+def importing(stage, function):
+    stage.add("durable", DurableCounter)
+    stage.add("runs", Importing, shards=1)
+    stage.start("runs:1", Go(node=function.__name__), 30)
+
+
+@pytest.mark.parametrize("function", [by_a_helper, by_a_thread])
+def test_a_def_asks_in_simulated_time_and_a_kill_ends_its_thread(function):
+    threads = threading.active_count()
+    traces = []
+    for _ in range(2):
+        with Simulated(1) as stage:
+            importing(stage, function)
+            stage.run(1.5)
+            stage.kill("runs")
+            assert threading.active_count() == threads
+            totals, seconds = stage.result("runs:1", 60)
+            assert (totals, seconds) == ([1, 2, 3], 3)
+            stage.start("runs:2", Go(node=function.__name__))
+            stage.run(0.5)
+            traces.append(stage.trace)
+        assert threading.active_count() == threads
+    assert traces[0] == traces[1]
+
+
+def test_only_a_step_that_names_ask_leaves_the_thread_of_the_test(virtual):
+    importing(virtual, without_an_ask)
+    assert virtual.result("runs:1")
+
+    virtual.start("runs:2", Go(node="by_a_hidden_name"))
+    with pytest.raises(RunParked, match="in a stage, call it in the step's function"):
+        virtual.result("runs:2")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    ("is_stopping", "answer", "raised"),
+    [(True, ActorStopped, Cancelled), (False, ActorStopped, ActorStopped), (True, Refused, Refused)],
+)
+def test_a_stop_that_takes_the_asked_node_away_is_no_failure_of_the_step(is_async, is_stopping, answer, raised):
+    attempt = Attempt(is_stopping=is_stopping)
+    attempt._asker = lambda ask: ask.settle(None, answer("away"))
+
+    with pytest.raises(raised):
+        asyncio.run(attempt.ask_async("plain", Add())) if is_async else attempt.ask("plain", Add())
 
 
 def test_an_attempt_of_a_test_has_no_topology():

@@ -15,12 +15,13 @@ import re
 import threading
 import time
 import typing
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple, TypeVar
 
-from zactor.errors import AskTimeout, Cancelled
+from zactor.errors import ActorStopped, AskTimeout, Cancelled, ConnectionLost
 from zactor.message import Message, Ref, detached, is_stream
+from zactor.sim.simulated_thread import simulated_thread
 from zactor.stateful.feeds.emitter import Emitter, NoWait, replaced
 from zactor.stateful.feeds.messages import stored_item
 from zactor.units import TimeSpan, to_ns, to_seconds
@@ -149,20 +150,30 @@ class Attempt:
 
         `node` is a name, or a link that the run has given the step. A step may run twice, so give a message that
         changes something an `idempotency_key`, and another one to each such ask. `start_of`, `GetStatus` and
-        `CancelRun` reach workflows. In a stage or a simulation a `def` cannot wait, so use `ask_async` or a stand-in.
+        `CancelRun` reach workflows.
+
+        In a stage or a simulation, a step gets a thread to wait in if `ask` stands in its function, or in the functions
+        and classes that its code names. That thread takes turns with the simulation, so a seed still repeats.
 
         Raises:
             Failure: As `Actor.ask` does.
-            RuntimeError: The caller is an `async def`, or runs in a stage; or a test has made this `Attempt`.
+            Cancelled: The step's node stops, and the other node is away. Do not catch it: the step is made again.
+            RuntimeError: The caller is an `async def`, or a test has made this `Attempt`.
         """
+        if (wait := simulated_thread.wait) is not None:
+            ask = functools.partial(self.ask_async, node, message, timeout_s, idempotency_key=idempotency_key)
+            return typing.cast("A", wait(ask))
         if threading.get_ident() == self._inline_thread:
-            fix = "write `await attempt.ask_async(...)` in an `async def`"
-            raise RuntimeError(f"attempt.ask cannot wait in an `async def`, a stage or a simulation; {fix}")
+            fix = "in an `async def`, write `await attempt.ask_async(...)`"
+            in_stage = "in a stage, call it in the step's function, or in a function that its code names"
+            raise RuntimeError(f"attempt.ask cannot wait here; {fix}; {in_stage}")
         answer: concurrent.futures.Future[A] = concurrent.futures.Future()
         self._begin_ask(node, message, timeout_s, idempotency_key, functools.partial(_settle, answer))
-        if not concurrent.futures.wait((answer,), min(to_seconds(timeout_s) + STOPPED_S, threading.TIMEOUT_MAX)).done:
-            raise AskTimeout(f"{type(message).__name__}: no answer, since the process of the step has stopped")
-        return answer.result()
+        patience_s = min(to_seconds(timeout_s) + STOPPED_S, threading.TIMEOUT_MAX)
+        with self._giving_up_in_a_stop():
+            if not concurrent.futures.wait((answer,), patience_s).done:
+                raise AskTimeout(f"{type(message).__name__}: no answer, since the process of the step has stopped")
+            return answer.result()
 
     async def ask_async(
         self,
@@ -172,7 +183,7 @@ class Attempt:
         *,
         idempotency_key: str | None = None,
     ) -> A:
-        """Do `ask` in an `async def`. This also works in a stage and in a simulation."""
+        """Do `ask` in an `async def`."""
         import asyncio  # only now: most steps never ask
 
         loop = asyncio.get_running_loop()
@@ -183,7 +194,18 @@ class Attempt:
                 loop.call_soon_threadsafe(_settle, answer, value, error)
 
         self._begin_ask(node, message, timeout_s, idempotency_key, settle)
-        return await answer
+        with self._giving_up_in_a_stop():
+            return await answer
+
+    @contextlib.contextmanager
+    def _giving_up_in_a_stop(self) -> Iterator[None]:
+        """Keep a stop from failing the step: `down` may stop the asked node first, and would then park the run."""
+        try:
+            yield
+        except (ActorStopped, AskTimeout, ConnectionLost) as error:
+            if self._is_stopping:
+                raise Cancelled("the node of the step stops") from error
+            raise
 
     def _begin_ask(
         self, node: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan, key: str | None, settle: Any
@@ -209,8 +231,8 @@ class Attempt:
 
     def wait(self, timeout_s: TimeSpan) -> bool:
         """Sleep in a thread, and wake early for a cancellation or a stop. Return whether either has come."""
-        if threading.get_ident() == self._inline_thread:  # nothing can happen meanwhile; a simulation counts the time
-            time.sleep(to_seconds(timeout_s))
+        if threading.get_ident() == self._inline_thread or simulated_thread.wait is not None:
+            time.sleep(to_seconds(timeout_s))  # nothing can happen meanwhile; a simulation counts the time
             return self._event.is_set()
         return self._event.wait(to_seconds(timeout_s))
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from zactor.sim.async_steps import STEP_LOOPS, Complete, Plan
 from zactor.sim.escapes import escape, sleeps_s
+from zactor.sim.waiting_steps import in_turns, may_ask
 from zactor.stateful.introspection.frames import PRIMITIVE_MODULES, as_coroutine
 from zactor.stateful.workflows.loop.driven import DrivenLoop
 from zactor.stateful.workflows.loop.tasks import LoopFuture, LoopTask, LoopTimer
@@ -97,8 +98,13 @@ class StepLoop(DrivenLoop):
             self._plan(max(self._now_ns() + 1, math.ceil(when * 1e9)), functools.partial(self._run, timer))
         return timer
 
-    def run_in_executor(self, _executor: object, function: Callable[..., Any], /, *values: Any) -> LoopFuture:
-        """Call a function at once, as a simulation does for each thread."""
+    def run_in_executor(
+        self, _executor: object, function: Callable[..., Any], /, *values: Any
+    ) -> LoopFuture | LoopTask:
+        """Call a function at once, as a simulation does for each thread. One that may ask takes turns with the loop."""
+        call = functools.partial(function, *values)
+        if may_ask(call):
+            return LoopTask(self, in_turns(call))
         future = self.create_future()
         try:
             future.set_result(function(*values))
