@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 
 import pytest
 
@@ -111,6 +112,8 @@ def test_a_retry_after_sets_the_pause_within_bounds_and_virtual_has_no_jitter(vi
         (datetime.max.replace(tzinfo=UTC), WAIT_S_MAX),
         (timedelta(minutes=2), 120),
         (" 1.5 ", 1.5),
+        (b"120", 120),
+        (Decimal(120), 120),
         (math.inf, WAIT_S_MAX),
         ("nan", 1),
         ("", 1),
@@ -154,6 +157,28 @@ def test_the_step_with_most_attempts_is_shown_without_secrets_while_the_run_want
     assert seen[1][1].startswith("ConnectionError: ")
     assert "hunter2" not in seen[1][1]
     assert virtual.status("runs:1").attempt == 0
+
+
+@pytest.mark.parametrize(("retries", "before"), [(1, 270), (0, 0), (0, 970)])
+def test_a_secret_is_masked_before_its_error_is_cut(virtual, retries, before):
+    def leak(token: Secret) -> None:
+        raise ConnectionError("x" * before + token.reveal())
+
+    class Leaking(Workflow):
+        async def run(self, go: Go) -> None:
+            await self.step(leak, go.token, retries=retries, pause_s=100)
+
+    virtual.add("runs", Leaking, shards=1)
+    virtual.start("runs:1", Go(token=Secret("hunter2" * 6)))
+    virtual.run(1)
+
+    status = virtual.status("runs:1")
+    assert (status.last_error if retries else status.error).endswith("***")
+
+
+def test_the_text_of_a_retry_after_has_its_whole_time_or_none_of_it():
+    assert str(RetryAfter("x" * 61, "busy")) == "busy (retry after: a long str)"
+    assert str(RetryAfter(10**5000, "busy")) == "busy (retry after: a long int)"
 
 
 def test_the_replay_of_a_recording_of_0_3_has_the_old_pauses_and_the_old_state(simulated, monkeypatch):

@@ -10,7 +10,7 @@ import contextlib
 import math
 import zlib
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, SupportsFloat
 
 from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.storage.disk import Disk
@@ -32,6 +32,7 @@ JITTER_NS_MAX = 15_000_000_000
 """A pause grows by up to a quarter, and by at most a quarter of the longest usual pause."""
 
 _SHARES = 1 << 16
+_SHOWN_LENGTH_MAX = 60
 _NO_WAIT = -1
 _WAIT = "_zactor_wait_ns"
 
@@ -67,12 +68,22 @@ class RetryAfter(Exception):
     def __str__(self) -> str:
         cause = self.__cause__ or self.__context__
         reason = "".join(map(str, self.args[1:2])) or ("" if cause is None else f"{type(cause).__name__}: {cause}")
-        return f"{reason or 'the service is busy'} (retry after: {self.when!s:.60})"
+        return f"{reason or 'the service is busy'} (retry after: {shown_time(self)})"
+
+
+def shown_time(error: RetryAfter) -> str:
+    """Return the time of an error as a text. A long one is left out: a cut could hide a secret from the masking."""
+    with contextlib.suppress(ValueError):  # a number with thousands of digits
+        if len(text := str(error.when)) <= _SHOWN_LENGTH_MAX:
+            return text
+    return f"a long {type(error.when).__name__}"
 
 
 def _asked_s(when: object, wall_ns: int) -> float:
     """Return the seconds from now until a time, or NaN if it is no time."""
     with contextlib.suppress(ValueError, TypeError, OverflowError):
+        if isinstance(when, bytes):  # a raw header
+            when = when.decode()
         if isinstance(when, str):
             with contextlib.suppress(ValueError):
                 return float(when)
@@ -83,6 +94,8 @@ def _asked_s(when: object, wall_ns: int) -> float:
             return when.replace(tzinfo=when.tzinfo or UTC).timestamp() - wall_ns / 1e9
         if isinstance(when, int | float | timedelta):
             return to_seconds(max(-(1 << 62), min(when, 1 << 62)) if when.__class__ is int else when)
+        if isinstance(when, SupportsFloat):  # a `Decimal`, or a number of numpy
+            return float(when)
     return math.nan
 
 

@@ -34,7 +34,7 @@ from zactor.stateful.durable.draining import steps_of
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.lost_steps import HELD, SuspectSteps
 from zactor.stateful.durable.outcomes import stored_value
-from zactor.stateful.durable.retries import RetryAfter, fix_wait, hold_ns_of
+from zactor.stateful.durable.retries import RetryAfter, fix_wait, hold_ns_of, shown_time
 from zactor.stateful.durable.step_asks import begin_ask
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
 from zactor.stateful.durable.step_traces import StepTraces
@@ -525,7 +525,7 @@ class StepRunner:
                 is_final = True
         if error is not None:
             if isinstance(error, RetryAfter) and (because := fix_wait(error, self._kernel.hlc & WALL_MASK)):
-                fields = {"when": f"{error.when!s:.60}", "because": because}
+                fields = {"when": shown_time(error), "because": because}
                 self._log("warning", "retry_after_changed", job, fields, is_turn=False)
             lost: list[LostClass] = []
             body = stored_error(error, lost)

@@ -19,9 +19,9 @@ from zactor.stateful.workflows.history import (
     read_turn,
     stored,
 )
+from zactor.stateful.workflows.retrying import without_secrets
 from zactor.stateful.workflows.run_state import RunState
 from zactor.storage.disk import Disk
-from zactor.values.secret import BLANK, Secret
 
 
 def note_failing(run: RunState, execution: Execution, turn: RunTurn) -> None:
@@ -48,8 +48,6 @@ def _is_retried(step: CommandPromise) -> bool:
 
 
 def _show(run: RunState, step: CommandPromise, failure: RunTurn) -> None:
-    error = failure.body.decode()
-    for text in sorted(step.execution.calls.secrets, key=len, reverse=True):  # a process knows only recent secrets
-        error = error.replace(text, BLANK)
+    error = without_secrets(step.execution, failure.body.decode())  # an earlier version may have written the row
     next_ns = failure.at_ns + max(0, failure.pause_ns)
-    run.attributes[FAILING] = stored(FailingStep(step.key, step.attempt, Secret.masked(error), next_ns))
+    run.attributes[FAILING] = stored(FailingStep(step.key, step.attempt, error, next_ns))

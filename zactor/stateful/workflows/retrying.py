@@ -38,6 +38,7 @@ from zactor.stateful.workflows.history import (
     read_turn,
     stored,
 )
+from zactor.values.secret import BLANK, Secret
 
 ERROR_LENGTH_MAX = 300
 """Characters of the error in the row of a failed attempt."""
@@ -46,14 +47,22 @@ _UNDONE = (ActorFailed.wire, Unhandled.wire)
 """The failures of an ask whose handler has had no effect."""
 
 
-def failed_attempt(at_ns: int, number: int, error: bytes, pause_ns: int) -> RunTurn:
+def failed_attempt(execution: Execution, at_ns: int, number: int, error: bytes, pause_ns: int) -> RunTurn:
     """Return the turn of an attempt on which another one follows."""
-    return RunTurn(at_ns, RETRYING, number, error_text(error)[:ERROR_LENGTH_MAX].encode(), pause_ns)
+    text = without_secrets(execution, error_text(error))  # first: nobody could find a secret that is cut in two
+    return RunTurn(at_ns, RETRYING, number, text[:ERROR_LENGTH_MAX].encode(), pause_ns)
+
+
+def without_secrets(execution: Execution, text: str) -> str:
+    """Mask the secrets of a run in a text. A process knows only recent secrets, and a simulation knows none."""
+    for secret in sorted(execution.calls.secrets, key=len, reverse=True):
+        text = text.replace(secret, BLANK)
+    return Secret.masked(text)
 
 
 def failure_text(execution: Execution, error: BaseException) -> str:
     """Return the error of a parked run, with advice if a retry cannot help."""
-    text = _text_of(error)
+    text = without_secrets(execution, _text_of(error))
     if isinstance(error, AttributeError) and isinstance(error.obj, BaseException):
         return f"{text}; the error of a step has only attributes that can be stored: catch it in the step"
     call = execution.call_of_error(error, may_be_old=True)
@@ -116,7 +125,7 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
         if index < len(rows):
             if any(not each.name.startswith(WRITER_MARK) for each in read_turn(rows[index]).commands):
                 return
-            rows[index] = _as_failed_attempt(rows[index])
+            rows[index] = _as_failed_attempt(execution, rows[index])
     trial.calls.purpose = "check"
     try:
         with events.muted():
@@ -127,9 +136,9 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
         execution.new_errors.update(indexes)
 
 
-def _as_failed_attempt(row: bytes) -> bytes:
+def _as_failed_attempt(execution: Execution, row: bytes) -> bytes:
     turn = read_turn(row)
-    again = failed_attempt(turn.at_ns, turn.number, turn.body, NO_TIME)
+    again = failed_attempt(execution, turn.at_ns, turn.number, turn.body, NO_TIME)
     return stored(msgspec.structs.replace(again, waits_for=turn.waits_for, place=turn.place))
 
 
@@ -158,7 +167,7 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
     for step, index in failed.items():
         is_stored = index < execution.turns - 1
         if is_stored and step.key in alike and step.command.sort == STEP and not isinstance(step.error, Refused):
-            history[index] = _as_failed_attempt(history[index])
+            history[index] = _as_failed_attempt(execution, history[index])
             reopened.add(step.key)
 
     def changed(arrival: RunArrival) -> RunArrival | None:

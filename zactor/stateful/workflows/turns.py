@@ -35,7 +35,7 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | 
     is_final = ended.is_final or promise.is_cancelled
     if promise.command.sort == STEP and not is_final and promise.attempt <= promise.details.options.retries:
         pause_ns = pause_after(execution.workflow._cell, promise.details.options, ended)
-        return failed_attempt(now_ns, promise.number, ended.body, pause_ns)
+        return failed_attempt(execution, now_ns, promise.number, ended.body, pause_ns)
     return RunTurn(now_ns, RAISED, promise.number, ended.body)
 
 
