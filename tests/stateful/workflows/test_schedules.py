@@ -12,6 +12,7 @@ from zactor.stateful.entities import rows
 from zactor.testing import Simulated
 
 HOUR_S = 3600
+DAILY = Cron("@daily")
 charges: list[tuple[str, str]] = []
 
 
@@ -142,6 +143,10 @@ def test_the_entry_of_a_schedule_follows_its_slot_to_new_shards():
         ({"nightly": Schedule(Cron("@daily"), WrongDue())}, "gets the time of its Cron"),
         ({"nightly": [Schedule(Cron("@daily"), Due())]}, "give each a name of its own"),
         ({"nightly": Schedule(Cron("@daily"), Due()), "__annotations__": {"nightly": Schedule}}, "make it a setting"),
+        (
+            {"a": DAILY, "b": DAILY, "nightly": Schedule(DAILY, Due()), "__annotations__": {"a": Cron, "b": Cron}},
+            "its Cron is the default of a and b",
+        ),
     ],
 )
 def test_a_schedule_that_cannot_start_a_run_is_refused_with_its_class(members, text):

@@ -112,6 +112,8 @@ def check_schedules(kind: type, first: tuple[type[Message[Any]], ...], place: st
             problem = "an annotation would make it a setting: remove that, and make its Cron a setting instead"
         elif len(name.encode()) > NAME_SIZE_MAX:
             problem = f"its name has more than {NAME_SIZE_MAX} bytes: choose a shorter one"
+        elif len(settings := _settings_with(kind, schedule.cron)) > 1:
+            problem = f"its Cron is the default of {' and '.join(settings)}: write a Cron(...) of its own for each"
         elif first and type(schedule.message) not in first:
             expected = " or ".join(each.__name__ for each in first)
             problem = f"its message is a {type(schedule.message).__name__}, and `run` takes {expected}"
@@ -119,6 +121,13 @@ def check_schedules(kind: type, first: tuple[type[Message[Any]], ...], place: st
             problem = _misfit_of(schedule)
         if problem:
             raise TypeError(f"{place}: the schedule {kind.__name__}.{name} cannot start a run: {problem}")
+
+
+def _settings_with(kind: type, cron: Cron) -> list[str]:
+    """Return the names of the settings whose default is this very object, also in a base class."""
+    hints = {name: hint for base in reversed(kind.__mro__) for name, hint in written_annotations(base).items()}
+    settings = (name for name, hint in hints.items() if "ClassVar" not in str(hint))
+    return [name for name in settings if any(vars(base).get(name) is cron for base in kind.__mro__)]
 
 
 def _misfit_of(schedule: Schedule) -> str:
