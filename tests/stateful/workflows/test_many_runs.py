@@ -173,11 +173,23 @@ async def _raise():
     raise KeyError("bug")
 
 
+def test_a_condition_with_a_warning_changes_nothing(jobs, capsys):
+    mistyped = wanted(sql="message ->> 'tenent' is not 'acme'")
+    assert act(jobs, CANCEL, mistyped, is_dry_run=True) == OK
+    with pytest.raises(UserError, match="nothing was changed, since the condition has a warning"):
+        act(jobs, CANCEL, mistyped)
+
+    assert "Did you mean 'tenant'?" in capsys.readouterr().err
+    assert not jobs.stage.status("jobs:waits").is_cancelled
+
+
 def test_bad_filters_are_refused_with_what_is_known(jobs):
     with pytest.raises(UserError, match="expected running, parked, done"):
         wanted(status="failed")
     with pytest.raises(UserError, match="--sql is empty"):
         wanted(sql=" ")
+    with pytest.raises(UserError, match="--prefix is empty"):
+        wanted(prefix="", status="parked", will_act=True)
     with pytest.raises(UserError, match="The columns are: key, status"):
         act(jobs, CANCEL, wanted(sql="tenant = 'acme'"))
     for flags in ({}, {"status": "all"}, {"prefix": ""}):

@@ -168,7 +168,7 @@ def cancel(
     interruption, repeat the command. A parked run takes its cancellation when it is retried.
     """
     timeout_s = seconds(timeout)
-    wanted = selection_of(only, prefix, error, since, until, sql)
+    wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
 
     async def work(client: TopologyClient) -> int:
         if not _names_runs(client, address or [], wanted, CANCEL, is_all=is_all):
@@ -259,7 +259,7 @@ def retry(
     `lost drop` refuses a parked run.
     """
     timeout_s = seconds(timeout)
-    wanted = selection_of(only, prefix, error, since, until, sql)
+    wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
 
     async def work(client: TopologyClient) -> int:
         named = addresses or []

@@ -101,10 +101,11 @@ class ManyRuns:
     async def run(self, nodes: Collection[str], wanted: RunSelection, *, is_dry_run: bool) -> int:
         """Find the runs of all nodes, say how many they are, and then act on them. Return the exit code."""
         statuses = [each for each in wanted.statuses if each in self._action.statuses]
+        searched = wanted._replace(statuses=statuses)
         search_s = max(self._timeout_s, SEARCH_S_MIN)
         found: list[FoundRun] = []
         for node in nodes:
-            found += await find_runs(self._client, node, wanted._replace(statuses=statuses), search_s)
+            found += await find_runs(self._client, node, searched, search_s, will_act=not is_dry_run)
         if not found:
             say_no_match(nodes, statuses, wanted)
             return OK

@@ -49,12 +49,19 @@ class RunSelection(NamedTuple):
 
 
 def selection_of(
-    status: str | None, prefix: str | None, error: str | None, since: str | None, until: str | None, sql: str | None
+    status: str | None,
+    prefix: str | None,
+    error: str | None,
+    since: str | None,
+    until: str | None,
+    sql: str | None,
+    *,
+    will_act: bool = False,
 ) -> RunSelection:
-    """Check the flags of a filter. Raises `UserError`."""
+    """Check the flags of a filter, for a command that lists runs or `will_act` on them. Raises `UserError`."""
     if status not in (None, "all", *STATUSES):
         raise UserError(f"--status is {status!r}; expected {', '.join(STATUSES)} or all")
-    for flag, text in (("--error", error), ("--sql", sql)):
+    for flag, text in (("--error", error), ("--sql", sql), ("--prefix", prefix if will_act else None)):
         if text is not None and not text.strip():  # an unset variable of the shell must not select all runs
             raise UserError(f"{flag} is empty; give it a text, or leave it out")
     statuses = STATUSES if status is None or status == "all" else (status,)
@@ -63,23 +70,33 @@ def selection_of(
     return RunSelection(statuses, prefix or "", (error or "").casefold(), started, sql or "", is_given)
 
 
-async def find_runs(client: TopologyClient, node: str, wanted: RunSelection, timeout_s: float) -> list[FoundRun]:
-    """Return the runs of a node that fit, the oldest first. The scan is that of SQL, which leaves room for calls."""
+async def find_runs(
+    client: TopologyClient, node: str, wanted: RunSelection, timeout_s: float, *, will_act: bool = False
+) -> list[FoundRun]:
+    """Return the runs of a node that fit, the oldest first. The scan is that of SQL, which leaves room for calls.
+
+    With `will_act`, a warning of SQL raises `UserError`: with a mistyped field, `is not` is true for all runs.
+    """
     errors = "error, last_error" if wanted.error else "null, null"
     statuses = ", ".join(f"'{each}'" for each in wanted.statuses)
     condition = f" and (\n{wanted.sql}\n)" if wanted.sql else ""  # the line breaks end a comment
     sql = f'select key, status, started, {errors} from "{node}" where status in ({statuses}){condition}'  # noqa: S608
     found = []
-    for key, status, started, error, last_error in await _rows(client, sql, timeout_s):
+    rows, is_doubted = await _rows(client, sql, timeout_s)
+    for key, status, started, error, last_error in rows:
         started_us = (started - _EPOCH) // timedelta(microseconds=1)
         if wanted.fits(key, RunStatus(status, "", "", 1000 * started_us, 0, error or "", last_error=last_error or "")):
             found.append(FoundRun(f"{node}:{key}", started_us))
+    if will_act and wanted.sql and is_doubted and found:
+        ways = "correct --sql; or, if the condition is right, name the runs that --dry-run prints"
+        raise UserError(f"nothing was changed, since the condition has a warning: {ways}")
     return sorted(found, key=lambda run: (run.started_us, run.address))
 
 
-async def _rows(client: TopologyClient, sql: str, timeout_s: float) -> list[Any]:
+async def _rows(client: TopologyClient, sql: str, timeout_s: float) -> tuple[list[Any], bool]:
+    """Say the warnings of a query. Return its rows, and whether it has warnings."""
     with warnings.catch_warnings(action="ignore"):  # the result has them, too
         result = await client.query(sql, timeout_s=timeout_s)
     for text in result.warnings:
         say(text)
-    return list(result)
+    return list(result), bool(result.warnings)
