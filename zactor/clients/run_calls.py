@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from zactor.clients.awaitables import marked_async
+from zactor.errors import Failure, UserError
 from zactor.message import Message, Ref
 from zactor.seams.seam import Seam
 from zactor.units import TimeSpan, to_seconds
@@ -34,7 +36,7 @@ class RunMessages(NamedTuple):
     status: Callable[[], Message[RunStatus]]
     cancel: Callable[[], Message[RunStatus]]
     retry: Callable[[], Message[RunStatus]]
-    pause: Callable[[str, str | None], Message[Any]]
+    pause: Callable[[str, str | None, list[str]], Message[Any]]
     next_look: Callable[[str, str | None, Any, float], Message[Any] | None]
     resume: Callable[[str, str | None], Message[Any]]
 
@@ -44,6 +46,10 @@ RUN_MESSAGES: Seam[RunMessages] = Seam("run_messages")
 
 def _messages() -> RunMessages:
     return RUN_MESSAGES.get("A call to the run of a workflow")
+
+
+def _processes_of(book: Any, node: str) -> list[str]:
+    return sorted({process for name, process in book.nodes.items() if name.partition("/")[0] == node})
 
 
 class RunCalls:
@@ -115,10 +121,11 @@ class RunCalls:
 
         Raises:
             AskTimeout: The limit is paused, but a worker may still begin an attempt. Call again to wait for that.
-            Refused: 1,000 keys are paused already, or somebody has resumed the limit meanwhile.
+            Refused: 1,000 keys are paused already, somebody has resumed the limit meanwhile, or a copy of the limit
+                runs a zactor without pauses.
         """
         until_s = self._seconds() + to_seconds(timeout_s)
-        pause = self.ask(limit, _messages().pause(limit, key), timeout_s)
+        pause = self.ask(limit, _messages().pause(limit, key, self._versions_of(limit)), timeout_s)
         while (look := _messages().next_look(limit, key, pause, until_s - self._seconds())) is not None:
             self._let_pass(RECALL_S)
             pause = self.ask(limit, look, max(until_s - self._seconds(), 1.0))
@@ -126,6 +133,15 @@ class RunCalls:
     def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
         """End the pause of a limit; or that of one limit key, with the hold of a `RetryAfter`. Others stay paused."""
         self.ask(limit, _messages().resume(limit, key), timeout_s)
+
+    def _versions_of(self, node: str) -> list[str]:
+        """Return the versions of zactor in the processes of a node that answer."""
+        client: Any = self
+        versions = []
+        for process in _processes_of(client.book, node):
+            with contextlib.suppress(Failure, UserError):
+                versions.append(client.inspect(process).get("version", ""))
+        return versions
 
     def _seconds(self) -> float:
         return time.monotonic()
@@ -183,7 +199,12 @@ class AsyncRunCalls:
         """Let no further attempt begin under a limit, or under one limit key, as `Client.pause_limit` does."""
         seconds = asyncio.get_running_loop().time
         until_s = seconds() + to_seconds(timeout_s)
-        pause = await self.ask(limit, _messages().pause(limit, key), timeout_s)
+        client: Any = self
+        versions = []
+        for process in _processes_of(client.book, limit):
+            with contextlib.suppress(Failure, UserError):
+                versions.append((await client.inspect(process)).get("version", ""))
+        pause = await self.ask(limit, _messages().pause(limit, key, versions), timeout_s)
         while (look := _messages().next_look(limit, key, pause, until_s - seconds())) is not None:
             await asyncio.sleep(RECALL_S)
             pause = await self.ask(limit, look, max(until_s - seconds(), 1.0))

@@ -53,6 +53,9 @@ class ClientCalls(RunCalls):
         __tracebackhide__ = True
         return self._started_clients().app(name_of(node)).new_client()
 
+    def _versions_of(self, node: str) -> list[str]:  # noqa: ARG002 - all processes of a stage have one version
+        return []
+
     def _seconds(self) -> float:
         stage: Any = self
         return float(stage.now_ns / 1e9)

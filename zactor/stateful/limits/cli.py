@@ -9,18 +9,15 @@ import typer
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import TimeoutOption, say, seconds
 from zactor.cli.flags import ONLY, TopologyFlags
-from zactor.clients.node_states import states
-from zactor.errors import Refused, Unhandled, UserError
+from zactor.errors import Unhandled, UserError
 from zactor.stateful.entities.cli_shards import check_started
-from zactor.stateful.limits.client import resume_of
+from zactor.stateful.limits.client import resume_of, too_old
 from zactor.stateful.limits.messages import GetLimitPause
 from zactor.values.text import did_you_mean, one_line
 
 KIND = "entities.limit"
 
 KEYS_SHOWN = 10
-
-_VERSIONS_WITHOUT_PAUSES = ("0.1.", "0.2.", "0.3.")
 
 LimitArgument = Annotated[
     str, typer.Argument(metavar="LIMIT[:KEY]", help="A limit, such as crm, or one of its keys: crm:acme.")
@@ -38,7 +35,6 @@ def pause(address: LimitArgument, timeout: TimeoutOption = "60s", flags: Topolog
 
     async def work(client: TopologyClient) -> None:
         node, key = _limit_at(client, address)
-        await _check_versions(client, node)
         await client.pause_limit(node, key, timeout_s)
         running = (await client.ask(node, GetLimitPause(key=key), timeout_s)).running
         still = {0: "", 1: "; 1 attempt still runs"}.get(running, f"; {running:,} attempts still run")
@@ -59,7 +55,7 @@ def resume(address: LimitArgument, timeout: TimeoutOption = "30s", flags: Topolo
         try:
             after = await client.ask(node, resume_of(node, key), timeout_s)
         except Unhandled:
-            raise _too_old(node) from None
+            raise too_old(node) from None
         typer.echo(f"{one_line(address)}: {'resumed' if after.was_stopped else 'was not paused'}")
         if after.is_all_paused:
             say(f"the whole limit is still paused; end that with: zactor workflow resume {node}")
@@ -79,15 +75,3 @@ def _limit_at(client: TopologyClient, address: str) -> tuple[str, str | None]:
         raise UserError(f"{node[:80]!r} is no limit.{hint}")
     check_started(client, node)
     return node, key if colon else None
-
-
-async def _check_versions(client: TopologyClient, node: str) -> None:
-    """Refuse a limit with an older process, which would overlook the pause after a failover."""
-    rows, _ = await states(client)
-    versions = (row["version"] or "" for row in rows if row["node"].partition("/")[0] == node)
-    if any(version.startswith(_VERSIONS_WITHOUT_PAUSES) for version in versions):
-        raise _too_old(node)
-
-
-def _too_old(node: str) -> Refused:
-    return Refused(f"{node} runs a zactor without pauses; first: zactor restart {node}")
