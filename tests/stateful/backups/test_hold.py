@@ -9,8 +9,10 @@ import pytest
 from tests.launchers.keeping import PATIENCE_S, Operator, story
 from tests.live.running import eventually_in_loop
 from tests.stateful.backups.clinics import clinic, node
+from zactor.cli.commands import hold as commands
 from zactor.clients.topology_client import TopologyClient
-from zactor.launchers.backup.hold import ON_HOLD, is_held, note_hold
+from zactor.errors import Refused
+from zactor.launchers.backup.hold import ON_HOLD, check_not_held, is_held, note_hold
 from zactor.stateful.durable.messages import GetCopy
 from zactor.stateful.holds import of_actors, of_shards
 from zactor.stateful.holds.client import due_work
@@ -76,6 +78,24 @@ async def test_work_waits_through_restarts_is_listed_and_happens_at_the_release(
     await eventually_in_loop(lambda: set(kinds.calls) >= {"bell", "+", "desk", "patients:ada", "kept", "round"})
     assert [await operator.ask(each, kinds.Note()) for each in ("desk", "patients:ada")] == ["+ 1", " 1"]
     assert "cancelled" not in kinds.calls
+
+
+@story
+async def test_a_held_node_is_refused_before_a_release_begins_and_a_stopped_one_is_not_listed(operator) -> None:
+    note_hold(operator.home, is_on=True)
+    await operator.up({"desk": node("Desk"), "bell": node("Bell", replicas=2)})
+    run = operator.launcher.run
+    running = operator.home.read_run(run.id)
+
+    check_not_held(operator.home, run.id, running, ["desk"])
+    with pytest.raises(Refused, match="nothing was changed: bell/0 cannot start"):
+        check_not_held(operator.home, run.id, running, ["desk", "bell/0"])
+    await run.stop_nodes(["bell/0"], "stopped by zactor stop", PATIENCE_S)
+    async with TopologyClient(operator.home) as client:
+        starts = [each.address async for each in commands._due_work(client, running.nodes["bell"], PATIENCE_S)]
+
+    assert starts == ["bell/1"]
+    assert (await run.release_hold(PATIENCE_S)).done == {"desk": "restarted", "bell/1": "started"}
 
 
 @story

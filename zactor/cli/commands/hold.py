@@ -29,7 +29,7 @@ from zactor.cli.common import (
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
-from zactor.launchers.backup.hold import DUE_WORK, DueWork, is_held, stays_stopped
+from zactor.launchers.backup.hold import DUE_WORK, ON_HOLD, DueWork, is_held
 from zactor.launchers.control import ReleaseHold
 from zactor.topology.model import NodeSpec
 
@@ -87,7 +87,8 @@ async def _due_work(client: TopologyClient, spec: NodeSpec, timeout_s: float) ->
         return
     for process in client.topology.processes:
         for instance in process.instances:
-            if instance.node == spec.name and stays_stopped(instance):
+            # A node that `zactor stop` has named during the hold stays stopped at the release.
+            if instance.node == spec.name and client.book.stopped.get(instance.name) == ON_HOLD:
                 yield DueWork(instance.name, "start", instance.kind)
 
 

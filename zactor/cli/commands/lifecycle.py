@@ -31,6 +31,7 @@ from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, LockFile
+from zactor.launchers.backup.hold import check_not_held
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode, present_code
@@ -171,6 +172,7 @@ def _load_code(
     request = Nodes(verb, tuple(nodes), timeout_s)
     if running is None:
         return ask_launcher_of(home, lock, request)
+    check_not_held(home, lock.run, running, meant)
     if verb == "restart" and not has_timeout:
         request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
     wanted, codes = _wanted(running, present, meant, survey, verb, is_changed=is_changed)

@@ -9,11 +9,12 @@ durable nodes, which find their work as after any other restart.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
+from zactor.errors import Refused
 from zactor.home.folders import Home, make_folder
 from zactor.seams.seam import Seam
 from zactor.storage.atomic import sync, write_whole
@@ -67,6 +68,20 @@ def note_hold(home: Home, *, is_on: bool) -> None:
     elif is_held(home):
         (home.folder / HOLD).unlink()
         sync(home.folder)
+
+
+class _BookHold(msgspec.Struct):
+    """The field of the address book that says whether the launcher holds. A failed release leaves only the mark."""
+
+    is_on_hold: bool = False
+
+
+def check_not_held(home: Home, run: str, running: Topology, names: Collection[str]) -> None:
+    """Raise `Refused` if the hold keeps one of these instances stopped. Else its start would begin a release."""
+    every = (each for process in running.processes for each in process.instances)
+    held = [each.name for each in every if each.name in names and stays_stopped(each)] if is_held(home) else []
+    if held and msgspec.json.decode((home.run_folder(run) / "book.json").read_bytes(), type=_BookHold).is_on_hold:
+        raise Refused(f"nothing was changed: {', '.join(held)} cannot start, since {ON_HOLD}")
 
 
 def is_durable(instance: Instance) -> bool:
