@@ -91,6 +91,25 @@ async def test_a_later_save_has_the_list_and_a_purged_run_fails_its_asker(operat
     assert await operator.client.result("referrals:1", PATIENCE_S) == "NoSuchEntity"
 
 
+@story
+async def test_restore_names_the_nodes_whose_list_is_lost_or_ends(operator: Operator) -> None:
+    nodes = PATIENTS | {"visitors": node("Patient", shards=1)}
+    await operator.up({"visitors": nodes["visitors"]}, **LISTED)
+    await command(operator, "save", "early", {"visitors": nodes["visitors"]}, LISTED)
+    await operator.up(nodes, **LISTED)
+    await operator.client.erase("patients:adalbert", purge=True)
+    await command(operator, "save", "late", nodes, LISTED)
+
+    assert "the save has no patients, so that list" in await command(
+        operator, "restore", "early", nodes, LISTED, yes=True
+    )
+    assert "was found for patients, so" in await command(operator, "restore", "late", nodes, LISTED, yes=True)
+    shutil.rmtree(operator.home.folder)
+    await operator.up(nodes, **LISTED)
+    assert "present state has begun empty" in await command(operator, "restore", "late", nodes, LISTED, yes=True)
+    assert "purge" not in await command(operator, "restore", "late", nodes, LISTED, yes=True)
+
+
 @pytest.mark.extra
 @story
 async def test_restore_says_when_purges_come_back_or_are_not_repeated(operator: Operator) -> None:

@@ -11,10 +11,13 @@ from zactor.home.folders import Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
-from zactor.launchers.state.files import states_in
+from zactor.launchers.changes import listing
+from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology
+from zactor.topology.statekinds import KEYED
 
 _FROM_A_SAVE = "name the newest save with --purges SAVE"
+_BEGAN_ANEW = "has begun empty, and does not go on from the restored save"
 
 
 def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLists:
@@ -25,6 +28,8 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLis
             raise UserError(f"--purges names a save of {later.time}, which is older than that of {head.time}")
         if later.topology != head.topology and later.cluster != head.cluster:
             raise UserError(f"--purges names a save of {later.topology}, and the restored one is of {head.topology}")
+        if _are_unrelated(later.cluster, head.cluster):
+            say(f"the save of --purges {_BEGAN_ANEW}, so its list may lack purges")
         for file in files:
             deque(content_of(folder, file), 0)
         saved = states_in(folder / STATE)
@@ -37,9 +42,12 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLis
     return lists
 
 
-def all_purges(wanted: Topology, home: Home, of_later_save: PurgeLists | None) -> PurgeLists:
+def all_purges(
+    wanted: Topology, home: Home, head: SaveHead, saved: StateSurvey, of_later_save: PurgeLists | None
+) -> PurgeLists:
     """Return the lists of a later save, joined with those of the present state. Say if purges may come back.
 
+    `head` and `saved` describe the restored save.
     Raises `UserError` if the state has lists that cannot be read, and no later save stands in for them.
     """
     keyed = [node.sharding for node in wanted.nodes.values() if node.keyed and node.sharding]
@@ -56,6 +64,18 @@ def all_purges(wanted: Topology, home: Home, of_later_save: PurgeLists | None) -
         lists = {}
     if not lists and of_later_save is None:
         say(f"no state has a list of purges, so what was purged since the save comes back; {_FROM_A_SAVE}")
+    elif of_later_save is None and _are_unrelated(home.known_cluster(), head.cluster):
+        say(f"the present state {_BEGAN_ANEW}, so what was purged since the save comes back; {_FROM_A_SAVE}")
     for node, listed in (of_later_save or {}).items():
         lists.setdefault(node, {}).update(listed)
+    restored = {name.partition("/")[0] for name, found in saved.plain.items() if found.kind.startswith(KEYED)}
+    if lists and (unlisted := sorted(restored - lists.keys())):
+        say(f"no list of purges was found for {listing(unlisted)}, so what was purged there comes back; {_FROM_A_SAVE}")
+    if dropped := sorted(node for node, listed in lists.items() if listed and node not in restored):
+        say(f"the save has no {listing(dropped)}, so that list of purges ends; at a later restore, {_FROM_A_SAVE}")
     return lists
+
+
+def _are_unrelated(cluster: str, other: str) -> bool:
+    """Return whether two ids of a topology are known, and differ. A start without any state makes a new id."""
+    return bool(cluster and other) and cluster != other

@@ -42,7 +42,7 @@ def restore_state(folder: Path, wanted: Topology, home: Home, later_save: str | 
     listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder)
     say(f"the save is {_age_of(head)}, and goes to {_places_of(wanted, home)}")
     free_hosts(wanted, home)
-    if purges := all_purges(wanted, home, listed):
+    if purges := all_purges(wanted, home, head, given.saved, listed):
         given = given_save(folder, head, files, wanted, purges)
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
