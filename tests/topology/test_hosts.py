@@ -209,6 +209,10 @@ def test_what_is_no_address_of_one_computer_is_refused(folder: Path, address: st
             "{address: b, ssh: -oProxyCommand=x}",
             "t.yaml:4:24: hosts.b.ssh: expected what ssh takes, such as me@b, found '-oProxyCommand=x'",
         ),
+        (
+            "{address: b, folder: 's3://a'}",
+            "t.yaml:4:27: hosts.b.folder: expected a folder on that host, found the URL 's3://a'",
+        ),
         ("{address: b, port: 5000..5004}", "t.yaml:4:19: hosts.b.port: there is no key 'port'. Did you mean 'ports'?"),
         (
             "{address: b, cpus: 4}",

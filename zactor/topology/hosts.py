@@ -19,6 +19,7 @@ from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 from zactor.units import is_loopback
+from zactor.values.urls import is_url, masked
 
 HOST_KEYS = ("address", "ssh", "ports", "zone", "python", "folder")
 
@@ -68,6 +69,9 @@ class HostReader:
         if ssh[:1] == "-" or not ssh.isprintable() or " " in ssh:  # it becomes an argument of a command
             text = f"expected what ssh takes, such as me@b, found {word(ssh)}"
             self._report.add(entries["ssh"].at, join(path, "ssh"), text)
+        if is_url(folder := texts.get("folder", "")):
+            text = f"expected a folder on that host, found the URL {word(masked(folder))}"
+            self._report.add(entries["folder"].at, join(path, "folder"), text)
         ports = self._ports(entries["ports"], join(path, "ports")) if "ports" in entries else None
         return Host(**{"address": "", **texts}, ports=ports)
 
