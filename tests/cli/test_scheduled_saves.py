@@ -58,6 +58,10 @@ def test_a_schedule_that_would_not_work_is_refused(target: str, every: str, text
         schedule_of(target, every)
 
 
+def test_a_relative_file_url_is_taken_from_the_present_folder() -> None:
+    assert schedule_of("file://saves", "1d") == schedule_of("saves", "1d")
+
+
 def test_the_timer_starts_a_save_whose_keys_only_its_user_can_read(project: Project) -> None:
     project.patch.setenv("AWS_SECRET_ACCESS_KEY", "planted-key")
 

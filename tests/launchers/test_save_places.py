@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import bz2
 import gzip
 import io
+import lzma
 import math
 import os
 import random
+import signal
 import sys
 import tarfile
 from pathlib import Path
@@ -20,10 +23,12 @@ from zactor.cli import main
 from zactor.cli.commands import save as commands
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home
+from zactor.home.scratch import SCRATCH, scratch_folder
 from zactor.launchers.backup import archive, places, transfer
 from zactor.launchers.backup.ages import save_age_s
 from zactor.launchers.backup.tarstream import unpack
 from zactor.live.cow_snapshot import SizedPieces
+from zactor.storage import atomic
 from zactor.topology.read import read
 from zactor.values.urls import is_url, masked
 
@@ -160,7 +165,7 @@ def test_a_stream_that_is_cut_or_changed_anywhere_changes_nothing() -> None:
             restore("cut.tar")
 
     assert kept(home) == OLD
-    assert not list(home.folder.glob("*.*.*")) + list(home.folder.glob(f"{places.UNPACKED}*"))
+    assert not list(home.folder.glob("*.*.*")) + list(home.folder.glob(f"{SCRATCH}*"))
 
 
 @pytest.mark.parametrize(
@@ -188,13 +193,80 @@ def test_a_tar_that_leads_outside_is_refused(members: list, tmp_path: Path) -> N
 
 
 def test_the_folder_that_a_killed_restore_has_left_is_removed() -> None:
-    left = Path("other/t", f"{places.UNPACKED}x", "state")
+    left = Path("other/t", f"{SCRATCH}x", "state")
     left.mkdir(parents=True)
     save("saved")
 
     restore("saved")
 
     assert not left.parent.exists()
+
+
+def test_a_start_removes_what_a_killed_restore_has_left_but_no_folder_in_use() -> None:
+    home = home_with(Path("other"), OLD)
+    with scratch_folder(home.folder) as used:
+        left = [home.folder / f"{SCRATCH}x" / "state", home.partly_restored / "a"]
+        for folder in (*left, used / "state"):
+            folder.mkdir(parents=True)
+
+        with home.at_rest("starting"):
+            assert [folder.parent.exists() for folder in left] == [False, False]
+        assert (used / "state").exists()
+
+
+def test_sigterm_ends_a_save_like_ctrl_c(monkeypatch) -> None:
+    handlers = []
+    monkeypatch.setattr(commands, "save_state", lambda *_, **__: handlers.append(signal.getsignal(signal.SIGTERM)))
+    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    save("saved")
+
+    assert (handlers, signal.signal(signal.SIGTERM, before)) == ([signal.default_int_handler], signal.SIG_DFL)
+
+
+@pytest.mark.parametrize("compression", [gzip, bz2, lzma])
+def test_a_compressed_stream_may_have_several_members_and_needs_its_end(compression) -> None:
+    whole = stream()
+    packed = compression.compress(whole[:700]) + compression.compress(whole[700:])
+    Path("packed").write_bytes(packed)
+    assert restore("packed") == FILES
+
+    for content in (packed[:3], packed[:-1], packed[:40] + bytes(20) + packed[60:]):
+        Path("packed").write_bytes(content)
+        with pytest.raises(UserError, match=r"^packed is no save"):
+            restore("packed")
+
+
+@pytest.mark.parametrize("way", ["unnamed file", "named file", "upload"])
+def test_the_later_of_two_saves_at_once_does_not_replace_the_first(way: str, monkeypatch) -> None:
+    url = "bucket://b/x" if way == "upload" else "file://saves/x"
+    monkeypatch.setattr(places, "_OBJECT_STORES", ("bucket",))
+    if way == "named file":
+        monkeypatch.setattr(atomic, "open_unnamed", lambda *_given: None)
+
+    with pytest.raises(UserError, match="exists; name a new file"), places.writing(url) as write:  # noqa: PT012
+        write(b"later")
+        save(url)
+
+    assert restore(url) == FILES
+    assert not list(Path().rglob("*.part"))
+
+
+def test_the_later_of_two_saves_into_one_folder_leaves_the_first(monkeypatch) -> None:
+    save("saved")
+    head, _ = archive.read_save(Path("saved"))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "iterdir", lambda _self: iter(()))  # the first save begins right after this look
+        with pytest.raises(UserError, match="is not empty"), archive.new_save(Path("saved"), head):
+            pass
+
+    assert restore("saved") == FILES
+
+
+def test_localhost_in_a_file_url_is_no_folder(tmp_path: Path) -> None:
+    save(f"file://localhost{tmp_path}/x.tar")
+
+    assert restore("x.tar") == FILES
 
 
 @pytest.mark.parametrize(("capacity", "loses"), [(3000, 0), (sys.maxsize, 1)])
@@ -261,6 +333,8 @@ def test_a_url_that_cannot_hold_a_save_is_named(url: str, text: str, monkeypatch
         ("s3://KEY:se/cr+et@bucket/x", "s3://KEY:***@bucket/x"),
         ("https://token@host/x?X-Amz-Signature=abc&b=2", "https://***@host/x?X-Amz-Signature=***&b=***"),
         ("simplecache::ftp://me:pw@host/x", "simplecache::ftp://me:***@host/x"),
+        ("ftp://me:two words@host/x", "ftp://me:***@host/x"),
+        ("s3://KEY:7/secret@bucket/x", "s3://KEY:***@bucket/x"),
         ("sftp://me@host:22/shop@2", "sftp://me@host:22/shop@2"),
         ("sftp://host:22/shop@2", "sftp://host:22/shop@2"),
     ],

@@ -31,6 +31,7 @@ import msgspec
 
 from zactor.errors import UserError, ZactorError
 from zactor.home.locks import FileLock, content_if_held
+from zactor.home.scratch import remove_abandoned
 from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.statenote import cluster_of, prepare_folder, read_note
 from zactor.plugins.registry import did_you_mean
@@ -157,6 +158,11 @@ class Home:
         return self.folder / "state"
 
     @property
+    def partly_restored(self) -> Path:
+        """The folder in which `restore` writes a state, which becomes `restored` when it is complete."""
+        return self.folder / "restored.part"
+
+    @property
     def restored(self) -> Path:
         """The folder in which a complete restored state waits, until `settle` moves it to `state`."""
         return self.folder / "restored"
@@ -259,6 +265,8 @@ class Home:
                 raise AlreadyRunning(self.name, _parse_lock(lock.read()))
             lock.clear()
             self.settle()
+            shutil.rmtree(self.partly_restored, ignore_errors=True)  # of a restore that was killed
+            remove_abandoned(self.folder)
         except BaseException:
             lock.close()
             raise

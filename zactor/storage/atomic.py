@@ -7,9 +7,11 @@ is synced.
 
 from __future__ import annotations
 
+import io
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from zactor.system.files import give_name, is_descriptor, open_unnamed, sync_file
@@ -54,6 +56,37 @@ def write_output(path: Path, pieces: Iterable[bytes], *, mode: int = 0o600) -> N
         sync(path.parent)
     finally:
         part.unlink(missing_ok=True)
+
+
+@contextmanager
+def new_file(path: Path) -> Iterator[io.FileIO]:
+    """Yield a private file without a buffer, which gets the name `path` when the block has ended without an error.
+
+    Where the system allows, not even `kill -9` leaves a partial file. Raises OSError; `FileExistsError` if the name is
+    taken by then.
+    """
+    part = path.parent / f".{os.urandom(8).hex()}.part"
+    unnamed = open_unnamed(path.parent, 0o600)
+    handle = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600) if unnamed is None else unnamed
+    try:
+        with open(handle, "wb", buffering=0) as file:
+            yield file
+            sync_file(handle)
+            if unnamed is None:
+                _rename_to_new(part, path)
+            else:
+                give_name(handle, path)
+        sync(path.parent)
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def _rename_to_new(part: Path, path: Path) -> None:
+    try:
+        os.link(part, path)
+    except OSError:  # the name is taken, or the file system has no hard links, as FAT
+        path.touch(0o600, exist_ok=False)
+        part.replace(path)
 
 
 def put_in_place(part: Path, path: Path) -> None:

@@ -15,13 +15,19 @@ _URL = re.compile(r"([A-Za-z][\w+.-]*::)*[A-Za-z][\w+.-]*://")
 _PASSWORD = re.compile(r"(://[^/:\s\[]*:)(?!\d+/)(\S*)(?=@)")
 """The password in `user:password@host`. A key of S3 has slashes, so only a port with a path counts as no password."""
 
+_PASSWORD_OF_A_WORD = re.compile(r"(\A[\w+.:-]*://[^/:\s\[]*:)(?!\d+[/\s])(.*)(?=@)")
+"""The same in a text that begins with its URL, such as a word of a command line. There a password may have spaces."""
+
+_KEY_OF_S3 = re.compile(r"(\bs3a?://[^/:\s]*:)(\S*)(?=@)")
+"""A bucket has no port, so this key may begin with digits and a slash."""
+
 _TOKEN = re.compile(r"(https?://)([^/:\s]+)(?=@)")
 """A login without a password, which is a token in HTTP."""
 
 _QUERY_VALUE = re.compile(r"((?:://[^\s?]*\?|&)[^\s=&]*=)([^\s&]+)")
 """A value in a query, such as the signature of a signed URL."""
 
-_SECRETS = (_PASSWORD, _TOKEN, _QUERY_VALUE)
+_SECRETS = (_PASSWORD_OF_A_WORD, _KEY_OF_S3, _PASSWORD, _TOKEN, _QUERY_VALUE)
 
 SECRET_LENGTH_MIN = 4
 """A shorter secret is part of too many other words to be masked outside of its URL."""

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import os
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
@@ -53,7 +57,8 @@ def save(
         lock = None
     about = stopped if lock is None else home.read_run(lock.run)
     assert about is not None, "the topology runs, or has a file"
-    save_state(target, about, home, is_running=lock is not None)
+    with _interruptible():
+        save_state(target, about, home, is_running=lock is not None)
 
 
 @app.command()
@@ -85,7 +90,7 @@ def restore(
         raise UserError("only one save, or the topology, can come from standard input; name a file for the others")
     if check:
         wanted = _topology_to_restore(topology) if topology else stopped_topology(None)
-        with places.as_folder(source, None) as unpacked:
+        with _interruptible(), places.as_folder(source, None) as unpacked:
             check_save(unpacked, wanted)
         return
     if source != places.STANDARD and not is_url(source) and (Path(source).is_dir() or not Path(source).exists()):
@@ -94,8 +99,22 @@ def restore(
     home = home_for(wanted, home_folder)
     if (lock := home.running()) is not None:
         raise AlreadyRunning(home.name, lock)
-    with places.as_folder(source, home.folder) as unpacked:
+    with _interruptible(), places.as_folder(source, home.folder) as unpacked:
         restore_state(unpacked, wanted, home, later, yes=yes)
+
+
+@contextmanager
+def _interruptible() -> Iterator[None]:
+    """Let SIGTERM and SIGHUP act like Ctrl-C, so that the block removes its unfinished upload and its folders."""
+    is_main = threading.current_thread() is threading.main_thread()
+    numbers = [each for each in (signal.SIGTERM, signal.SIGHUP) if is_main and signal.getsignal(each) == signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
 
 
 def _place(given: str | os.PathLike[str]) -> str:

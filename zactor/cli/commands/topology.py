@@ -450,11 +450,13 @@ def confirm_removal(home: Home, *, yes: bool) -> None:
 
 
 def _delete_state(home: Home) -> None:
+    from zactor.home.scratch import remove_abandoned
     from zactor.launchers.state.custodian import erase_on_hosts
     from zactor.launchers.state.memory import forget
 
     erase_on_hosts(home)
     if not (home.state.exists() or home.restored.exists()):
+        remove_abandoned(home.folder)
         forget(home)
         typer.echo(f"{home.name}: there is no state")
         return

@@ -109,7 +109,7 @@ class SaveWriter:
 
     def __init__(self, folder: Path, head: SaveHead) -> None:
         self._folder = folder
-        self._about = (folder / ABOUT).open("xb", buffering=0)
+        self._about = (folder / ABOUT).open("wb", buffering=0)
         self._head = head
         self._files = self._bytes = 0
         self._line(head)
@@ -173,8 +173,13 @@ def new_save(folder: Path, head: SaveHead) -> Iterator[SaveWriter]:
     """
     was_there = folder.exists()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    taken = UserError(f"{folder} is not empty; name a new folder for the save")
     if any(each.name != FINDER_FILE for each in folder.iterdir()):
-        raise UserError(f"{folder} is not empty; name a new folder for the save")
+        raise taken
+    try:
+        (folder / ABOUT).touch(exist_ok=False)
+    except FileExistsError:  # another save has just begun there, and its files must stay
+        raise taken from None
     try:
         with closing(SaveWriter(folder, head)) as writer:
             yield writer
@@ -253,7 +258,7 @@ class Replacement:
 
     def __init__(self, home: Home) -> None:
         self._home = home
-        self._part = home.folder / "restored.part"
+        self._part = home.partly_restored
         self._opened = ExitStack()
         self.has_state = has_state(home)
 
@@ -265,7 +270,6 @@ class Replacement:
         make_folder(self._home.folder)
         self._opened.enter_context(self._home.at_rest("being restored"))
         self._opened.callback(shutil.rmtree, self._part, ignore_errors=True)
-        shutil.rmtree(self._part, ignore_errors=True)
         self._part.mkdir(mode=0o700)
         return self
 

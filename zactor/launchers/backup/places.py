@@ -8,11 +8,8 @@ zactor replaces and deletes no save. It removes only the upload that it has begu
 
 from __future__ import annotations
 
-import fcntl
 import os
-import shutil
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -22,11 +19,12 @@ from typing import IO, Any, TypeAlias, cast
 
 from zactor.errors import Refused, UserError, ZactorError
 from zactor.home.folders import make_folder
+from zactor.home.scratch import remove_abandoned, scratch_folder
 from zactor.launchers.backup.archive import ABOUT, STATE, read_save, write_all
 from zactor.launchers.backup.tarstream import unpack, write_new
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.plugins.libraries import installer, require_libraries
-from zactor.storage.atomic import make_folders, put_in_place
+from zactor.storage.atomic import make_folders, new_file
 from zactor.values.urls import is_url, masked
 
 STANDARD = "-"
@@ -37,13 +35,13 @@ PART_SIZE = 16 << 20
 PARTS_OF_A_SIZE = 1000
 """After so many parts their size doubles, since S3 takes at most 10,000 parts."""
 
-UNPACKED = "unpacked."
-"""The beginning of the name of a temporary folder with a save from a stream."""
-
 NAMED_MAX = 3
 """The most saves that an error lists."""
 
 _LOCAL = ("file://", "local://")
+
+_OBJECT_STORES = ("s3", "s3a", "gs", "gcs", "az", "abfs")
+"""The protocols in which an upload has no name until it is committed."""
 
 _PACKAGES = {"s3": "s3fs", "s3a": "s3fs", "gs": "gcsfs", "gcs": "gcsfs", "sftp": "paramiko", "ssh": "paramiko"}
 _PACKAGES |= dict.fromkeys(("az", "abfs", "adl"), "adlfs") | dict.fromkeys(("http", "https"), "aiohttp requests")
@@ -59,8 +57,11 @@ def named(target: str, topology: str) -> str:
 
 
 def local_path(url: str) -> Path | None:
-    """Return the path of a `file://` URL, as fsspec reads it; None for any other URL."""
-    return Path(url.partition("://")[2]).expanduser() if url.startswith(_LOCAL) else None
+    """Return the path of a `file://` URL, as fsspec reads it; None for any other URL. RFC 8089 adds `localhost`."""
+    if not url.startswith(_LOCAL):
+        return None
+    path = url.partition("://")[2]
+    return Path(path.removeprefix("localhost") if path.startswith("localhost/") else path).expanduser()
 
 
 def title_of(place: str) -> str:
@@ -98,23 +99,21 @@ def _writing_file(path: Path, url: str) -> Iterator[Write]:
     reaching = partial(_reaching, f"the save to {url} failed", url)
     if path.exists():
         raise _taken(url)
-    with reaching():
-        make_folders(path.parent)
-        handle, part = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".part", dir=path.parent)
-    try:
-        with open(handle, "wb", buffering=0) as file:
-            yield reaching()(partial(write_all, file))
+    with ExitStack() as opened:
         with reaching():
-            put_in_place(Path(part), path)
-    finally:
-        Path(part).unlink(missing_ok=True)
+            make_folders(path.parent)
+            file = opened.enter_context(new_file(path))
+        yield reaching()(partial(write_all, file))
+        with reaching():
+            try:
+                opened.close()
+            except FileExistsError:
+                raise _taken(url) from None
 
 
 def _uploading(url: str) -> Iterator[Write]:
     reaching = partial(_reaching, f"the save to {masked(url)} failed", url)
     system, path = _file_system(url, reaching)
-    if "memory" in system.protocol:
-        raise UserError(f"{masked(url)} ends with this command; name a place that stays")
     with reaching():
         if _size_of(system, path) is not None:
             raise _taken(url)
@@ -134,6 +133,9 @@ def _uploading(url: str) -> Iterator[Write]:
     try:
         yield write
         with reaching():
+            system.invalidate_cache()
+            if url.partition("://")[0] in _OBJECT_STORES and _size_of(system, path) is not None:
+                raise _taken(url)  # another save has ended meanwhile
             file.close()
     except BaseException:
         _give_up(system, path, file)
@@ -175,7 +177,7 @@ def as_folder(source: str, scratch: Path | None) -> Iterator[Path]:
     Raises `UserError` if the source is no save, `Refused` if it cannot be reached, and OSError.
     """
     if scratch is not None:
-        _remove_leftovers(scratch)
+        remove_abandoned(scratch)
     path = local_path(source) if is_url(source) else Path(source)
     if source != STANDARD and path is not None and (path.is_dir() or not path.exists()):
         yield path
@@ -206,30 +208,12 @@ def _temporary(scratch: Path | None) -> Iterator[Path]:
             if not scratch.exists():
                 opened.callback(_remove_if_empty, scratch)
             make_folder(scratch)
-        folder = Path(opened.enter_context(tempfile.TemporaryDirectory(prefix=UNPACKED, dir=scratch)))
-        opened.enter_context(_locked(folder))
-        yield folder
+        yield opened.enter_context(scratch_folder(scratch))
 
 
 def _remove_if_empty(folder: Path) -> None:
     with suppress(OSError):
         folder.rmdir()
-
-
-def _remove_leftovers(scratch: Path) -> None:
-    """Remove the temporary folders of commands that were killed. They may have data that is purged by now."""
-    for left in scratch.glob(f"{UNPACKED}*"):
-        with suppress(OSError), _locked(left):
-            shutil.rmtree(left)
-
-
-@contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    with ExitStack() as opened:
-        handle = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
-        opened.callback(os.close, handle)
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield
 
 
 class _RemoteFile:
@@ -276,9 +260,11 @@ def _download(url: str, folder: Path) -> Path:
 
 # --- fsspec
 def check_packages(url: str) -> None:
-    """Raise `UserError` if a package for a URL is missing. Nothing is reached."""
+    """Raise `UserError` if a package for a URL is missing, or if the URL is in memory. Nothing is reached."""
     if local_path(url) is not None:
         return
+    if url.rpartition("::")[2].startswith("memory://"):
+        raise UserError(f"{masked(url)} ends with this command; name a place that stays")
     require_libraries(masked(url), "fsspec")
     import fsspec
 

@@ -7,6 +7,7 @@ import os
 import msgspec
 
 from zactor.errors import UserError
+from zactor.launchers.backup.places import local_path
 from zactor.units import parse_duration
 from zactor.values.urls import is_misspelled_url, is_url, masked
 
@@ -51,5 +52,6 @@ def schedule_of(target: str | None, every: str) -> SaveSchedule | None:
     is_regular = minutes > 0 and (60 % minutes == 0 or (minutes % 60 == 0 and _DAY_MINUTES % minutes == 0))
     if rest_ns or not is_regular:
         raise UserError(f"--save-every: expected a part of an hour or a day, such as 15m, 6h or 1d; found {every!r}")
-    url = target if is_url(target) else f"file://{os.path.abspath(target)}"
+    path = local_path(target) if is_url(target) else target
+    url = target if path is None else f"file://{os.path.abspath(path)}"  # a unit has another working folder
     return SaveSchedule(url.removesuffix("/") + "/", minutes)

@@ -8,16 +8,17 @@ Memory is bounded by one piece of a file, and one line for each file.
 
 from __future__ import annotations
 
+import importlib
+import io
 import tarfile
 import tempfile
 import time
-import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
-from zactor.errors import UserError
+from zactor.errors import UserError, ZactorError
 from zactor.launchers.backup.archive import (
     ABOUT,
     STATE,
@@ -39,6 +40,14 @@ BUFFER_SIZE = 64 << 10
 """Bytes that `tarfile` reads at a time. It copies the rest of its buffer for each header."""
 
 _LIST_OF_A_HOME = "nodes"
+
+_COMPRESSIONS = {b"\x1f\x8b\x08": "gzip", b"BZh": "bz2", b"\xfd7z": "lzma"}
+"""The modules that read compressed streams, by the first bytes. A Python may have been built without them.
+
+`tarfile` itself checks no end of such a stream, reads only the first of several members, and has no bound for memory.
+"""
+
+_MAGIC_SIZE = 3
 
 
 class TarSaveWriter:
@@ -111,22 +120,62 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
     """
     has_begun = False
     try:
+        source = _decompressed(source, name)
         with tarfile.open(fileobj=source, mode="r|*", bufsize=BUFFER_SIZE, encoding="utf-8") as archive:
             for member in archive:
                 has_begun = True
                 _unpack_member(archive, member, name, folder)
             # `tarfile` stops without an error at the first block of the end, and also at a header that is cut.
             is_whole = archive.fileobj.read(tarfile.BLOCKSIZE) == END[: tarfile.BLOCKSIZE]
-    except (tarfile.TarError, EOFError, zlib.error):
+        while source.read(PIECE_SIZE):  # a program that pads its tar must not find the pipe closed
+            pass
+    except tarfile.TarError:
         if not has_begun:
             raise UserError(f"{name} is no save: it is empty, or no tar") from None
         is_whole = False
     if not is_whole:
         raise UserError(f"{name} is no save: its tar is cut off or damaged")
-    while source.read(PIECE_SIZE):  # a program that pads its tar must not find the pipe closed
-        pass
     tops = list(folder.iterdir())
     return tops[0] if len(tops) == 1 and (tops[0] / ABOUT).exists() else folder
+
+
+class _Rewound:
+    """A stream whose first bytes have been read already, and come again."""
+
+    def __init__(self, first: bytes, rest: IO[bytes]) -> None:
+        self._first = io.BytesIO(first)
+        self._rest = rest
+
+    def read(self, size: int) -> bytes:
+        first = self._first.read(size)
+        return first + self._rest.read(size - len(first))
+
+
+class _Decompressing:
+    """Reads a compressed stream. Each module has errors of its own for damage, which become those of a damaged tar."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+
+    def read(self, size: int) -> bytes:
+        try:
+            return self._file.read(size)
+        except Exception as problem:
+            if isinstance(problem, ZactorError) or getattr(problem, "errno", None):  # of the source
+                raise
+            raise tarfile.ReadError(str(problem)) from None
+
+
+def _decompressed(source: IO[bytes], name: str) -> IO[bytes]:
+    magic = source.read(_MAGIC_SIZE)
+    whole = _Rewound(magic, source)
+    if magic not in _COMPRESSIONS:
+        return cast("IO[bytes]", whole)
+    try:
+        module = importlib.import_module(_COMPRESSIONS[magic])
+    except ImportError:
+        raise UserError(f"this Python has no {_COMPRESSIONS[magic]}; decompress {name} first") from None
+    return cast("IO[bytes]", _Decompressing(module.open(whole)))
 
 
 def _unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, name: str, folder: Path) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import itertools
 import re
-import shutil
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home, make_folder
+from zactor.home.scratch import scratch_folder
 from zactor.kernel.addresses import Sharding, shard_of
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, moment_of
 from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists, ShardedSaves, check_sharding_fits
@@ -43,9 +43,6 @@ from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.statekinds import KEYED, state_kind, stored_shards
-
-DEALING = "dealing.part"
-"""The temporary folder for dealt rows, inside the topology's own folder."""
 
 _HOLDS_ROWS = re.compile(r"/@shards/@\d+/(journal\.\d+|first\.rows)$")
 
@@ -138,15 +135,12 @@ class DealtSave:
             yield
             return
         make_folder(home.folder)
-        self._part = part = home.folder / DEALING
-        shutil.rmtree(part, ignore_errors=True)  # a restore that was killed may have left it
-        try:
+        with scratch_folder(home.folder) as part:
+            self._part = part
             for node in self._dealt.values():
                 self._deal(node, part)
             self._describe(states_in(part))
             yield
-        finally:
-            shutil.rmtree(part, ignore_errors=True)
 
     def _deal(self, node: NodeSpec, part: Path) -> None:
         assert node.sharding, "only nodes with shards are dealt"

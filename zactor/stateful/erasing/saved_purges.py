@@ -7,12 +7,12 @@ topology, such as a rehearsal. So a purge from before the save is only named, an
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
+from zactor.home.scratch import scratch_folder
 from zactor.launchers.backup.forms import PurgeLists
 from zactor.launchers.state.files import StateSurvey
 from zactor.stateful.checks.run_folders import stored_folders
@@ -41,8 +41,8 @@ def purges_in_state(home: Home, topology: Topology) -> PurgeLists:
     lists: PurgeLists = {}
     for name in (node.name for node in topology.nodes.values() if node.keyed):
         troubles: list[str] = []
-        with tempfile.TemporaryDirectory(prefix="zactor-purges-") as copies:
-            found = list(stored_folders(home, topology, name, Path(copies), troubles))
+        with scratch_folder(None) as copies:
+            found = list(stored_folders(home, topology, name, copies, troubles))
             try:
                 if troubles and not found:
                     raise Corrupt(troubles[0])
