@@ -12,6 +12,7 @@ import random
 import signal
 import sys
 import tarfile
+from contextlib import nullcontext
 from pathlib import Path
 
 import fsspec
@@ -239,7 +240,7 @@ def test_a_compressed_stream_may_have_several_members_and_needs_its_end(compress
 @pytest.mark.parametrize("way", ["unnamed file", "named file", "upload"])
 def test_the_later_of_two_saves_at_once_does_not_replace_the_first(way: str, monkeypatch) -> None:
     url = "bucket://b/x" if way == "upload" else "file://saves/x"
-    monkeypatch.setattr(places, "_OBJECT_STORES", ("bucket",))
+    monkeypatch.setattr(places, "_OBJECT_STORES", ("bucket://",))
     if way == "named file":
         monkeypatch.setattr(atomic, "open_unnamed", lambda *_given: None)
 
@@ -249,6 +250,28 @@ def test_the_later_of_two_saves_at_once_does_not_replace_the_first(way: str, mon
 
     assert restore(url) == FILES
     assert not list(Path().rglob("*.part"))
+
+
+@pytest.mark.parametrize("has_conditions", [True, False])
+def test_s3_itself_refuses_a_name_that_is_taken_at_the_last_moment(has_conditions: bool, monkeypatch) -> None:
+    def commit(upload: Upload) -> None:
+        if upload.mode == "xb" and has_conditions:
+            Bucket.objects[upload.path] = b"first"
+            raise FileExistsError
+        if upload.mode == "xb":
+            raise OSError("NotImplemented")
+        Bucket.objects[upload.path] = b"".join(written)
+
+    written = [b"later"]
+    monkeypatch.setattr(places, "_S3", ("bucket://",))
+    monkeypatch.setattr(Upload, "commit", commit)
+    monkeypatch.setattr(Upload, "_upload_chunk", lambda *_given, **_named: None)
+
+    refused = pytest.raises(UserError, match="exists; name a new") if has_conditions else nullcontext()
+    with refused, places.writing("bucket://b/x") as write:
+        write(*written)
+
+    assert Bucket.objects == {"b/x": b"first" if has_conditions else b"later"}
 
 
 def test_the_later_of_two_saves_into_one_folder_leaves_the_first(monkeypatch) -> None:

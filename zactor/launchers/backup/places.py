@@ -40,7 +40,9 @@ NAMED_MAX = 3
 
 _LOCAL = ("file://", "local://")
 
-_OBJECT_STORES = ("s3", "s3a", "gs", "gcs", "az", "abfs")
+_S3 = ("s3://", "s3a://")
+
+_OBJECT_STORES = (*_S3, "gs://", "gcs://", "az://", "abfs://")
 """The protocols in which an upload has no name until it is committed."""
 
 _PACKAGES = {"s3": "s3fs", "s3a": "s3fs", "gs": "gcsfs", "gcs": "gcsfs", "sftp": "paramiko", "ssh": "paramiko"}
@@ -114,10 +116,16 @@ def _writing_file(path: Path, url: str) -> Iterator[Write]:
 def _uploading(url: str) -> Iterator[Write]:
     reaching = partial(_reaching, f"the save to {masked(url)} failed", url)
     system, path = _file_system(url, reaching)
-    with reaching():
+
+    def check_free() -> None:
+        system.invalidate_cache()
         if _size_of(system, path) is not None:
             raise _taken(url)
-        file = system.open(path, "wb", block_size=PART_SIZE)
+
+    with reaching():
+        check_free()
+        is_s3 = url.startswith(_S3)
+        file = system.open(path, "xb" if is_s3 else "wb", block_size=PART_SIZE, autocommit=not is_s3)
     size = 0
     doubles_at = PARTS_OF_A_SIZE * PART_SIZE
 
@@ -133,10 +141,11 @@ def _uploading(url: str) -> Iterator[Write]:
     try:
         yield write
         with reaching():
-            system.invalidate_cache()
-            if url.partition("://")[0] in _OBJECT_STORES and _size_of(system, path) is not None:
-                raise _taken(url)  # another save has ended meanwhile
+            if url.startswith(_OBJECT_STORES):
+                check_free()  # another save may have ended meanwhile
             file.close()
+            if is_s3:
+                _commit_new(file, check_free)
     except BaseException:
         _give_up(system, path, file)
         raise
@@ -144,6 +153,18 @@ def _uploading(url: str) -> Iterator[Write]:
         system.invalidate_cache()
         if (found := system.size(path)) not in (None, size):
             raise OSError(f"it has {found:,} of the {size:,} bytes that were sent")
+
+
+def _commit_new(file: Any, check_free: Callable[[], None]) -> None:
+    """Commit an upload of s3fs unless its name is taken, which the store decides by `If-None-Match`."""
+    try:
+        file.commit()
+    except Exception as problem:
+        check_free()
+        if isinstance(problem, FileExistsError):  # an account that may only write does not see the other save
+            raise
+        file.mode = "wb"  # some stores refuse the condition
+        file.commit()
 
 
 def _size_of(system: Any, path: str) -> int | None:
