@@ -289,10 +289,10 @@ def _changed_ns(folder: Path) -> int:
         names = os.listdir(shards) if os.path.isdir(shards) else []
     except OSError:  # the folder was removed meanwhile
         return 0
-    return max(map(_files_changed_ns, [folder, *(f"{shards}/{name}" for name in names if name[1:].isdecimal())]))
+    return max(map(_files_changed_ns, [str(folder), *(f"{shards}/{name}" for name in names if name[1:].isdecimal())]))
 
 
-def _files_changed_ns(folder: Path | str) -> int:
+def _files_changed_ns(folder: str) -> int:
     try:
         with os.scandir(folder) as entries:
             own = [each.stat().st_mtime_ns for each in islice(entries, FILES_MAX) if each.name[0] != "@"]
