@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -127,7 +127,8 @@ class ZeroMQServer:
             router = RouterServer(listener, secret, refused) if secret else PlainRouterServer(listener, refused)
             self._router = router
             # A router reads again after a reply, with the context variables, and so the trace, of the reply's request.
-            router.on_message = partial(self._variables.copy().run, self._on_message)
+            run: Callable[..., None] = self._variables.copy().run
+            router.on_message = partial(run, self._on_message)
             router.on_room = self._on_room
             router.on_end = self._on_end
             router.on_slow = self._on_slow
