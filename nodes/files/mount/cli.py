@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import sys
+import zlib
 from pathlib import Path
 from typing import Annotated
 
@@ -13,6 +14,7 @@ import typer
 
 from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, seconds
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.replication.client import GIVE_UP_S
 
 
@@ -48,7 +50,7 @@ def mount(
     if point.remove_dead_mount():
         say(f"removed the dead mount on {point.folder}")
     home, _ = find_running(topology, folder)
-    drafts = serving.local_folder(home.name, home.folder)
+    drafts = local_folder(home)
     point.check()
     raise_limit()
     calm_allocator()
@@ -82,3 +84,19 @@ def mount(
         sys.stderr.flush()
         os._exit(code)
     raise typer.Exit(code)
+
+
+def local_folder(home: Home) -> Path:
+    """Return the folder for the drafts and notes of all mounts of a topology, and make it. Raises `UserError`."""
+    from zactor.home.keyfile import KeyHome
+
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute()
+    # A client with a key does not know the topology's folder, and its key file may be replaced or moved.
+    place = "key" if isinstance(home, KeyHome) else f"{zlib.crc32(os.fsencode(home.folder.resolve())):08x}"
+    folder = cache / "zactor" / "mounts" / f"{home.name}-{place}"
+    try:
+        folder.mkdir(0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        fix = "set XDG_CACHE_HOME to a folder on a local disk"
+        raise UserError(f"{folder}, where files wait until they are closed: {error.strerror}; {fix}") from None
+    return folder

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -24,18 +22,6 @@ END_S = 0.5
 """Seconds to wait for libfuse after the unmount. It goes on for as long as a program has a file open."""
 
 
-def local_folder(topology: str, home: Path) -> Path:
-    """Return the folder for the drafts and notes of all mounts of a topology, and make it. Raises `UserError`."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute()
-    folder = cache / "zactor" / "mounts" / f"{topology}-{zlib.crc32(os.fsencode(home.resolve())):08x}"
-    try:
-        folder.mkdir(0o700, parents=True, exist_ok=True)
-    except OSError as error:
-        fix = "set XDG_CACHE_HOME to a folder on a local disk"
-        raise UserError(f"{folder}, where files wait until they are closed: {error.strerror}; {fix}") from None
-    return folder
-
-
 async def serve(
     remote: Remote,
     point: MountPoint,
@@ -46,7 +32,7 @@ async def serve(
     on_mounted: Callable[[], None],
     stopping: asyncio.Event,
 ) -> None:
-    """Serve a mount until it is unmounted, or `stopping` is set. `folder` is the `local_folder`."""
+    """Serve a mount until it is unmounted, or `stopping` is set. `folder` takes drafts and notes."""
     await clean_up(remote, folder)
     files = MountedFiles(remote, folder, point.still_writes)
     calls = FuseCalls(load_library(), files, remote.say, has_local_locks=has_local_locks)

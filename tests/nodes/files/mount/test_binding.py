@@ -9,13 +9,16 @@ import stat
 import threading
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from nodes.files.mount import mount_point
 from nodes.files.mount.binding import RENAME_NOREPLACE, UTIME_NOW, UTIME_OMIT, FuseCalls
+from nodes.files.mount.cli import local_folder
 from nodes.files.mount.mount_point import MountPoint, require_fuse
 from tests.nodes.files.mount.mounts import APPEND, Mounts, errno_of, with_mounts
 from zactor.errors import UserError
+from zactor.home.keyfile import KeyFile, KeyHome
 from zactor.plugins import libraries
 
 pytestmark = pytest.mark.linux
@@ -147,6 +150,17 @@ def test_only_a_descriptor_for_writing_counts_as_still_open(tmp_path):
         assert not still_writes(0), "the kernel gives 0 for a process of another namespace"
     with (tmp_path / "f").open():
         assert not still_writes()
+
+
+def test_a_client_with_a_key_has_a_local_folder_that_outlives_its_key(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    folders = set()
+    for name in ("old", "new"):
+        key = KeyFile("disk", name, "a" * 40, "b" * 40, ("tcp://127.0.0.1:7400",))
+        (tmp_path / name).write_bytes(msgspec.json.encode(key))
+        folders.add(local_folder(KeyHome(tmp_path / name)))
+
+    assert folders == set((tmp_path / "zactor" / "mounts").iterdir()) == {tmp_path / "zactor" / "mounts" / "disk-key"}
 
 
 def test_a_mount_needs_an_empty_folder(tmp_path):
