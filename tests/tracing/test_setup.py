@@ -17,7 +17,7 @@ from tests.tracing.traced import PARENT_ID, SAMPLED, TRACE_ID, current
 from zactor import UserError
 from zactor.launchers.remote.sources import gathered
 from zactor.live import telemetry
-from zactor.plugins import libraries
+from zactor.plugins import libraries, loaded_code
 from zactor.servers.request_spans import beginning_for, end_http
 from zactor.topology.read import read
 from zactor.tracing.current import caller_trace
@@ -69,7 +69,7 @@ def test_without_the_extra_a_topology_that_asks_is_refused_and_a_variable_of_the
     assert " install 'opentelemetry-sdk" in telemetry.missing_sdk("shop", {})
 
 
-def test_the_setup_is_called_once_in_a_program_and_is_shipped_to_hosts(tmp_path):
+def test_the_setup_is_called_once_in_a_program_and_counts_as_its_code_also_on_hosts(tmp_path):
     (tmp_path / "counting_setup.py").write_text(
         "from pathlib import Path\n\ndef setup():\n    Path(__file__).with_name('called').mkdir()\n"
     )
@@ -82,6 +82,7 @@ def test_the_setup_is_called_once_in_a_program_and_is_shipped_to_hosts(tmp_path)
 
     assert (tmp_path / "called").exists()
     assert tmp_path / "counting_setup.py" in gathered(process.instances, topology).files
+    assert str(tmp_path / "counting_setup.py") in loaded_code.loaded_files(0), "`up` notices a change by this"
 
 
 @pytest.mark.parametrize(

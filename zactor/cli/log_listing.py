@@ -159,7 +159,9 @@ async def show_logs(algorithm: LogAlgorithm, logs: Mapping[str, PeerLog], query:
     else:
         head = (algorithm.word("index").upper(), algorithm.word("term").upper(), "TIME", *shown, "COMMAND")
         print_table(head, [row for each in entries for row in _rows(algorithm, each, machine)])
-    if first + query.limit <= last:
+    if first > last:
+        say(f"the log ends at {algorithm.word('index')} {last}")
+    elif first + query.limit <= last:
         say(f"the log goes on to {last}; see more with --from {first + query.limit}")
 
 

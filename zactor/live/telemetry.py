@@ -26,6 +26,7 @@ from zactor.errors import UserError
 from zactor.live import speakers
 from zactor.plugins import registry
 from zactor.plugins.libraries import LIBRARIES, install_command, installed_version, installer, require_libraries
+from zactor.plugins.loaded_code import note_package
 from zactor.tracing.variables import EXPORTERS, SETUP, are_spans_off, asking_variable, exporter_names
 
 if TYPE_CHECKING:
@@ -65,6 +66,7 @@ def run_setup(assignment: Assignment) -> None:
         place = registry.place_of(error, Path(folder))
         raise UserError(f"{place}the setup {name} has raised {type(error).__name__}: {error}") from None
     _called[key] = _provider() is not before
+    note_package(Path(folder), getattr(function, "__module__", None) or "")  # `up` then notices a change of its code
 
 
 def _setup_of(assignment: Assignment) -> tuple[str, str]:
