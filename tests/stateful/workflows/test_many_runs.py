@@ -10,6 +10,7 @@ import pytest
 from zactor import Message, Refused, UserError, Workflow
 from zactor.cli.common import FAILED, OK
 from zactor.cli.selection import TimeSpan
+from zactor.stateful.limits import cli as limits_cli
 from zactor.stateful.workflows import cli, cli_many
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWork
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
@@ -181,6 +182,18 @@ def test_a_condition_with_a_warning_changes_nothing(jobs, capsys):
 
     assert "Did you mean 'tenant'?" in capsys.readouterr().err
     assert not jobs.stage.status("jobs:waits").is_cancelled
+
+
+def test_a_key_file_reaches_the_workflows_and_limits_that_are_named():
+    book = SimpleNamespace(rights=object(), sharded={"jobs": True, "crm": False}, stopped={})
+    client = SimpleNamespace(book=book, names=lambda node: [node], nodes=lambda _kind: ["crm/0", "crm/1"])
+
+    assert cli._started_nodes(client, ["jobs"]) == ["jobs"]
+    assert limits_cli._limit_at(client, "crm:acme") == ("crm", "acme")
+    with pytest.raises(UserError, match="'crm' is no workflow"):
+        cli._started_nodes(client, ["crm"])
+    with pytest.raises(UserError, match="name the nodes"):
+        cli._started_nodes(client, None)
 
 
 def test_bad_filters_are_refused_with_what_is_known(jobs):

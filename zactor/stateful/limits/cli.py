@@ -69,7 +69,7 @@ def resume(address: LimitArgument, timeout: TimeoutOption = "30s", flags: Topolo
 def _limit_at(client: TopologyClient, address: str) -> tuple[str, str | None]:
     """Return the node and the limit key of an address; None stands for the whole limit. Raises `UserError`."""
     node, colon, key = address.partition(":")
-    known = sorted(name for name, each in client.topology.nodes.items() if each.kind == KIND)
+    known = sorted({name.partition("/")[0] for name in client.nodes(KIND)})  # a key file knows only instances
     if node not in known:
         hint = did_you_mean(node, known) or f" The limits are: {', '.join(known) or 'none'}."
         raise UserError(f"{node[:80]!r} is no limit.{hint}")

@@ -308,7 +308,7 @@ def _names_runs(
 
 def _started_nodes(client: TopologyClient, nodes: list[str] | None) -> list[str]:
     """Return the named workflows, or else all. Raises `UserError` for one that is stopped."""
-    chosen = list(dict.fromkeys(nodes or sorted(workflows_in(client.topology))))
+    chosen = list(dict.fromkeys(nodes or sorted(_all_workflows(client))))
     for node in chosen:
         _check_node(client, node)
         check_started(client, node)
@@ -348,7 +348,7 @@ def export(
     async def work(client: TopologyClient) -> None:
         for node in nodes or ():
             _check_node(client, node)
-        chosen = dict.fromkeys(nodes or workflows_in(client.topology))
+        chosen = dict.fromkeys(nodes or _all_workflows(client))
         pieces = [each async for each in exported(client, chosen, timeout_s)]
         if output is None or output == STANDARD:
             await asyncio.to_thread(sys.stdout.buffer.writelines, pieces)
@@ -422,8 +422,16 @@ def check(
     return FAILED if any(each.unread for each in verdicts) else OK
 
 
+def _all_workflows(client: TopologyClient) -> list[str]:
+    if client.book.rights is not None:
+        raise UserError("a key file does not tell which nodes are workflows; name the nodes")
+    return list(workflows_in(client.topology))
+
+
 def _check_node(client: TopologyClient, node: str) -> None:
-    known = sorted(workflows_in(client.topology))
+    book = client.book
+    keyed = (name for name, is_keyed in book.sharded.items() if is_keyed)  # a key file knows no more than that
+    known = sorted(workflows_in(client.topology) if book.rights is None else keyed)
     if node not in known:
         hint = did_you_mean(node, known) or f" The workflows are: {', '.join(known) or 'none'}."
         raise UserError(f"{node[:80]!r} is no workflow.{hint}")
