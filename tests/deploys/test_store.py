@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
 from tests.support.user_modules import forgotten_afterwards
@@ -17,6 +18,7 @@ from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology import read
+from zactor.topology.model import Env
 from zactor.upgrades.late_modules import late_syntax_errors
 from zactor.values.words import encode
 
@@ -133,6 +135,23 @@ def test_no_secret_is_kept_and_each_is_read_anew(tmp_path: Path) -> None:
     assert with_secrets(kept, running, ["vault.keys.a=given"]).nodes["vault"].settings["keys"] == {"a": "given"}
     with pytest.raises(UserError, match="API_TOKEN may be a secret, so it was not kept"):
         with_secrets(kept, None)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_kept"),
+    [
+        ("DB_PWD", "hush", False),
+        ("APIKEY", "hush", False),
+        ("SENTRY_DSN", "https://hush@sentry", False),
+        ("DB", "host=db password=hush", False),
+        ("HOOK", "https://chat/?access_token=hush", False),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Bearer hush", False),
+        ("TOKENIZERS_PARALLELISM", "hush", True),
+        ("KEYBOARD", "hush", True),
+    ],
+)
+def test_a_variable_is_not_kept_if_its_name_or_value_looks_secret(name: str, value: str, is_kept: bool) -> None:
+    assert (b"hush" in encode(without_secrets(replace(PLAIN, env=Env({name: value}))))) == is_kept
 
 
 def test_a_syntax_error_counts_in_a_changed_module_that_an_import_names(store: ReleaseStore) -> None:

@@ -25,8 +25,10 @@ Steps = tuple[str | int, ...]
 LEFT_OUT = "\0"
 """Stands for the value of a secret variable in `env`. No variable can have this value."""
 
-_SECRET_NAME = re.compile(r"(^|_)(PASS(WORD|WD|PHRASE)?|SECRET|TOKEN|KEY|CREDENTIALS?)(_|$)|PASSWORD", re.IGNORECASE)
-_PASSWORD_IN_URL = re.compile(r"://[^/\s]*:[^/\s]*@")
+_TELLING_WORDS = r"(PASS(WORD|WD|PHRASE)|SECRET|TOKEN|API.?KEY|CREDENTIALS?|AUTHORIZATION)"
+_SECRET_NAME = re.compile(rf"(^|_)(PASS|KEY|DSN)(_|$)|_PWD$|{_TELLING_WORDS}(_|$)|PASSWORD", re.IGNORECASE)
+_SECRET_VALUE = re.compile(rf"://[^/\s]*:[^/\s]*@|({_TELLING_WORDS}|\bPWD)\s*=", re.IGNORECASE)
+"""A password in a URL, or a secret in a query, a connection string or a list of headers."""
 
 
 def without_secrets(topology: Topology) -> Topology:
@@ -39,7 +41,7 @@ def without_secrets(topology: Topology) -> Topology:
 
     def public(layer: Env) -> Env:
         secret = (
-            name for name, text in layer.values.items() if _SECRET_NAME.search(name) or _PASSWORD_IN_URL.search(text)
+            name for name, text in layer.values.items() if _SECRET_NAME.search(name) or _SECRET_VALUE.search(text)
         )
         return replace(layer, values=layer.values | dict.fromkeys(secret, LEFT_OUT))
 
