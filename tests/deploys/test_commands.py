@@ -12,7 +12,7 @@ from zactor.cli import apply, checks
 from zactor.cli.deploys import deploying, partial, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.wanted import WantedRelease
+from zactor.cli.deploys.wanted import WantedRelease, of_store
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.changes import NodeChange, differences
@@ -134,6 +134,11 @@ def test_a_return_loses_only_the_fields_that_are_named(played: Played, capsys) -
     assert {each.instances[0].dropped_fields for each in played.running.processes} == {("Paid.currency", "Paid.tax")}
     with pytest.raises(Refused, match="another command has changed t meanwhile"):
         back()
+
+
+def test_accepted_says_that_it_loads_the_files_if_nothing_was_accepted(tmp_path: Path, capsys) -> None:
+    assert of_store(Home(tmp_path, "t"), (), goes_back=False) is None
+    assert "so your present files are loaded" in capsys.readouterr().err
 
 
 def test_new_code_cannot_drop_a_field_by_the_flag(played: Played) -> None:

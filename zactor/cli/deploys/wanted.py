@@ -103,6 +103,7 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
     restores = _release_before(home, store) if goes_back else None
     kept = store.accepted() if restores is None else restores.topology
     if kept is None:
+        say(f"{home.name} has no accepted release yet, so your present files are loaded")
         return None
     codes = {}
     for process in {each.code: each for each in kept.processes}.values():
