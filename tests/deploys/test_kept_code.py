@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import inspect
+import multiprocessing
 import os
 import pkgutil
 import py_compile
@@ -11,21 +12,23 @@ import random
 import shutil
 import sys
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.deploys import wanted
-from zactor.errors import Refused
+from zactor.errors import Refused, UserError
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
-from zactor.plugins import kept_code, registry
+from zactor.plugins import kept_code, loaded_code, registry
 from zactor.plugins.apart import apart, before_import
 from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
-from zactor.topology.model import Topology
+from zactor.topology.model import Env, Topology
+from zactor.tracing.variables import SETUP
+from zactor.upgrades.code_check import new_code_of
 
 
 @pytest.fixture(autouse=True)
@@ -34,6 +37,7 @@ def without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def project(folder: Path, files: dict[str, str], kind: str = "./app.py:App") -> Topology:
+    folder.mkdir(exist_ok=True)
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
@@ -66,6 +70,60 @@ def test_modules_beside_the_project_and_on_pythonpath_are_kept(tmp_path: Path, m
     (tmp_path / "deploy").mkdir()
 
     assert kept_names(project(tmp_path / "deploy", files, "pack:App")) == sorted(files.keys() - {"../src/no.py"})
+
+
+def test_the_file_of_setup_and_a_linked_folder_of_packages_are_kept(tmp_path: Path) -> None:
+    files = dict.fromkeys(["app.py", "../ops/setup.py", "../libs/far/__init__.py", "../disk/deep/a.py"], "")
+    topology = replace(project(tmp_path / "deploy", files), env=Env({SETUP: "../ops/setup.py:setup"}))
+    for name in ("libs", "disk"):
+        (tmp_path / "deploy" / name).symlink_to(tmp_path / name)
+
+    assert kept_names(topology) == ["../ops/setup.py", "app.py", "libs/far/__init__.py"]
+    assert present_code(topology).code.has(tmp_path / "libs/far/__init__.py")  # as `resolve()` names it
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "append('../src')",
+        'insert(0, str(Path(__file__).parents[1] / "src"))',
+        'append(os.path.join(os.path.dirname(__file__), "..", "src"))',
+    ],
+)
+def test_modules_in_a_folder_that_the_code_adds_to_the_path_are_kept(tmp_path: Path, change: str) -> None:
+    kept = {"../src/near.py": "import next_one", "../src/next_one.py": "", "app.py": f"sys.path.{change}\nimport near"}
+
+    assert kept_names(project(tmp_path / "deploy", kept | {"../src/unused.py": ""})) == sorted(kept)
+
+
+def test_a_file_of_setup_that_cannot_be_imported_is_refused(tmp_path: Path) -> None:
+    topology = project(tmp_path, {"app.py": "", "ops.py": "import no_such_library"})
+    process = replace(topology.processes[0], environment={SETUP: "./ops.py:setup"})
+
+    with pytest.raises(UserError, match="no_such_library"):
+        new_code_of(replace(topology, processes=(process,)), ["a"])
+
+
+def reported(folder: Path) -> list[str]:
+    before_import()
+    loaded_code.note_code(registry.module_of(folder / "app.py").App, folder)
+    return [os.path.relpath(path, folder) for path, checksum in loaded_code.loaded_files(0).items() if checksum]
+
+
+def test_packages_of_an_editable_install_are_kept_and_count_as_changed_code(tmp_path: Path, monkeypatch) -> None:
+    kept = {
+        "../src/edited/__init__.py": "def late():\n    from edited_too.part import x",
+        "../src/edited_too/part.py": "",
+        "app.py": "import os as system, edited\nclass App: pass",
+        "late.py": "import huge",
+    }
+    topology = project(tmp_path / "deploy", kept | {"../src/unused.py": "", "../src/huge/a.py": "#" * 2000})
+    monkeypatch.syspath_prepend(tmp_path / "src")
+    monkeypatch.setattr(sources, "BYTES_MAX", 1000)
+
+    assert kept_names(topology) == sorted(kept)
+    with kept_code.viewing(present_code(topology).code):
+        assert "../src/edited/__init__.py" in apart(reported, tmp_path / "deploy")
 
 
 @pytest.mark.parametrize(("owner", "limit"), [(sources, "FILES_MAX"), (gathering._ProjectFiles, "entries_max")])
@@ -115,6 +173,44 @@ def imported(folder: Path) -> dict[str, object]:
     (folder / "generated.py").write_text("WORD = 'made'")
     importlib.invalidate_caches()
     return found | {"generated": importlib.import_module("generated").WORD}
+
+
+def after_a_refused_deploy(folder: Path) -> list[str]:
+    before_import()
+    registry.module_of(folder / "app.py")
+    plugins = importlib.import_module("plugins")
+    project(folder, {"plugins/b.py": "", "late/__init__.py": "WORD = 'new'"})
+    list(pkgutil.iter_modules(plugins.__path__))
+    importlib.invalidate_caches()
+    return [importlib.import_module("late").WORD, *(each.name for each in pkgutil.iter_modules(plugins.__path__))]
+
+
+def test_invalidated_caches_let_in_no_new_plugin_and_no_package_in_place_of_a_module(tmp_path: Path) -> None:
+    code = present_code(project(tmp_path, {"app.py": "", "late.py": "WORD = 'old'", "plugins/a.py": ""})).code
+
+    with kept_code.viewing(code):
+        assert apart(after_a_refused_deploy, tmp_path) == ["old", "a"]
+
+
+def word_of_child(folder: Path, method: str) -> str:
+    before_import()
+    sys.modules["__main__"] = ModuleType("__main__")  # else the child would import pytest
+    context = multiprocessing.get_context(method)
+    ours, theirs = context.Pipe()
+    child = context.Process(target=registry.module_of(folder / "app.py").tell, args=(theirs,))
+    child.start()
+    theirs.close()
+    return ours.recv()
+
+
+@pytest.mark.parametrize("method", ["spawn", pytest.param("forkserver", marks=pytest.mark.extra)])
+def test_a_child_of_multiprocessing_imports_the_kept_code(tmp_path: Path, method: str) -> None:
+    source = "def tell(pipe):\n    pipe.send('old')\n"
+    code = present_code(project(tmp_path, {"app.py": source})).code
+    project(tmp_path, {"app.py": source.replace("old", "new")})
+
+    with kept_code.viewing(code):
+        assert apart(word_of_child, tmp_path, method) == "old"
 
 
 def test_imports_tracebacks_and_listings_show_the_kept_code(tmp_path: Path) -> None:

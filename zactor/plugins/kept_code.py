@@ -72,6 +72,8 @@ class KeptCode:
         self._folders = {each for folder in set(map(os.path.dirname, self.files)) for each in _upwards(folder)}
         # Code often finds its neighbours by `Path(__file__).resolve()`.
         self._links = {real: each for each in self._trees if (real := os.path.realpath(each)) != each}
+        inner = (each for each in sorted(self._folders) if each.startswith(tuple(self._trees)) and os.path.islink(each))
+        self._links |= {real: each for each in inner if (real := os.path.realpath(each)) not in self._folders}
         self._is_whole: dict[str, bool] = dict.fromkeys(self._trees, True)
         self.known_as = self.id
         """The id in the release. On a host, the archive has only the files that were shipped, and another `id`."""
@@ -79,7 +81,7 @@ class KeptCode:
         """The files that the process has written in order to import them. They come from the disk."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return KeptCode, (self.archive, self.folder)
+        return KeptCode, (self.archive, self.folder), {"written": self.written}
 
     @classmethod
     def read_from(cls, file: AnyPath, folder: AnyPath) -> KeptCode:
@@ -225,7 +227,7 @@ def names_in(folder: AnyPath) -> list[str]:
 def python_files(folder: AnyPath, entries_max: int = sys.maxsize) -> list[str]:
     """Return the Python files of a project below a folder. Raises `UserError` beyond `entries_max` files of any sort.
 
-    Left out are hidden files, environments, the homes of topologies, and linked folders without a Python file.
+    Left out are hidden files, environments, the homes of topologies, and linked folders without a module or package.
     """
     code = current()
     if code is not None and code.is_whole(folder):
@@ -271,8 +273,15 @@ def _entries_of(folder: str, *, is_named: bool = False) -> list[os.DirEntry[str]
     if not _OF_ENVIRONMENTS.isdisjoint(names) and not is_named:
         return None
     is_home = names >= _OF_HOMES and not _LOCKS.isdisjoint(names)
-    is_foreign = not is_named and os.path.islink(folder) and not any(each.endswith(".py") for each in names)
+    is_foreign = not is_named and os.path.islink(folder) and not _has_modules(entries)
     return None if is_home or is_foreign else entries
+
+
+def _has_modules(entries: list[os.DirEntry[str]]) -> bool:
+    """Return whether a folder has a Python file or a package. A link to other folders may lead to a whole disk."""
+    if any(entry.name.endswith(".py") for entry in entries):
+        return True
+    return any(entry.is_dir() and os.path.isfile(os.path.join(entry, "__init__.py")) for entry in entries)
 
 
 def _upwards(folder: str) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 A finder decides which modules the project's folders have. It would not be enough: editable installs, plugin loaders and
 zactor's registry name a file themselves. All of them read by `SourceFileLoader`, so that class is changed, too.
+A new Python that `multiprocessing` starts gets the code before it imports anything of the user.
 
 Python's bytecode belongs to the file on the disk. It is used only while that file equals the kept file.
 """
@@ -15,7 +16,7 @@ import os
 import pkgutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib.machinery import (
     BYTECODE_SUFFIXES,
     EXTENSION_SUFFIXES,
@@ -37,6 +38,9 @@ _LOADERS = (
     (SourceFileLoader, SOURCE_SUFFIXES),
     (SourcelessFileLoader, BYTECODE_SUFFIXES),
 )
+
+_NEW_PYTHONS = frozenset(("multiprocessing.popen_spawn_posix", "multiprocessing.popen_forkserver"))
+"""The modules that `multiprocessing` imports when it first starts a child that is no fork of this process."""
 
 _usual_get_data = SourceFileLoader.get_data
 _usual_path_stats = SourceFileLoader.path_stats
@@ -85,7 +89,7 @@ class _KeptFinder(FileFinder):
         package = os.path.join(stem, "__init__.py")
         on_disk = super().find_spec(fullname, target)
         origin = "" if on_disk is None else on_disk.origin or ""
-        if self._is_invalidated and origin.endswith(".py"):
+        if self._is_invalidated and origin.endswith(".py") and not kept_code.is_file(f"{stem}.py"):
             _note_if_written(origin)
         if kept_code.is_file(package):
             return importlib.util.spec_from_file_location(fullname, package, submodule_search_locations=[stem])
@@ -137,7 +141,9 @@ def _finder_for(folder: str) -> _KeptFinder:
 
 def _list_modules(finder: _KeptFinder, prefix: str = "") -> Iterator[tuple[str, bool]]:
     """Answer `pkgutil`: the modules of the kept code, and the compiled modules on the disk."""
-    found = {name: False for name, _ in searches.list_modules(finder) if finder.find_spec(name) is not None}
+    # Loaders of plugins invalidate the caches, and the finder would then take a refused file for a written file.
+    strict = _KeptFinder(finder.path, *_LOADERS)
+    found = {name: False for name, _ in searches.list_modules(finder) if strict.find_spec(name) is not None}
     for file in searches.module_files(finder.path):
         name, separator, _ = file.removesuffix(".py").partition(os.sep)
         found[name] = bool(separator) or found.get(name, False)
@@ -184,7 +190,41 @@ def _update_lines(filename: str, module_globals: dict[str, Any] | None = None) -
     return lines
 
 
+class _CallInChild:
+    """Calls a function in the process that unpickles this object."""
+
+    def __init__(self, function: Callable[..., None], *arguments: object) -> None:
+        self._call = function, arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self._call
+
+
+class _ChildWatcher:
+    """Makes `multiprocessing` pass the code to its children. It is a finder only to notice the first use."""
+
+    _is_done = False
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:  # noqa: ARG002
+        if name not in _NEW_PYTHONS or self._is_done:
+            return
+        self._is_done = True
+        spawn: Any = importlib.import_module("multiprocessing.spawn")
+        usual = spawn.get_preparation_data
+
+        def with_code(process_name: str) -> dict[str, object]:
+            preparation: dict[str, object] = usual(process_name)
+            find_zactor = _CallInChild(spawn.prepare, {"sys_path": preparation["sys_path"]})
+            return preparation | {"kept_code": (find_zactor, _CallInChild(use, kept_code.imported))}
+
+        spawn.get_preparation_data = with_code
+
+
 def _install() -> None:
+    watcher = _ChildWatcher()
+    sys.meta_path.insert(0, watcher)
+    for name in _NEW_PYTHONS & sys.modules.keys():
+        watcher.find_spec(name)
     loader: Any = SourceFileLoader
     loader.get_data = _get_data
     loader.path_stats = _path_stats

@@ -204,7 +204,7 @@ def checksum_of(file: str) -> int | None:
 
 
 def _modules_in(names: Iterable[str], project: Path | None, package: str) -> Iterator[tuple[str, str]]:
-    """Yield name and file of each module in `names` that is in the folder `project`, or in `package`."""
+    """Yield name and file of each module in `names` that is in the folder `project`, in `package`, or kept."""
     for name in names:
         file = _file_of(name)
         if name != "__main__" and file.endswith(".py") and _is_in(name, file, project, package):
@@ -216,7 +216,9 @@ def _is_in(module: str, path: str, project: Path | None, package: str) -> bool:
         return False
     if package and module.partition(".")[0] == package:
         return True
-    return project is not None and path.startswith(f"{project}{os.sep}") and not is_of_library(path)
+    if is_of_library(path):
+        return False
+    return (project is not None and path.startswith(f"{project}{os.sep}")) or kept_code.is_kept(path)
 
 
 def changed_files(theirs: dict[str, int]) -> list[str]:

@@ -3,21 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from pathlib import Path
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.home.folders import command_name
+from zactor.plugins import registry
 from zactor.plugins.apart import within
 from zactor.topology.instances import change_of, kinds_in
 from zactor.topology.model import GET_RESULT, Instance, Process, Topology
 from zactor.topology.settings import convert_settings
+from zactor.tracing.variables import SETUP
 
 
 def import_code(topology: Topology, names: Collection[str]) -> dict[str, type[Actor]]:
-    """Import the classes of some instances, and the code that their settings name, such as an ASGI app.
+    """Import the classes of some instances, their `setup`, and the code that their settings name, such as an ASGI app.
 
     Commands call this in a throwaway process. Raises `UserError`.
     """
+    for process, instance in _one_of_each_node(topology, names):
+        if setup := process.environment.get(SETUP):
+            with within(process.environment):
+                registry.load(setup, Path(instance.folder))
     kinds = kinds_in(topology.processes, names)
     for process, instance in _one_of_each_node(topology, kinds):
         load = getattr(kinds[instance.name], "_import_code", None)

@@ -1,7 +1,7 @@
 """Collects the Python files of a project as they are now, for a release.
 
-These are the files that a host would get (`../remote/sources.py`), and the packages of the project that kinds name by
-their modules. Each file keeps its path.
+These are the files that a host would get (`../remote/sources.py`), and the user's packages that kinds name or import,
+as after an editable install. Each file keeps its path.
 """
 
 from __future__ import annotations
@@ -9,18 +9,20 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from zactor.errors import UserError
 from zactor.launchers.remote import sources
 from zactor.launchers.remote.sources import Shipment, origin_of
-from zactor.plugins import kept_code, registry
+from zactor.plugins import kept_code, registry, shipped
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.plugins.loaded_code import is_of_library
 from zactor.topology.model import Topology
+from zactor.tracing.variables import SETUP
 from zactor.units import format_size
 
 ENTRIES_MAX = 100_000
@@ -32,7 +34,15 @@ QUIET_NS = 50_000_000
 TRIES_MAX = 20
 """How often the files are read while they go on changing."""
 
+PARENTS_MAX = 3
+"""The folders above a file from which its change of `sys.path` may begin, as in `Path(__file__).parents[2] / "src"`."""
+
 _BY_MODULE = re.compile(r"([^\W\d]\w*)[\w.]*:[^\W\d][\w.]*")
+_IMPORT = re.compile(rb"^[ \t]*(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+([\w., \t]+))", re.MULTILINE)
+"""Finds imports by their lines. To parse all files of a project would take longer than all the rest of `up`."""
+
+_PATH_CHANGE = re.compile(rb"sys\.path\.(?:append|insert|extend)\((.*)")
+_QUOTED = re.compile(rb"""["']([^"'\0]*)["']""")
 
 
 class PresentCode(NamedTuple):
@@ -80,13 +90,14 @@ class _ProjectFiles(Shipment):
         self._path = [Path(os.path.abspath(each)) for each in parts if each]
         nodes = {each.node: each for process in topology.processes for each in process.instances}.values()
         names = (name for each in nodes for name in (each.kind, *each.settings.values()) if isinstance(name, str))
-        for name in dict.fromkeys(names):
+        for name in dict.fromkeys((*names, topology.env.values.get(SETUP, ""))):
             if registry.names_class(name):
                 self._add_kind(*registry.file_and_project(name.rpartition(":")[0], self.folder))
             elif module := _BY_MODULE.fullmatch(name):
                 self._add_module(module[1])
         if self._named:
             self._add_imports(topology.files)
+            self._add_from_elsewhere()
 
     def present(self) -> PresentCode:
         """Return the archive of the collected files."""
@@ -107,12 +118,8 @@ class _ProjectFiles(Shipment):
 
     def _add_module(self, top: str) -> None:
         """Add a module or package that is not installed as a library, but found in the user's folders."""
-        places = (each for folder in (*self._path, self.folder) for each in (folder / top, folder / f"{top}.py"))
-        origin = next(filter(os.path.exists, places), None) or origin_of(top)
-        path = Path(origin)
-        if path.name == "__init__.py":
-            path = path.parent
-        if not path.is_absolute() or is_of_library(os.path.join(path, "")):
+        path = _users_module(_first_module(top, (*self._path, self.folder)) or origin_of(top))
+        if path is None:
             return
         if path.is_dir():
             self._add_tree(path, path)
@@ -138,6 +145,32 @@ class _ProjectFiles(Shipment):
             for path in self._named:
                 self._follow(path, path)
 
+    def _add_from_elsewhere(self) -> None:
+        """Add the imported packages in other folders of the user: by `pip install -e`, or by a change of `sys.path`."""
+        known = {*sys.stdlib_module_names, "zactor", shipped.NAME}
+        searched: set[Path] = set()
+        added: dict[Path, None] = {}
+        while waiting := sorted(self.files.keys() - searched):
+            searched.update(waiting)
+            names = {name for path in waiting for name in _imported_names(self.files[path])} - known
+            known |= names
+            added |= dict.fromkeys(each for path in waiting for each in _added_folders(path, self.files[path]))
+            for name in sorted(names):
+                path = _users_module(origin_of(name) or _first_module(name, added))
+                if path is not None and not any(map(path.is_relative_to, self._walked)):
+                    self._add_if_small(path)
+
+    def _add_if_small(self, path: Path) -> None:
+        """Add a module or a package. One that passes the limits, such as a checkout of numpy, counts as a library."""
+        before = dict(self.files), set(self._walked), self._size
+        try:
+            if path.is_dir():
+                self._add_tree(path, path)
+            elif path.suffix == ".py":
+                self._add(path, path)
+        except UserError:
+            self.files, self._walked, self._size = before
+
     def _add(self, path: Path, place: Path) -> None:
         # A file that cannot be read cannot be imported either, and zip has only names in UTF-8.
         if os.access(path, os.R_OK) and str(place).isprintable():
@@ -156,3 +189,31 @@ class _ProjectFiles(Shipment):
                 changed_ns = os.stat(path).st_ctime_ns
             latest_ns = max(latest_ns, changed_ns)
         return latest_ns
+
+
+def _imported_names(source: bytes) -> Iterator[str]:
+    """Yield the top-level name of each absolute import in a source."""
+    for package, modules in _IMPORT.findall(source):
+        for module in (package or modules).decode().split(","):
+            yield from module.replace(".", " ").split()[:1]
+
+
+def _added_folders(file: Path, source: bytes) -> Iterator[Path]:
+    """Yield the folders that a source may add to `sys.path`: by the texts in such a line, and from its own place."""
+    for line in _PATH_CHANGE.findall(source):
+        texts = [os.fsdecode(each) for each in _QUOTED.findall(line)]
+        yield from (Path(os.path.abspath(os.path.join(base, *texts))) for base in file.parents[:PARENTS_MAX])
+
+
+def _first_module(name: str, folders: Iterable[Path]) -> str | Path:
+    """Return the first package or module with a name in some folders, or ""."""
+    places = (each for folder in folders for each in (folder / name, folder / f"{name}.py"))
+    return next(filter(os.path.exists, places), "")
+
+
+def _users_module(origin: str | Path) -> Path | None:
+    """Return the file of a module, or the folder of a package. None for a library, and for an origin without a file."""
+    path = Path(origin)
+    if path.name == "__init__.py":
+        path = path.parent
+    return path if path.is_absolute() and not is_of_library(os.path.join(path, "")) else None
