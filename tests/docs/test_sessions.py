@@ -20,6 +20,7 @@ pytestmark = pytest.mark.live
 README = ROOT / "README.md"
 SESSIONS = [page for page in (README, *PAGES) if any(each.language == "console" for each in examples(page))]
 SESSIONS.remove(page_of("tutorial"))  # it begins without a checkout: see test_tutorial.py
+SESSIONS.remove(page_of("protocol-tutorial"))  # see test_protocol_tutorial.py
 SESSIONS.remove(page_of("plugins"))  # see test_plugins.py
 
 ELSEWHERE = "/home/you/zactor"
