@@ -133,7 +133,9 @@ def test_a_save_goes_to_a_new_url_and_says_that_it_is_not_encrypted(url: str, ca
     assert "not encrypted" in capsys.readouterr().err
     assert save_age_s(home) < math.inf
     assert restore(url) == FILES
-    assert "old, and goes to other/t/state on this computer" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "old, and goes to other/t/state on this computer" in said
+    assert said.endswith("t.yaml --dir other\n")
     with pytest.raises(UserError, match="exists; name a new file"):
         save(url)
 

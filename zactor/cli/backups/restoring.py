@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections import deque
 from contextlib import ExitStack, suppress
@@ -14,7 +15,7 @@ from zactor.cli.backups.hosts import free_hosts
 from zactor.cli.backups.purges import all_purges, purges_in_later_save
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say, shown
-from zactor.home.folders import CLUSTER, Home, command_name, make_folder
+from zactor.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
 from zactor.launchers.backup.forms import GivenSave, given_save
 from zactor.launchers.backup.hold import can_be_held, is_held
@@ -99,7 +100,9 @@ def _places_of(wanted: Topology, home: Home) -> str:
 
 def _say_next_start(wanted: Topology, home: Home) -> None:
     file = "" if wanted.file == str(DEFAULT_FILE) else f" {wanted.file}"
-    held_start = f"{command_name()} up -d --hold{file}"
+    # Without the folder of a rehearsal, the command would start the real state.
+    folder = "" if home.folder == home_of(wanted, None).folder else f" --dir {shlex.quote(shown(home.folder.parent))}"
+    held_start = f"{command_name()} up -d --hold{file}{folder}"
     is_durable = any(node.durable or node.sharding for node in wanted.nodes.values())
     if is_durable:
         say("the timers, schedules, steps and messages since the save will happen again")
