@@ -1,8 +1,8 @@
 """The generated pages: `python -m tests.docs.generated` writes them.
 
-`commands.md` is made from the command line. `topologies.md` has tables between comments, made from the schema of
-topologies and from the defaults of their model; `keys.py` says what each key means. The pages in `api/` are made from
-docstrings.
+`commands.md` is made from the command line. `topologies.md` and `running.md` have tables between comments, made from
+the schema of topologies and from the defaults of their model; `keys.py` says what each key means. The pages in `api/`
+are made from docstrings.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import functools
 import os
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import typer
 
-from tests.docs.keys import FAULT_EFFECTS, KEYS, WORDS
+from tests.docs.keys import DURABLE_KEYS, FAULT_EFFECTS, KEYS, WORDS
 from tests.docs.pages import DOCS, page_of
 from zactor.cli import common
 from zactor.cli.api import PUBLIC_MODULES
@@ -28,7 +28,7 @@ from zactor.cli.markdown import slug
 from zactor.topology import model, schema, trials
 from zactor.units import DURATION_FORMS, format_duration
 
-TOPOLOGIES = page_of("topologies")
+KEY_PAGES = (page_of("topologies"), page_of("running"))
 COMMANDS = DOCS / "commands.md"
 
 SHARED = 6
@@ -52,15 +52,17 @@ _PART = re.compile(r"(<!-- keys: (.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
 # --- topologies
-def topologies() -> str:
-    """The page with its tables made again."""
-    tables = {name: "\n".join(_keys(name)) for name in KEYS} | {"faults": "\n".join(_faults())}
-    return _PART.sub(lambda found: f"{found[1]}{_with_paths(tables[found[2]])}\n{found[3]}", TOPOLOGIES.read_text())
+def with_tables(page: Path) -> str:
+    """The page with its tables of keys and faults made again."""
+    listed = {name: [(name, key) for key in keys if (name, key) not in DURABLE_KEYS] for name, keys in KEYS.items()}
+    tables = {name: "\n".join(_keys(keys)) for name, keys in listed.items()}
+    tables |= {"durable": "\n".join(_keys(DURABLE_KEYS)), "faults": "\n".join(_faults())}
+    return _PART.sub(lambda found: f"{found[1]}{_with_paths(tables[found[2]], page)}\n{found[3]}", page.read_text())
 
 
-def _with_paths(table: str) -> str:
-    """Turn each link that names only a page, as those of `keys.py` do, into a path from the page on topologies."""
-    return re.sub(r"(?<=\]\()([\w-]+)\.md", lambda found: os.path.relpath(page_of(found[1]), TOPOLOGIES.parent), table)
+def _with_paths(table: str, page: Path) -> str:
+    """Turn each link that names only a page, as those of `keys.py` do, into a path from `page`."""
+    return re.sub(r"(?<=\]\()([\w-]+)\.md", lambda found: os.path.relpath(page_of(found[1]), page.parent), table)
 
 
 def sections() -> dict[str, tuple[Mapping[str, Any], Any]]:
@@ -79,13 +81,15 @@ def sections() -> dict[str, tuple[Mapping[str, Any], Any]]:
     }
 
 
-def _keys(name: str) -> Iterator[str]:
-    properties, of = sections()[name]
-    yield "| key | type | default | example | meaning |"
-    yield "| --- | --- | --- | --- | --- |"
-    for key, about in KEYS[name].items():
-        default = about.default or _default(of, key)
-        yield _row(f"`{key}`", _type(properties[key]), default, f"`{about.example}`", about.meaning)
+def _keys(keys: Iterable[tuple[str, str]]) -> Iterator[str]:
+    """The table of these keys, each of which comes after the name of its mapping."""
+    mappings = sections()
+    yield "| key, with an example | type | default | meaning |"
+    yield "| --- | --- | --- | --- |"
+    for name, key in keys:
+        properties, of = mappings[name]
+        about = KEYS[name][key]
+        yield _row(f"`{about.example}`", _type(properties[key]), about.default or _default(of, key), about.meaning)
 
 
 def _row(*cells: str) -> str:
@@ -230,7 +234,7 @@ def _sentence(text: str | None) -> str:
 
 API = {DOCS / "api" / f"{module}.md": functools.partial(module_page, module) for module in PUBLIC_MODULES}
 
-PAGES = {TOPOLOGIES: topologies, COMMANDS: commands, **API}
+PAGES = {**{page: functools.partial(with_tables, page) for page in KEY_PAGES}, COMMANDS: commands, **API}
 
 
 def write() -> None:

@@ -17,7 +17,7 @@ REQUIRED = "required"
 
 KEYS: dict[str, dict[str, Key]] = {
     "topology": {
-        "name": Key("name: shop", "The name of the topology. Commands find it by this name.", REQUIRED),
+        "name": Key("name: shop", "The name by which commands find the topology.", REQUIRED),
         "nodes": Key("nodes: {greeter: {kind: hello.greeter}}", "The [nodes](#nodes) by their names.", REQUIRED),
         "hosts": Key("hosts: {a: {address: 10.0.0.1}}", "The [computers](#hosts) by their names.", "this computer"),
         "processes": Key(
@@ -31,7 +31,8 @@ KEYS: dict[str, dict[str, Key]] = {
             "`step_max` limits the steps of their clocks.",
         ),
         "list_purges": Key(
-            "list_purges: true", "Keep a list of purges, which [`restore` repeats](restoring.md#keep-purges)."
+            "list_purges: true",
+            "At the top of the file: keep a list of purges, which [`restore` repeats](restoring.md#keep-purges).",
         ),
         "peer_timeout": Key("peer_timeout: 2s", "A process that is silent for this time counts as lost. 100ms to 1h."),
         "include": Key("include: base.yaml", "Files to read first. Keys in this file [override](#includes) theirs."),
@@ -67,8 +68,7 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "replicas": Key(
             "replicas: 3",
-            "The number of its actors, called `store/0`, `store/1` and so on. "
-            "For a keyed node: its processes, by default as many as `copies`.",
+            "The number of its actors, called `store/0`, `store/1` and so on.",
             "one, called `store`",
         ),
         "settings": Key("settings: {salutation: Hi}", "[Settings](settings.md) of the class.", "those of the class"),
@@ -163,7 +163,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "replicas": Key("replicas: {store: 3..5}", "The seed draws the number of replicas from this range."),
         "damage": Key(
             "damage: {store: 1}",
-            "How many actors may lose durable data, of all or of each node. `unbounded` is no limit.",
+            "How many actors may lose synced data, of all or of each node. `unbounded` is no limit.",
         ),
         "away": Key("away: store", "One replica of this node may stop for good. The clients must go on without it."),
         "also": Key("also: [stall_disk]", "Which of `busy`, `stall_disk` and `wrong_clock` the seed draws, too."),
@@ -175,7 +175,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "operators_every": Key("operators_every: 10s", "The time between two things that operators do."),
         "sharding": Key(
             "sharding: {}",
-            "By node, lists from which the seed draws `copies` and `shards`, up to those of the node: "
+            "Under `sim`: by node, lists from which the seed draws `copies` and `shards`, up to those of the node: "
             "`{carts: {copies: [1, 3]}}`.",
             "-",
         ),
@@ -183,6 +183,18 @@ KEYS: dict[str, dict[str, Key]] = {
     },
 }
 """All keys by the mapping in which they stand."""
+
+DURABLE_KEYS = (
+    ("nodes", "copies"),
+    ("nodes", "shards"),
+    ("nodes", "active"),
+    ("nodes", "repair_after"),
+    ("nodes", "hung_after"),
+    ("nodes", "erase_within"),
+    ("topology", "list_purges"),
+    ("sim", "sharding"),
+)
+"""The keys that only durable applications have, each after its mapping. Their table is in the second book."""
 
 FRAME: dict[str, Any] = {
     "name": "t",
@@ -266,7 +278,7 @@ FAULT_EFFECTS = {
     "full_disk": "Leaves no free space on the disk.",
     "fail_sync": "Makes the next syncs fail.",
     "misdirect": "Makes the next reads return other bytes of the disk.",
-    "rot": "Changes durable bytes.",
+    "rot": "Changes synced bytes.",
     "step": "Sets the clock to another time.",
     "wrong_clock": "Sets the clock to another time, and back.",
     "drift": "Makes the clock run faster or slower.",

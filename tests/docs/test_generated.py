@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from ruamel.yaml import YAML
 
-from tests.docs.generated import TOPOLOGIES, sections, topologies
+from tests.docs.generated import KEY_PAGES, sections, with_tables
 from tests.docs.keys import FAULT_EFFECTS, FILES, FRAME, KEYED_PLACE, KEYS, PLACES, WORDS
 from zactor.topology.read import load
 from zactor.topology.sharding import SHARDING_KEYS
@@ -22,9 +22,10 @@ from zactor.topology.trials import FAULTS
 EXAMPLES = [(part, key) for part, keys in KEYS.items() for key in keys]
 
 
-def test_the_tables_of_keys_are_up_to_date(golden: Callable[[Path, str], None]) -> None:
+@pytest.mark.parametrize("page", KEY_PAGES, ids=lambda page: page.stem)
+def test_the_tables_of_keys_are_up_to_date(page: Path, golden: Callable[[Path, str], None]) -> None:
     """The page of all commands is compared where their other texts are: in `tests/cli/test_surface.py`."""
-    golden(TOPOLOGIES, topologies())
+    golden(page, with_tables(page))
 
 
 def test_every_key_and_fault_is_described() -> None:

@@ -1,4 +1,4 @@
-"""The page "Troubleshooting" quotes only words that zactor really says."""
+"""The pages on errors quote only words that zactor really says."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import ast
 import re
 
 from tests.docs.pages import ROOT, page_of
+from zactor.cli.commands.help import ERROR_PAGES, found
 
 
 def says(source: str, words: str) -> bool:
@@ -18,12 +19,18 @@ def says(source: str, words: str) -> bool:
 
 
 def test_the_words_of_each_error_are_in_the_source() -> None:
-    titles = re.findall(r"^### (.+)", page_of("troubleshooting").read_text(), re.MULTILINE)
+    text = "".join(page_of(name).read_text() for name in ERROR_PAGES)
+    titles = re.findall(r"^### (.+)", text, re.MULTILINE)
     quoted = [words.strip("`") for title in titles for words in title.split("`, `")]
     sources = [path.read_text() for top in ("zactor", "nodes") for path in (ROOT / top).rglob("*.py")]
 
     assert quoted
     assert [words for words in quoted if not any(says(source, words) for source in sources)] == []
+
+
+def test_help_finds_an_error_in_either_book() -> None:
+    assert "zactor up -d FILE" in found("zactor: no topology is running here")
+    assert "carts:ada" in found("zactor: carts is keyed, so a message needs a key")
 
 
 def test_words_of_a_comment_or_a_docstring_do_not_count() -> None:

@@ -1,6 +1,6 @@
 """`help`: shows a page of the manual, a section, the README of a kind, or an entry of the public API.
 
-A topic must match a name, or be an error message that the page on troubleshooting quotes. For any other word, the
+A topic must match a name, or be an error message that one of the pages on errors quotes. For any other word, the
 command says so and lists the sections that contain the word.
 """
 
@@ -77,6 +77,9 @@ LINE_LENGTH_MAX = 150
 LISTS = ("api", "commands", "durable-applications", "framework", "index", "performance")
 """The pages that list things, and explain none."""
 
+ERROR_PAGES = ("troubleshooting", "durable-errors")
+"""The pages whose titles quote error messages: one for each book."""
+
 GUIDES_MAX = 6
 """The most sections of guides that are listed before an entry of the API, which must still fit on the screen."""
 
@@ -140,7 +143,7 @@ def found(topic: str) -> str:
     for other in spellings:
         if text := titled(other, _sections(known)):
             return text
-    if text := _advice_for(topic, known["troubleshooting"]):
+    if text := _advice_for(topic, "\n".join(known[name] for name in ERROR_PAGES)):
         return text
     shown = topic[: registry.WORD_LENGTH_MAX]
     if rows := mentions(topic, _sections(known)):
