@@ -136,7 +136,9 @@ def test_a_folder_is_read_after_a_snapshot_and_up_to_damage(virtual, kind, tmp_p
     leader, *_ = begin(virtual, kind)
     index = virtual.ask(leader, TakeSnapshotNow() if kind == "raft.peer" else PaxosSnapshot())
     virtual.ask("writer", Write(keys="cde"))
-    out, err = shown(kind, {leader: stopped(virtual, kind, leader, tmp_path)}, capsys)
+    logs = {leader: stopped(virtual, kind, leader, tmp_path)}
+    out, err = shown(kind, logs, capsys)
+    beyond = shown(kind, logs, capsys, first=900)
     journal = max((tmp_path / leader).glob("journal.*"), key=lambda path: b"\xc4\x01d" in path.read_bytes())
     journal.write_bytes(journal.read_bytes().replace(b"\xc4\x01d", b"\xc4\x01x"))
     damaged = shown(kind, {leader: log_in_folder(tmp_path / leader, ALGORITHMS[kind].stored_reader, kind)}, capsys)
@@ -144,6 +146,7 @@ def test_a_folder_is_read_after_a_snapshot_and_up_to_damage(virtual, kind, tmp_p
 
     assert f"a snapshot has replaced all up to index {index}" in err
     assert [line.split("key=b")[1][1] for line in out.splitlines()[1:]] == ["c", "d", "e"]
+    assert "the log ends at" in beyond.err
     assert "is damaged at offset" in damaged.err
     assert damaged.out.count("Put(") == 1
     with pytest.raises(UserError, match="has no log of"):

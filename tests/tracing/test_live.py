@@ -82,6 +82,7 @@ def test_a_request_is_one_trace_through_a_kill_and_a_failure_is_one_event_of_sen
             eventually(lambda: len(otlp.tree(TRACE_ID)) >= len(PURCHASE))
             assert otlp.tree(TRACE_ID) == PURCHASE
 
+            eventually(lambda: len(topology.events("charging")) == 3)
             logged = map(json.loads, topology.zactor(f"logs --trace {HEADERS['traceparent']} --json").splitlines())
             names = [each["event"] for each in logged]
             assert (names.count("bought"), names.count("charging"), names.count("step_failed")) == (1, 3, 1)
@@ -91,6 +92,7 @@ def test_a_request_is_one_trace_through_a_kill_and_a_failure_is_one_event_of_sen
             with topology.connect() as http:
                 assert http.get("/ready").is_success
                 assert http.post("/v1/desk/Break", headers={"traceparent": "00-malformed"}).status_code == 500
+            eventually(lambda: topology.events("handler_failed"))  # the log is written after the answer
             [failed] = topology.events("handler_failed")
             errors = topology.zactor("logs --level error --node desk --json").splitlines()
             assert "differs" not in topology.zactor("replay carts:ada") + topology.zactor("replay checkout:ada")
@@ -101,7 +103,7 @@ def test_a_request_is_one_trace_through_a_kill_and_a_failure_is_one_event_of_sen
     assert (exception["type"], exception["value"]) == ("ConnectionError", "the password *** is wrong")
     assert exception["stacktrace"]["frames"][-1]["function"] == "fail"
     assert [event["extra"][name] for name in ("node", "message_type")] == ["desk", "Break"]
-    assert event["extra"]["trace_id"] == failed["trace_id"] != TRACE_ID
+    assert event["contexts"]["trace"]["trace_id"] == event["extra"]["trace_id"] == failed["trace_id"] != TRACE_ID
     assert len(errors) == 1
     assert otlp.tree(failed["trace_id"]) == ["POST /v1/desk/Break", "POST /v1/desk/Break > process desk/Break"]
     assert len(otlp.spans) == len(PURCHASE) + 2, "probes, heartbeats and replication make none"

@@ -7,6 +7,7 @@ import os
 import sentry_sdk
 from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
 from sentry_sdk.integrations.logging import LoggingIntegration
+from sentry_sdk.integrations.otlp import OTLPIntegration
 from sentry_sdk.transport import Transport
 
 
@@ -26,7 +27,10 @@ def setup() -> None:
             transport=ToFile,
             auto_enabling_integrations=False,  # their imports take seconds
             data_collection={"stack_frame_variables": False},
-            integrations=[LoggingIntegration(event_level=logging.ERROR)],
+            integrations=[
+                LoggingIntegration(event_level=logging.ERROR),
+                OTLPIntegration(setup_otlp_traces_exporter=False),
+            ],
         )
         logging.getLogger("zactor.failures").setLevel(logging.ERROR)
 
