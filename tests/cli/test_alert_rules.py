@@ -1,4 +1,4 @@
-"""The alert rules of `monitoring.md`, by `promtool` on made-up series, and by Prometheus on a running topology.
+"""The alert rules of the manual, by `promtool` on made-up series, and by Prometheus on a running topology.
 
 A new rule needs a row in `CASES`.
 """
@@ -26,7 +26,7 @@ from tests.support.ports import free_port
 from tests.support.scrape import Scrape
 from zactor.cli.prometheus import exposition
 
-PAGE = page_of("monitoring")
+PAGES = (page_of("monitoring"), page_of("running"))
 
 Series = dict[str, str]
 """Values by series, in the notation of `promtool`: `0+6x30` begins at 0, and grows by 6 in each of 30 minutes."""
@@ -93,8 +93,9 @@ CASES = {
 
 
 def rules_text() -> str:
-    (text,) = re.findall(r"```yaml\n(groups:.*?)```", PAGE.read_text(), re.DOTALL)
-    return str(text)
+    """Return the groups of rules of both books as one file."""
+    groups = [text for page in PAGES for text in re.findall(r"```yaml\ngroups:\n(.*?)```", page.read_text(), re.DOTALL)]
+    return "groups:\n" + "".join(groups)
 
 
 def rules() -> list[dict[str, Any]]:

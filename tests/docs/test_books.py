@@ -20,7 +20,7 @@ SECOND_BOOK_WORDS = re.compile(
 )
 """A synced write may be called durable, a clock makes steps, and the file system has a setting `copies`."""
 
-NOT_YET_APART = {"backup", "debugging", "monitoring", "tracing"}
+NOT_YET_APART = {"tracing"}
 """The pages of the first book that still have words of the second."""
 
 PAGES_OF_0_3 = """

@@ -96,7 +96,8 @@ def test_the_fields_of_a_policy_and_their_defaults_are_in_the_table() -> None:
 
 
 def test_every_counter_is_in_the_table() -> None:
-    shown = {name for row in rows("monitoring", "metrics") for name in re.findall("`(.+?)`", row[0])}
+    table = [*rows("monitoring", "metrics"), *rows("running", "metrics")]
+    shown = {name for row in table for name in re.findall("`(.+?)`", row[0])}
 
     assert shown == set(re.findall("^# TYPE (\\w+)", exposition("t", [], []), re.MULTILINE))
 
