@@ -192,6 +192,22 @@ def test_invalidated_caches_let_in_no_new_plugin_and_no_package_in_place_of_a_mo
         assert apart(after_a_refused_deploy, tmp_path) == ["old", "a"]
 
 
+def generated_once(folder: Path) -> str:
+    before_import()
+    registry.module_of(folder / "app.py")
+    if not (folder / "made.py").exists():
+        (folder / "made.py").write_text("WORD = 'made'")
+        importlib.invalidate_caches()
+    return importlib.import_module("made").WORD
+
+
+def test_a_generated_module_is_still_found_after_a_crash(tmp_path: Path) -> None:
+    (tmp_path / "code.zip").write_bytes(present_code(project(tmp_path, {"app.py": ""})).code.archive)
+
+    with kept_code.viewing(KeptCode.read_from(tmp_path / "code.zip", tmp_path)):
+        assert [apart(generated_once, tmp_path) for _ in range(2)] == ["made", "made"]
+
+
 def word_of_child(folder: Path, method: str) -> str:
     before_import()
     sys.modules["__main__"] = ModuleType("__main__")  # else the child would import pytest

@@ -79,9 +79,11 @@ class KeptCode:
         """The id in the release. On a host, the archive has only the files that were shipped, and another `id`."""
         self.written: set[str] = set()
         """The files that the process has written in order to import them. They come from the disk."""
+        self.written_list = os.path.splitext(origin)[0] + ".written" if origin else ""
+        """The file in which processes note these paths, for the next process after a crash."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return KeptCode, (self.archive, self.folder), {"written": self.written}
+        return KeptCode, (self.archive, self.folder), {"written": self.written, "written_list": self.written_list}
 
     @classmethod
     def read_from(cls, file: AnyPath, folder: AnyPath) -> KeptCode:

@@ -89,8 +89,8 @@ class _KeptFinder(FileFinder):
         package = os.path.join(stem, "__init__.py")
         on_disk = super().find_spec(fullname, target)
         origin = "" if on_disk is None else on_disk.origin or ""
-        if self._is_invalidated and origin.endswith(".py") and not kept_code.is_file(f"{stem}.py"):
-            _note_if_written(origin)
+        if origin.endswith(".py") and not kept_code.is_file(f"{stem}.py"):
+            _note_if_written(origin, is_invalidated=self._is_invalidated)
         if kept_code.is_file(package):
             return importlib.util.spec_from_file_location(fullname, package, submodule_search_locations=[stem])
         if origin.endswith(tuple(EXTENSION_SUFFIXES)):
@@ -106,12 +106,22 @@ class _KeptFinder(FileFinder):
         return namespace
 
 
-def _note_if_written(file: str) -> None:
-    """Let a file that the kept code lacks be imported, if the file is younger than this process."""
+def _note_if_written(file: str, *, is_invalidated: bool) -> None:
+    """Let a file that the kept code lacks be imported, if this process or another with this code has written it."""
     code = kept_code.imported
+    if code is None or not code.hides(file):
+        return
+    _read_written(code)
     with contextlib.suppress(OSError):
-        if code is not None and code.hides(file) and os.stat(file).st_ctime_ns >= _began_ns - 10_000_000:
+        if code.hides(file) and is_invalidated and os.stat(file).st_ctime_ns >= _began_ns - 10_000_000:
             code.written.add(os.path.abspath(file))
+            with open(code.written_list, "ab") as notes:
+                notes.write(os.fsencode(os.path.abspath(file)) + b"\0")
+
+
+def _read_written(code: KeptCode) -> None:
+    with contextlib.suppress(OSError), open(code.written_list, "rb") as notes:
+        code.written.update(map(os.fsdecode, notes.read().split(b"\0")))
 
 
 def _is_namespace(folder: str, *, may_be_written: bool) -> bool:
@@ -123,6 +133,8 @@ def _is_namespace(folder: str, *, may_be_written: bool) -> bool:
         names = os.listdir(folder)
     except OSError:
         return False
+    if code is not None:
+        _read_written(code)
     return may_be_written or code is None or not any(code.hides(os.path.join(folder, name)) for name in names)
 
 

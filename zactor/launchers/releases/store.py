@@ -1,6 +1,7 @@
 """The folder `releases/` in the home of a topology.
 
 - `code/ID.zip` is kept code (`zactor.plugins.kept_code`). Each process of a topology names its code by the id.
+  `code/ID.written` lists the modules that its processes have generated.
 - `N.json` is a `Release`: what a command set out to run, and how that ended. The command writes it.
 - `accepted.json` is what has really started, also halfway through a deploy. The launcher writes it.
 - `lock` is held by the one command that makes a release.
