@@ -19,7 +19,8 @@ from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, 
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology import read
 from zactor.topology.model import Env
-from zactor.upgrades.late_modules import late_syntax_errors
+from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
+from zactor.upgrades.new_code import CodeSurvey
 from zactor.values.words import encode
 
 PLAIN = built(node("a"))
@@ -152,6 +153,30 @@ def test_no_secret_is_kept_and_each_is_read_anew(tmp_path: Path) -> None:
 )
 def test_a_variable_is_not_kept_if_its_name_or_value_looks_secret(name: str, value: str, is_kept: bool) -> None:
     assert (b"hush" in encode(without_secrets(replace(PLAIN, env=Env({name: value}))))) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("source", "others", "is_refused"),
+    [
+        ("def f(): import late", [], True),
+        ("def f(): from .late import x", [], True),
+        ("def f(): from pack.part import x", ["pack/__init__.py"], True),
+        ("def f(): import late", ["late/__init__.py"], False),
+        ("def f(): import late", ["src/late.py"], False),
+        ("def f(): import json", [], False),
+        ("try: import late\nexcept ImportError: pass", [], False),
+        ("", [], False),
+    ],
+)
+def test_a_removed_module_counts_if_a_running_file_needs_it(store: ReleaseStore, source, others, is_refused) -> None:
+    def code_with(*names: str) -> KeptCode:
+        files = dict.fromkeys(names, b"") | {"a.py": source.encode(), "unused.py": b"import late"}
+        return KeptCode(archive_of(files, "", ["."]), PLAIN.processes[0].instances[0].folder)
+
+    store.keep(old := code_with("late.py", "json.py", "pack/__init__.py", "pack/part.py"))
+    survey = CodeSurvey({"a": {"files": {f"{old.folder}/a.py": 1}}}, {}, set())
+
+    assert bool(removed_modules(store, with_code(PLAIN, old.id), code_with(*others), survey)) == is_refused
 
 
 def test_a_syntax_error_counts_in_a_changed_module_that_an_import_names(store: ReleaseStore) -> None:

@@ -35,7 +35,7 @@ from zactor.topology.staying import staying
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import CodeVerdict, NewCode
 from zactor.upgrades.deploy_steps import steps_of
-from zactor.upgrades.late_modules import late_syntax_errors
+from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import (
     PATIENCE_S,
     SILENT,
@@ -170,7 +170,9 @@ class Deploy:
         """Import the code of the nodes that start, and check their messages. Return the steps. Raises `Refused`."""
         wanted = self._wanted
         names = {each.node for each in changes if each.sign in "+~"}
-        problems = late_syntax_errors(self._command.store, running, wanted.present and wanted.present.code)
+        code = wanted.present and wanted.present.code
+        problems = late_syntax_errors(self._command.store, running, code)
+        problems += removed_modules(self._command.store, running, code, survey)
         for part in wanted.by_code(names):
             paths = changed_paths(survey, part, names)
             remove_bytecode(paths)
