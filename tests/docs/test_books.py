@@ -20,9 +20,6 @@ SECOND_BOOK_WORDS = re.compile(
 )
 """A synced write may be called durable, a clock makes steps, and the file system has a setting `copies`."""
 
-NOT_YET_APART = {"tracing"}
-"""The pages of the first book that still have words of the second."""
-
 PAGES_OF_0_3 = """
     actors agents api apps asks backup choosing clients commands contributing copies damage debugging deployment
     design durable entities erasing extending feeds gateways glossary guarantees handlers hosts http index
@@ -42,7 +39,7 @@ def first_book() -> list[Path]:
 
 def test_the_first_book_has_no_word_of_the_second() -> None:
     found = []
-    for page in (each for each in first_book() if each.stem not in NOT_YET_APART):
+    for page in first_book():
         text = page.read_text()
         if page == FIRST_BOOK / "index.md":  # its last line may lead to the second book
             text = text.rstrip().rpartition("\n")[0]
