@@ -11,7 +11,7 @@ import functools
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -234,7 +234,9 @@ def _sentence(text: str | None) -> str:
 
 API = {DOCS / "api" / f"{module}.md": functools.partial(module_page, module) for module in PUBLIC_MODULES}
 
-PAGES = {**{page: functools.partial(with_tables, page) for page in KEY_PAGES}, COMMANDS: commands, **API}
+TABLES = {page: functools.partial(with_tables, page) for page in KEY_PAGES}
+
+PAGES: dict[Path, Callable[[], str]] = {**TABLES, COMMANDS: commands, **API}
 
 
 def write() -> None:
