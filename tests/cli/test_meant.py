@@ -111,6 +111,8 @@ WORDS = {
     "state erase": "carts:ada --yes",
     "state purge-former-values": "carts:ada --yes",
     "workflow start": "orders:1 Order --again",
+    "state timers": "carts --remove Remind --yes",
+    "fs snapshot": "--remove monday",
     "fault slow": "x --by 1s",
     "fault skew": "x --by 1s",
     "kv put": "key value",

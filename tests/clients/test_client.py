@@ -317,7 +317,7 @@ def test_what_is_no_message_is_refused_before_it_is_sent(tmp_path: Path, runtime
         async with service(tmp_path, runtime) as made, AsyncClient(made.path) as client:
             with pytest.raises(TypeError, match="'hello' is no message; make one, such as Greet"):
                 client.ask("server", "hello")  # type: ignore[arg-type]
-            with pytest.raises(TypeError, match="Greet'> is no message"):
+            with pytest.raises(TypeError, match="Greet is a class; call it"):
                 client.ask("server", Greet)  # type: ignore[arg-type]
 
     asyncio.run(main())

@@ -214,6 +214,7 @@ def test_one_module_reads_the_annotations_of_users():
 
     assert {str(path.relative_to(ROOT / "zactor")) for path in files if reads.search(path.read_text())} == {
         "values/hints.py",
+        "classes/method_messages.py",  # it only writes those of a new class
         "cli/flags.py",
         "plugins/apart.py",
         "stateful/workflows/agents/steps.py",

@@ -33,7 +33,7 @@ DESTRUCTIVE = _commands(
 )
 """Commands that delete, replace or stop something. If the topology is in doubt, they refuse and ask for `-t`."""
 
-DESTRUCTIVE_WITH = {"workflow start": "--again", "state timers": "--remove"}
+DESTRUCTIVE_WITH = {"workflow start": "--again", "state timers": "--remove", "fs snapshot": "--remove"}
 """Commands that replace something only with this flag."""
 
 HARMLESS_WITH = ("--dry-run", "--check")
@@ -49,11 +49,11 @@ HARMLESS = _commands(
     "lost: retry",
     "fault: resume heal",
     "balancer: status undrain",
-    "fs: get cat save mkdir ls tree stat du df undrain fsck s3",
+    "fs: get cat save mkdir ls tree stat du df undrain fsck s3 snapshot mount",
     "kv: get range watch lock elect status save",
     "kv lease: grant keep show ls",
-    "paxos: status",
-    "raft: status",
+    "paxos: status log",
+    "raft: status log",
     "time: status exchange matrix plot",
 )
 """Commands that read, add or resume. If the topology is in doubt, they go on and say which topology they use."""

@@ -5,7 +5,7 @@ logs the same events, which would push the cause out of the log. So only the fir
 logged as usual, and then each doubling of their number. The events of the other attempts have the level debug.
 
 A voter likewise logs each vote or promise that it gives or refuses, unless the event only repeats the last one for that
-candidate. After `LOUD_ANSWERS` under one leader or without any, most of these events have the level debug, too.
+candidate. After `LOUD_ANSWERS` in a row for one candidate, most of these events have the level debug, too.
 """
 
 from __future__ import annotations
@@ -21,8 +21,11 @@ if TYPE_CHECKING:
 LOUD_ATTEMPTS = 8
 """This many attempts in a row are logged. An election among members that all run needs two or three."""
 
-LOUD_ANSWERS = 64
-"""This many votes or promises in a row are logged: those for `LOUD_ATTEMPTS` of eight candidates."""
+LOUD_ANSWERS = LOUD_ATTEMPTS
+"""This many votes or promises in a row are logged for each candidate."""
+
+ROW_GAP_NS = 10_000_000_000
+"""A pause of this length ends a row of answers. A Paxos acceptor may never learn that an election has ended."""
 
 
 class VoterReason(NamedTuple):
@@ -47,7 +50,7 @@ class ElectionLog:
     def __init__(self, member: Actor) -> None:
         self._member = member
         self._attempts = 0
-        self._answers = 0
+        self._answers: dict[str, tuple[int, int]] = {}  # by the candidate's node: how many in a row, and until when
         self._last_answers: dict[str, dict[str, object]] = {}  # by the candidate's node
 
     def note(self, event: str, fields: dict[str, object]) -> None:
@@ -56,7 +59,7 @@ class ElectionLog:
             self._note_answer(event, fields)
             return
         if event == "became_leader" or (event == "became_follower" and fields["leader"]):
-            self._answers = 0
+            self._answers.clear()
             self._attempts = 0
         elif event in _ATTEMPT_BEGINS:
             self._attempts += 1
@@ -74,10 +77,13 @@ class ElectionLog:
         if self._last_answers.get(candidate) == fields or replays_rules_of_0_3(self._member.disk):
             return
         self._last_answers[candidate] = fields
-        self._answers += 1
-        if self._answers <= LOUD_ANSWERS:
+        now_ns = self._member.now_ns()
+        before, last_ns = self._answers.get(candidate, (0, now_ns))
+        count = before + 1 if now_ns - last_ns < ROW_GAP_NS else 1
+        self._answers[candidate] = (count, now_ns)
+        if count <= LOUD_ANSWERS:
             self._member.log.info(event, **fields)
-        elif self._answers.bit_count() == 1:
-            self._member.log.info(event, **fields, answers=self._answers)
+        elif count.bit_count() == 1:
+            self._member.log.info(event, **fields, answers=count)
         else:
-            self._member.log.debug(event, **fields, answers=self._answers)
+            self._member.log.debug(event, **fields, answers=count)

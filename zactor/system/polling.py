@@ -8,6 +8,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any
 
 from zactor.system.direct_selector import DirectSelector, Events
@@ -51,18 +52,18 @@ def remove_reader(loop: asyncio.AbstractEventLoop, descriptor: int) -> None:
 if sys.platform == "linux":
 
     class Poller:
-        """A set of sockets. The running loop calls `on_ready` with events while any socket has some.
+        """A set of sockets. The running loop calls `on_ready` while any socket has events.
 
-        The events may include descriptors of others.
+        It gets the events, perhaps with descriptors of others, or else None: then `poll` lists them.
         """
 
-        def __init__(self, on_ready: Callable[[Events], object]) -> None:
+        def __init__(self, on_ready: Callable[[Events | None], object]) -> None:
             self._loop = asyncio.get_running_loop()
             self._epoll: select.epoll = _original("epoll")()
             self.poll = self._epoll.poll
             self._direct = _direct_selector()
             if self._direct is None:
-                self._loop.add_reader(self._epoll.fileno(), lambda: on_ready(self.poll(0)))
+                self._loop.add_reader(self._epoll.fileno(), on_ready, None)
             self._on_ready = DirectSelector.in_this_context(on_ready)
 
         def register(self, watched: socket.socket, events: int) -> None:
@@ -100,11 +101,11 @@ if sys.platform == "linux":
 else:
 
     class Poller:
-        """A set of sockets. The running loop calls `on_ready` with events while any socket has some."""
+        """A set of sockets. The running loop calls `on_ready(None)` while any socket has events; `poll` lists them."""
 
-        def __init__(self, on_ready: Callable[[Events], object]) -> None:
+        def __init__(self, on_ready: Callable[[Events | None], object]) -> None:
             self._loop = asyncio.get_running_loop()
-            self._on_ready = lambda: on_ready(self.poll(0))
+            self._on_ready = partial(on_ready, None)
             self._poll: select.poll = _original("poll")()
 
         def register(self, watched: socket.socket, events: int) -> None:

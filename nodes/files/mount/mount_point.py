@@ -7,20 +7,18 @@ import errno
 import os
 import re
 import shutil
-import stat
 import subprocess
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from zactor.errors import UserError
 from zactor.plugins.libraries import require_libraries
+from zactor.system.mounts import MOUNTS, has_open_to_write
 from zactor.system.support import require_linux
 
 from .binding import SUBTYPE, load_library
 
 DEVICE = Path("/dev/fuse")
-MOUNTS = Path("/proc/self/mountinfo")
 UNMOUNTER = "fusermount3"
 
 INSTALLERS = {
@@ -32,8 +30,6 @@ INSTALLERS = {
 }
 """The command that installs FUSE, by the system's installer. The first one is the default."""
 
-DESCRIPTORS_MAX = 1_024
-"""The most descriptors of a process that are searched at a `close`. With more, each `close` stores the file."""
 
 SEARCH_S = 1.0
 """Seconds for that search. Linux may hide a process until its `exec` ends, which in turn waits for the `close`."""
@@ -105,7 +101,7 @@ class MountPoint:
     async def still_writes(self, thread: int, path: str) -> bool:
         """Return whether the process of a thread has a path of the mount open for writing. In doubt it has not."""
         try:
-            return await asyncio.wait_for(asyncio.to_thread(_has_open, thread, self.folder + path), SEARCH_S)
+            return await asyncio.wait_for(asyncio.to_thread(has_open_to_write, thread, self.folder + path), SEARCH_S)
         except (OSError, TimeoutError):
             return False
 
@@ -123,13 +119,3 @@ class MountPoint:
             if columns[4] == escaped:
                 return _MountEntry(int(columns[0]), os.fsdecode(columns[columns.index(b"-") + 1]))
         return None
-
-
-def _has_open(thread: int, file: str) -> bool:
-    """Search the descriptors of a process. Their links in /proc are writable if the file is open for writing."""
-    folder = f"/proc/{thread}/fd"
-    for name in os.listdir(folder)[:DESCRIPTORS_MAX]:
-        with suppress(FileNotFoundError):  # it was closed meanwhile
-            if os.readlink(f"{folder}/{name}") == file and os.lstat(f"{folder}/{name}").st_mode & stat.S_IWUSR:
-                return True
-    return False

@@ -294,8 +294,8 @@ class Ipc:
         self._files_max = raise_limit()
         self._pid = os.getpid()
 
-    def _drain(self, ready: list[tuple[int, int]]) -> None:
-        for descriptor, events in ready:
+    def _drain(self, ready: list[tuple[int, int]] | None) -> None:
+        for descriptor, events in self.poller.poll(0) if ready is None else ready:
             handler = self._handlers.get(descriptor)
             if handler is not None:
                 handler(events)
