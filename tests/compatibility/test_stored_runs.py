@@ -21,7 +21,7 @@ from tests.live.running import unpack
 from tests.stateful.checks.places import Deployment
 from zactor import GetResult
 from zactor.recording.entities import stays_of
-from zactor.recording.file import read
+from zactor.recording.file import HEAD_VERSION, read
 from zactor.sim import virtual
 from zactor.stateful.entities.replay import EntityReplay
 from zactor.stateful.workflows.messages import RewriteRun
@@ -146,8 +146,12 @@ def test_a_step_in_flight_keeps_its_key(old: OldTrips, how: str, monkeypatch: py
 
 
 @pytest.mark.parametrize("key", ["waiting", "flying", "ended"])
-def test_an_old_recording_of_a_run_replays(old: OldTrips, key: str) -> None:
-    stays = stays_of(read(old.folder / "trips.1.rec"), f"trips:{key}")
+@pytest.mark.parametrize("has_version", [True, False])
+def test_an_old_recording_of_a_run_replays(old: OldTrips, key: str, has_version: bool) -> None:
+    recording = read(old.folder / "trips.1.rec")
+    if not has_version:  # as in the oldest recordings
+        del recording.head[HEAD_VERSION:]
+    stays = stays_of(recording, f"trips:{key}")
 
     outcome = EntityReplay(f"trips:{key}", lambda *_event: None).run(old.load().Trip, stays)
 

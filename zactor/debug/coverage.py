@@ -16,11 +16,10 @@ from typing import NamedTuple
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.runlog import OLDER, ROTATED, Event, event_in, time_ns
 from zactor.errors import UserError
-from zactor.recording.file import HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, STAMP, TURN, EntrySearch, read
+from zactor.recording.file import HEAD_PROCESS, HEAD_VERSION, INPUT, KIND, MAIL, SETTLED, STAMP, TURN, EntrySearch, read
 from zactor.values.event_names import own_name
 
 HEAD_INCARNATION = 3
-HEAD_VERSION = 5
 
 VERSIONS_WITHOUT_BOUNDS = ("0.0.", "0.1.", "0.2.", "0.3.")
 

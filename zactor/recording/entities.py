@@ -22,8 +22,9 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.message import encode
 from zactor.recording.extract import body_of
-from zactor.recording.file import ACTOR, FRAME, HEAD_ABOUT, INPUT, KIND, RECEIVED, STAMP, Recording
+from zactor.recording.file import ACTOR, FRAME, HEAD_ABOUT, HEAD_VERSION, INPUT, KIND, RECEIVED, STAMP, Recording
 from zactor.recording.values import LostValue
+from zactor.version import VERSION
 
 GIVEN = "given"
 SHARED = "shared"
@@ -77,7 +78,7 @@ class EntityStay(msgspec.Struct):
     """The recorded time in which an entity's object stayed in memory, or the part of that time in one segment.
 
     `is_new` means that the object is created when the stay begins. `goes_on` means that the previous stay's object
-    continues in a new segment.
+    continues in a new segment. `version` is the zactor that wrote the recording, or "" if the head names none.
     """
 
     recording: str
@@ -90,6 +91,7 @@ class EntityStay(msgspec.Struct):
     given: Any
     inputs: list[EntityInput] = []
     is_on_hold: bool = False
+    version: str = VERSION
 
     @property
     def stamp(self) -> int:
@@ -110,8 +112,10 @@ def stays_of(recording: Recording, address: str) -> list[EntityStay]:
         for _, entry in recording.records:
             if entry[KIND] == RECEIVED:
                 reader.take_frame(entry)
-    about = recording.head[HEAD_ABOUT]
+    head = recording.head
+    about = head[HEAD_ABOUT]
     for stay in reader.stays:
+        stay.version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
         stay.is_on_hold = isinstance(about, dict) and about.get("is_on_hold", False)
     return reader.stays
 

@@ -71,6 +71,7 @@ The values are the kernel's sequence and token after the routing, and then the r
 KIND, ACTOR, TURN = range(3)
 HEAD_PROCESS = 2
 HEAD_ABOUT = 4
+HEAD_VERSION = 5
 FRAME = 4
 MAIL_ROWS = 4
 SETTLED_ROWS = 3

@@ -73,7 +73,7 @@ def _each_stay(request: ReplayRequest) -> int:
         trial = trials[kind]
         trial.state_of = _state_of_run
         with fields.listening():
-            outcome = run_replay(functools.partial(trial.run, kind, own, *head.head[5:6]), as_json)
+            outcome = run_replay(functools.partial(trial.run, kind, own), as_json)
         mark_seen(where / name)
         code = max(code, show_outcome(Recording(name, [], True), outcome, as_json, fields.take_report()))
         say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)

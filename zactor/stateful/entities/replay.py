@@ -49,7 +49,6 @@ from zactor.table import Table
 from zactor.values.codec import decode_any, read
 from zactor.values.event_names import BY_USER
 from zactor.values.secret import Secret, blanked
-from zactor.version import VERSION
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
 """The order in which deeds are compared; other sorts rank 2. An error explains more than the digest of a state."""
@@ -100,12 +99,8 @@ class EntityReplay(EntityTap):
         self._failures = Failures()
         self._errors: dict[str, str] = {}  # the last one of each event
 
-    def run(self, kind: type[Actor], stays: list[EntityStay], version: str = VERSION) -> ReplayOutcome:
-        """Replay the stays in one recording, until something differs. After a gap, go on with the next stay.
-
-        `version` is the zactor that wrote the recording.
-        """
-        self._world.version = version
+    def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
+        """Replay the stays in one recording, until something differs. After a gap, go on with the next stay."""
         if kind._durability is None:
             raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the recorded code")
         self._inputs = 0
@@ -117,6 +112,7 @@ class EntityReplay(EntityTap):
         unkept = ""
         stopped_at = ""
         for stay in stays:
+            self._world.version = stay.version
             try:
                 self._play(kind, stay)
             except (_NotKept, Needed) as problem:

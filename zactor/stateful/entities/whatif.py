@@ -28,7 +28,6 @@ from zactor.stateful.durable.step_jobs import StepEnded, StepJob
 from zactor.stateful.durable.timers import Timer
 from zactor.stateful.entities.entity import Entity
 from zactor.stateful.entities.replay import EntityReplay
-from zactor.version import VERSION
 
 _VERBS = {"tell": "tells", "publish": "publishes", "timer": "sets a timer of"}
 
@@ -67,9 +66,9 @@ class EntityWhatIf(EntityReplay):
         self.changed = ""
         self.ended = ""
 
-    def run(self, kind: type[Actor], stays: list[EntityStay], version: str = VERSION) -> ReplayOutcome:
+    def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
         """Run to the end. `stopped_at` of the outcome is the state that the entity has then."""
-        outcome = super().run(kind, stays, version)
+        outcome = super().run(kind, stays)
         if not self.changed:
             return outcome
         if (found := outcome.difference) is not None:
