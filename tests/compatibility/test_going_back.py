@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.transcript import Place
-from tests.support.older import RELEASES, python_with
+from tests.support.older import python_with
 from zactor.version import VERSION
 
 pytestmark = pytest.mark.live
@@ -35,6 +35,9 @@ DURABLE = "box: {kind: ./back.py:Counter}"
 COPIED = "box: {kind: ./back.py:Counter, copies: 1}"
 PLAIN = "box: {kind: ./back.py:Filer}"
 ADVICE = f"use the zactor that wrote it: {VERSION}"
+
+BARRED = ("0.1.0", "0.2.0")
+"""The releases that read only format 1 of state folders. 0.3.0 has the format of this version, and opens the state."""
 
 
 class Versions:
@@ -92,11 +95,22 @@ def test_both_releases_stop_after_a_migration_and_their_advice_works(versions: V
     assert versions.add(VERSION, after) == 2
     files = versions.files()
 
-    for release in RELEASES:
+    for release in BARRED:
         assert ADVICE in versions.call(release, "up -d topology.yaml", before, fails=True)
 
     assert versions.files() == files
     assert versions.add(VERSION, after) == 3
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("migration", MIGRATIONS)
+def test_a_release_with_the_same_format_goes_on_after_a_migration(versions: Versions, migration: str) -> None:
+    before, after = MIGRATIONS[migration]
+
+    assert versions.add("0.3.0", before) == 1
+    assert versions.add(VERSION, after) == 2
+    assert versions.add("0.3.0", after) == 3
+    assert versions.add(VERSION, after) == 4
 
 
 @pytest.mark.extra
@@ -105,7 +119,7 @@ def test_an_earlier_save_leads_back_and_a_later_one_is_refused(versions: Version
     versions.call(VERSION, "save earlier -t topology.yaml")
     versions.add(VERSION, COPIED)
     versions.call(VERSION, "save later -t topology.yaml")
-    for release in RELEASES:
+    for release in BARRED:
         assert "restore it with that version" in versions.call(release, "restore later --yes", fails=True)
     shutil.rmtree(versions.state / ".format")  # the volume of a pod has only the folder of its node
     assert ADVICE in versions.call("0.2.0", "up -d topology.yaml", fails=True)
