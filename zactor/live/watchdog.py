@@ -21,9 +21,16 @@ from zactor.kernel.formats.wire import CONTROL
 from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
 from zactor.live.stacks import StackEntry, stack_of
+from zactor.system.direct_selector import DirectSelector
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
+
+WAITING_MODULES = ("selectors", DirectSelector.__module__)
+"""The modules in which an idle loop waits."""
+
+CALLERS_OF_CALLBACKS = (asyncio.Handle._run.__code__, DirectSelector.select.__code__)
+"""The functions from which the loop calls a callback. The frames above them are no cause of a blocked loop."""
 
 WARNED_LOOKS = 7
 """A busy loop is logged after this many checks in a row, which is one second."""
@@ -97,7 +104,7 @@ class LoopWatchdog:
         self._waiting = None
         is_busy = self._is_asked or (waiting is not None and waiting.still_waits())
         stack = stack_of(self._world.thread, sys.getrecursionlimit() if is_busy else 1)
-        if stack and stack[0].module != "selectors" and not self._is_asked:
+        if stack and stack[0].module not in WAITING_MODULES and not self._is_asked:
             self._is_asked = True
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._world.loop.call_soon_threadsafe(setattr, self, "_is_asked", False)
@@ -121,7 +128,7 @@ class LoopWatchdog:
         cell = self._kernel.turning
         for entry in self._stack:
             code = entry.frame.f_code
-            if code is asyncio.Handle._run.__code__:
+            if code in CALLERS_OF_CALLBACKS:
                 break
             package = entry.module.partition(".")[0]
             if package not in ("zactor", "nodes") and package not in sys.stdlib_module_names:
