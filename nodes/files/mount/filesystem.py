@@ -32,7 +32,7 @@ TIME_NS_MAX = (1 << 63) - 1
 
 
 class MountSpace(NamedTuple):
-    """What statfs(2) shows. The sizes are those of files, and so do not count their copies."""
+    """The space of a mount, for statfs(2). The sizes are those of files, and so do not count their copies."""
 
     size_bytes: int
     free_bytes: int

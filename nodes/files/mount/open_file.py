@@ -29,7 +29,7 @@ from .reservations import Reservation
 
 
 class FileStatus(NamedTuple):
-    """What stat(2) shows of a file, folder or link."""
+    """The status of a file, folder or link, for stat(2)."""
 
     kind: Kind
     size: int
