@@ -18,7 +18,7 @@ from zactor.errors import UserError
 
 ROUNDS = 3
 
-MINUTES = 12
+MINUTES = 9
 MINUTES_QUICK = 3
 """How long the table takes, as in `NamedBench`. It must stay under 15 minutes."""
 
