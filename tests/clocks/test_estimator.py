@@ -247,3 +247,14 @@ def test_the_intersection_is_all_that_so_many_intervals_can_mean(
     intervals: list[tuple[int, int]], least: int, found: tuple[int, int] | None
 ) -> None:
     assert intersection(intervals, least) == found
+
+
+@pytest.mark.parametrize(("count", "is_kept"), [(6, False), (200, True)])
+def test_a_new_estimator_keeps_only_a_frequency_that_was_surely_known(count: int, is_kept: bool) -> None:
+    world = World(1, exponential(80_000), exponential(80_000))
+    estimator = Estimator()
+    for _ in range(count):
+        estimator.add(world.exchange())
+
+    assert estimator.frequency != 0
+    assert estimator.anew().frequency == (estimator.frequency if is_kept else 0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from nodes.ptp.actor import PtpClock
+from zactor.clocks.bounds import DRIFT_PPM
 from zactor.clocks.status import LastExchange, Status
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
@@ -114,3 +115,33 @@ def test_a_slave_shows_the_four_timestamps_of_its_last_exchange(stage: Simulated
     assert WALL_NS + stage.now_ns - 2 * 10**9 < found.t1_ns < found.t2_ns < found.t3_ns < found.t4_ns
     assert abs(found.offset_ns) < 1_000_000 < found.delay_ns < 30_000_000  # although its own clock is a second ahead
     assert stage.ask("a", LastExchange()) is None
+
+
+def test_the_frequency_against_the_last_master_is_not_believed_of_the_next(simulated: Simulated) -> None:
+    simulated.add("a", PtpClock, peers=["b"], priority1=1)
+    simulated.add("b", PtpClock, peers=["a", "best"], steers=True)
+    simulated.settle()
+    simulated.sim.clocks["a"].drift(simulated.now_ns, 45_000)
+    simulated.run(60.0)
+    assert simulated.ask("b", Status()).frequency_ppb == pytest.approx(45_000, abs=10_000)
+
+    simulated.kill("a", stay=True)
+    simulated.add("best", PtpClock, peers=["b"], priority1=0)
+    simulated.run(30.0)
+
+    status = simulated.ask("b", Status())
+    assert status.source == "best"
+    assert status.frequency_ppb == pytest.approx(0, abs=10_000)
+
+
+def test_a_new_grandmaster_does_not_go_on_with_a_frequency_that_no_quartz_has(simulated: Simulated) -> None:
+    simulated.add("a", PtpClock, peers=["b"], priority1=1)
+    simulated.add("b", PtpClock, peers=["a"], steers=True)
+    simulated.settle()
+    simulated.sim.clocks["a"].drift(simulated.now_ns, 300_000)
+    simulated.run(30.0)
+
+    simulated.kill("a", stay=True)
+    simulated.until(lambda: states(simulated, "b") == ["MASTER"], within=10.0)
+
+    assert simulated.ask("b", Status()).frequency_ppb == DRIFT_PPM * 1000

@@ -11,6 +11,7 @@ from nodes.ptp.delay import DelayMeasurement
 from nodes.ptp.messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, Sync
 from nodes.ptp.ordinary_clock import DELAY, RECEIPT, OrdinaryClock
 from nodes.ptp.port import TABLE, Event, State, next_state
+from zactor.clocks.bounds import DRIFT_PPM
 from zactor.sansio.effects import CancelTimer, Effect, Note, Send, SetTimer
 
 SECOND_NS = 1_000_000_000
@@ -211,6 +212,21 @@ def test_11_3_an_exchange_has_four_times() -> None:
 
     assert isinstance(measured, DelayMeasurement)
     assert measured.exchange == (1_300, 5_300, 5_010, 1_100)
+
+
+@pytest.mark.parametrize(("left_ns", "drifts"), [(2 * SECOND_NS, 2), (0, 3)], ids=["actor", "packet"])
+def test_the_error_of_an_exchange_grows_with_the_age_of_its_sync(left_ns: int, drifts: int) -> None:
+    """The master's clock drifts, and so does its estimate of that drift. With packets the slave's clock counts, too."""
+    found = slave()
+    found.on_sync(Sync(source=BETTER, sequence=7), "a", came_ns=SECOND_NS)
+    found.on_follow_up(FollowUp(source=BETTER, sequence=7, origin_ns=SECOND_NS), "a")
+    number = asked(found, SECOND_NS)
+    answer = DelayResp(source=BETTER, sequence=number, requester=ME, received_ns=SECOND_NS, left_ns=left_ns)
+
+    measured = found.on_delay_resp(answer, "a", 2 * SECOND_NS)
+
+    assert isinstance(measured, DelayMeasurement)
+    assert measured.bound_ns == pytest.approx(drifts * DRIFT_PPM * 1000, abs=10)
 
 
 def test_9_5_5_a_follow_up_may_overtake_its_sync() -> None:
