@@ -11,7 +11,7 @@ import pytest
 from nodes.balancer.actor import Broker
 from nodes.balancer.messages import BalancerReport, Drain, Status, WorkerLost
 from zactor.actor import Actor, on
-from zactor.errors import ActorFailed, AskTimeout, Overloaded, Refused
+from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, DeadlineExceeded, Overloaded, Refused
 from zactor.message import Message
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated
@@ -98,6 +98,21 @@ def test_a_request_that_may_have_begun_is_not_done_again(stage: Simulated) -> No
 
     assert found.count(None) == 1
     assert set(BEGUN.values()) == {1}
+
+
+def test_a_request_that_may_have_begun_is_no_refusal_to_its_asker(stage: Simulated) -> None:
+    """A client that knows no balancer, such as that of a file system, takes `Refused` for "nothing was changed"."""
+    answer = stage.start_ask("broker", Cook(dish="soup", takes_s=1.0))
+    stage.run(0.5)
+    for number in range(3):
+        stage.kill(f"kitchen{number}")
+
+    with pytest.raises(ConnectionLost, match="may have begun") as lost:
+        answer.result()
+
+    assert not isinstance(lost.value, Refused)
+    assert issubclass(DeadlineExceeded, AskTimeout)
+    assert not issubclass(DeadlineExceeded, Refused)
 
 
 def test_a_failure_is_tried_elsewhere_if_that_does_no_harm(stage: Simulated) -> None:
