@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from nodes.kv import KvClient
+from nodes.kv.invariants import leases_end
 from nodes.paxos import PaxosPeer
 from nodes.raft import RaftPeer
 from nodes.raft.messages import Transfer
@@ -99,3 +100,19 @@ def test_a_leader_that_hangs_delays_a_client_not_much_longer_than_the_election(
     store.do(lambda kv: kv.keep_alive(store.lease) if is_change else kv.leased(store.lease))
 
     assert (simulated.now_ns - began_ns) / 1e9 < 3.5, "the connection ends only after 5 s"
+
+
+def test_a_lease_counts_against_a_store_at_rest_unless_only_a_peer_that_was_left_out_has_it(
+    simulated: Simulated,
+) -> None:
+    store = QuietStore(simulated, RaftPeer, 3)
+    store.do(lambda kv: kv.put(b"key", b"value", lease=store.lease))
+    simulated.run(1.0)
+    peers = {name: simulated.actor(name) for name in store.names}
+    assert "has 1 leases" in leases_end(peers)
+
+    simulated.partition("kv/2")
+    simulated.run(TTL_S + 5.0)
+
+    assert [len(peer.hosted.leases.by_id) for peer in peers.values()] == [0, 0, 1]
+    assert leases_end(peers) is None
