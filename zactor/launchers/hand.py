@@ -28,6 +28,9 @@ from zactor.system.support import require_linux
 START_S = 10.0
 """Seconds for a new agent to listen."""
 
+OUTPUT = "hand.out"
+"""The file with the standard output and error of a topology's agents."""
+
 PLACES = "places"
 """A folder in `~/.zactor`. For each topology that is kept elsewhere, a file there has the path."""
 
@@ -52,7 +55,7 @@ def _home_of(name: str, folder: str) -> AgentHome:
 def _connected(home: AgentHome) -> socket.socket:
     """Connect to the agent, and start the agent if none runs. Raises `UserError`."""
     deadline_s = time.monotonic() + START_S
-    is_started = False
+    agent: subprocess.Popen[bytes] | None = None
     while True:
         connection = socket.socket(socket.AF_UNIX)
         try:
@@ -62,11 +65,12 @@ def _connected(home: AgentHome) -> socket.socket:
             connection.close()
             if time.monotonic() > deadline_s:
                 raise UserError(f"the agent in {home.folder} does not listen: {problem}") from None
-        if not is_started and home.running() is None:
-            is_started = True
+        if agent is not None and (code := agent.poll()):
+            raise UserError(f"the agent in {home.folder} cannot start: {_last_words(home, code)}")
+        if agent is None and home.running() is None:
             home.make()
-            with open(home.folder / "hand.out", "ab") as output:
-                subprocess.Popen(  # noqa: S603 - ourselves
+            with open(home.folder / OUTPUT, "ab") as output:
+                agent = subprocess.Popen(  # noqa: S603 - ourselves
                     agent_program(home.name, str(home.folder.parent), SERVE),
                     stdin=subprocess.DEVNULL,
                     stdout=output,
@@ -74,6 +78,22 @@ def _connected(home: AgentHome) -> socket.socket:
                     start_new_session=True,
                 )
         time.sleep(0.02)
+
+
+def _last_words(home: AgentHome, code: int) -> str:
+    """Note the exit code of an agent that has failed, and return its last line.
+
+    On a full disk the agent could write no line. Then the note fails too, and its error is the reason.
+    """
+    path = home.folder / OUTPUT
+    lines = path.read_text(errors="replace").splitlines()
+    note = f"the agent has ended with exit code {code}"
+    try:
+        with path.open("a") as output:
+            output.write(f"{note}\n")
+    except OSError as problem:
+        return problem.strerror or str(problem)
+    return lines[-1].removeprefix("zactor: ") if lines else note
 
 
 def _join(connection: socket.socket) -> None:
