@@ -97,6 +97,18 @@ async def test_nothing_starts_while_a_host_is_away_or_has_a_foreign_state(tmp_pa
 
 
 @virtual
+async def test_nothing_starts_if_two_hosts_lead_to_one_agent(tmp_path: Path) -> None:
+    async with computers(tmp_path, "ab") as hosts:
+        hosts["b"].agent.state._agent = hosts["a"].agent.state._agent
+
+        with pytest.raises(UserError, match="hosts a and b share one folder; give each host a folder of its own"):
+            async with launched(tmp_path / "one", spread(hosts)):
+                pass
+
+        assert alive(hosts) == []
+
+
+@virtual
 async def test_a_cut_restarts_nothing_and_loses_no_order_and_no_end(tmp_path: Path) -> None:
     async with computers(tmp_path, "a") as hosts, launched(tmp_path / "one", spread(hosts, 3)) as launcher:
         run = launcher.run

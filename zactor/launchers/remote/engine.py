@@ -111,6 +111,15 @@ def check_free(topology: str, found: HostSurvey) -> None:
         raise UserError(f"{topology} runs already, on {', '.join(busy)}. {launcher} {hint}")
 
 
+def check_apart(found: HostSurvey) -> None:
+    """Raise `UserError` if two hosts lead to one agent, whose connections would replace each other without end."""
+    first: dict[str, str] = {}  # by agent
+    for name, met in found.met.items():
+        other = first.setdefault(met.hand, name)
+        if other != name:
+            raise UserError(f"hosts {other} and {name} share one folder; give each host a folder of its own")
+
+
 def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
     """Raise `UserError` for a host with the state of another topology of the same name."""
     for name, met in found.met.items():
@@ -217,6 +226,7 @@ class Hosts(Engine):
                 with kept_code.viewing(store.code_of(process)):
                     check_hosts(self._topology, {one.name for each in same for one in each.instances})
         found = await survey(self._topology, self._own)
+        check_apart(found)
         if not take:
             check_free(self._topology.name, found)
         who = f"pid {os.getpid()} on {socket.gethostname()}"
