@@ -160,3 +160,34 @@ def test_who_uses_it_loads_no_socket_either(pytester: pytest.Pytester) -> None:
     )
 
     pytester.runpytest_subprocess("-p", "no:anyio").assert_outcomes(passed=1)
+
+
+@pytest.mark.extra
+def test_a_clock_that_the_first_test_has_frozen_is_guarded_in_the_next(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import time
+
+        import pytest
+
+        from zactor import Actor
+
+        class Reader(Actor):
+            def on_start(self):
+                time.time_ns()
+
+        @pytest.fixture
+        def frozen(monkeypatch):
+            monkeypatch.setattr(time, "time_ns", lambda: 0)
+
+        def test_first(frozen, simulated):
+            pass
+
+        def test_next(simulated):
+            simulated.add("reader", Reader)
+            with pytest.raises(Exception, match="time.time_ns: an actor cannot use it"):
+                simulated.run(1.0)
+        """
+    )
+
+    pytester.runpytest_subprocess("-p", "no:anyio").assert_outcomes(passed=2)

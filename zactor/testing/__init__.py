@@ -7,6 +7,7 @@ pytest loads this file in every project, so the kernel is imported only when a t
 from __future__ import annotations
 
 import contextlib
+import importlib
 import os
 import shlex
 from collections.abc import Generator, Iterator
@@ -73,6 +74,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Repeat each test of the simulated world for each seed that the command line asks for."""
+    if {"virtual", "simulated"} & set(metafunc.fixturenames):
+        # The guard notes the real clocks when it is imported. That must be before a fixture such as freezegun's has
+        # replaced them, or no later test would be guarded.
+        importlib.import_module("zactor.sim.escapes")
     count = metafunc.config.getoption("--zactor-seeds")
     seed = metafunc.config.getoption("--zactor-seed")
     if "zactor_seed" in metafunc.fixturenames and (count is not None or seed is not None):
