@@ -129,6 +129,15 @@ def test_the_lifespan_runs_once_also_in_an_async_test() -> None:
     assert events == ["start", "stop"]
 
 
+def test_a_route_in_a_thread_works_in_a_test_that_trio_runs(virtual: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    sniffio = pytest.importorskip("sniffio")
+    monkeypatch.setattr(sniffio.thread_local, "name", "trio")  # as trio does while one of its tasks runs
+    virtual.add_topology(TOPOLOGY)
+
+    assert virtual.asgi("web").post("/plain-def").status_code == 200
+    assert sniffio.current_async_library() == "trio"
+
+
 def test_a_wrong_node_and_a_failed_start_say_why(virtual: Stage) -> None:
     tally = virtual.add("tally", Tally)
     virtual.add("web", AsgiGateway, app="tests.testing.routes_app:broken", nodes=[tally])

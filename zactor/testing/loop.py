@@ -81,7 +81,7 @@ class StageLoop(asyncio.SelectorEventLoop):
             return
         self._before_run()
         self._patient_until_s = time.monotonic() + THREAD_PATIENCE_S
-        with _without_running_loop():
+        with _without_running_loop(), _known_as_asyncio():
             self.run_forever()
         if self._ready:  # type: ignore[attr-defined]  # a socket or a thread came in the last round
             self._plan()
@@ -185,3 +185,18 @@ def _without_running_loop() -> Iterator[None]:
         asyncio._set_running_loop(outer)
         if task is not None:
             _enter_task(task.get_loop(), task)
+
+
+@contextlib.contextmanager
+def _known_as_asyncio() -> Iterator[None]:
+    """Tell anyio, which asks sniffio, that asyncio runs now. In a test that trio runs, an app would else call trio."""
+    library = getattr(sys.modules.get("sniffio"), "thread_local", None)
+    if library is None:
+        yield
+        return
+    outer = library.name
+    library.name = "asyncio"
+    try:
+        yield
+    finally:
+        library.name = outer
