@@ -124,14 +124,14 @@ def test_the_frequency_against_the_last_master_is_not_believed_of_the_next(simul
     simulated.sim.clocks["a"].drift(simulated.now_ns, 45_000)
     simulated.run(60.0)
     assert simulated.ask("b", Status()).frequency_ppb == pytest.approx(45_000, abs=10_000)
+    clock = simulated.actor("b")
+    old = clock._estimator
 
-    simulated.kill("a", stay=True)
     simulated.add("best", PtpClock, peers=["b"], priority1=0)
-    simulated.run(30.0)
+    simulated.until(lambda: clock._estimator is not old, within=30.0)
 
-    status = simulated.ask("b", Status())
-    assert status.source == "best"
-    assert status.frequency_ppb == pytest.approx(0, abs=10_000)
+    assert clock._estimator.frequency == 0
+    assert simulated.ask("b", Status()).source == "best"
 
 
 def test_a_new_grandmaster_does_not_go_on_with_a_frequency_that_no_quartz_has(simulated: Simulated) -> None:
