@@ -74,6 +74,17 @@ def test_a_release_whose_command_has_died_is_done_only_if_all_of_it_has_started(
     assert [(each.outcome, each.before) for each in other.releases()] == [(DONE, 0), (DONE, 1), (DONE, 2)]
 
 
+def test_an_interrupted_return_is_repeated_also_if_the_launcher_has_finished_it(store: ReleaseStore) -> None:
+    for text in "123":
+        deploy(store, text)
+    second = store.releases()[1]
+    store.begin(second.topology, "up --back", ["a"], restores=second)
+    store.accept(second.topology)
+
+    assert store.latest().outcome == DONE
+    assert [go_back(store), go_back(store)] == [2, 1]
+
+
 def test_old_releases_go_but_not_the_way_back_or_the_code_that_runs(
     store: ReleaseStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

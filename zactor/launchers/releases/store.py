@@ -42,6 +42,9 @@ HALFWAY = "stopped halfway"
 IN_PROGRESS = "in progress"
 """The outcomes of a release."""
 
+INTERRUPTED = "its command was interrupted"
+"""The `because` of a return that the launcher has finished alone."""
+
 GIT_S = 2.0
 """Seconds for git to name the commit."""
 
@@ -137,16 +140,18 @@ class ReleaseStore:
     def releases(self) -> list[Release]:
         """Return the releases, the latest last. One whose command has died gets the outcome that it has reached."""
         found = list(filter(None, map(self._read, self._numbers())))
-        for release in found:
+        for release in found[:-1]:
             if release.outcome == IN_PROGRESS:
-                release.outcome = self._outcome_of(release) if release is found[-1] else HALFWAY
+                release.outcome = HALFWAY
+        if found:
+            self._settle(found[-1])
         return found
 
     def latest(self) -> Release | None:
         """Return the latest release, as `releases` has it; or None."""
         release = next(filter(None, map(self._read, reversed(self._numbers()))), None)
-        if release is not None and release.outcome == IN_PROGRESS:
-            release.outcome = self._outcome_of(release)
+        if release is not None:
+            self._settle(release)
         return release
 
     def begin(
@@ -263,6 +268,13 @@ class ReleaseStore:
         release.home = str(self._home.folder)
         return release
 
+    def _settle(self, latest: Release) -> None:
+        """Give the latest release the outcome that it has reached, if its command has noted none."""
+        if latest.outcome == IN_PROGRESS:
+            latest.outcome = self._outcome_of(latest)
+            if latest.outcome == DONE and latest.restores:
+                latest.because = INTERRUPTED
+
     def _outcome_of(self, release: Release) -> str:
         """Return the outcome of the latest release, whose command has noted none."""
         if not self._is_locked and content_if_held(self._folder / "lock") is not None:
@@ -314,11 +326,16 @@ def is_same(one: Topology, other: Topology) -> bool:
 
 
 def release_before(releases: list[Release]) -> int:
-    """Return the number of the release to which `up --back` leads, or 0. An unfinished return is finished."""
+    """Return the number of the release to which `up --back` leads, or 0. An unfinished return is finished.
+
+    A return whose command was interrupted counts as unfinished, also if the launcher has finished it. The operator was
+    told to repeat that command, and must not get a still earlier release for it.
+    """
     if not releases:
         return 0
     last = releases[-1]
-    return last.restores if last.restores and last.outcome != DONE else last.before
+    is_finished = last.outcome == DONE and last.because != INTERRUPTED
+    return last.restores if last.restores and not is_finished else last.before
 
 
 def way_on(release: Release) -> str:
