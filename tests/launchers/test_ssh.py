@@ -175,6 +175,25 @@ def test_few_logins_are_under_way_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
     assert (max(counts), len(counts)) == (ssh.LOGINS_MAX, 61)
 
 
+def test_a_close_that_is_cancelled_still_waits_for_the_end_of_its_program(monkeypatch: pytest.MonkeyPatch) -> None:
+    kill = ssh.kill
+    monkeypatch.setattr(ssh, "kill", lambda _pid: None)
+    monkeypatch.setattr(connection, "REAP_S", 60.0)
+
+    async def main() -> None:
+        stream = await connection.Stream.open("b", ["sleep", "60"])
+        closing = asyncio.create_task(stream.close())
+        for _ in range(3):
+            await asyncio.sleep(0)
+            closing.cancel()
+        kill(stream._process.pid)
+        await asyncio.wait([closing])
+        assert closing.cancelled()
+        assert stream._process.returncode is not None
+
+    asyncio.run(main())
+
+
 def test_a_host_with_the_key_ssh_is_never_this_computer(tmp_path: Path) -> None:
     assert connection.words_for(Host("127.0.0.2"), "t", tmp_path)[0] == sys.executable
     assert connection.words_for(Host("127.0.0.2", ssh="guest"), "t", tmp_path)[0] == ssh.SSH

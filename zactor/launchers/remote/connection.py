@@ -55,6 +55,9 @@ Route = list[str] | Path
 LAST_WORDS_S = 1.0
 """Seconds to wait for the end of ssh's standard error, which a master connection or a proxy may keep open."""
 
+REAP_S = 1.0
+"""Seconds for which a cancelled task still waits for the end of a program that it has killed."""
+
 TURN_S = 3.0
 """The most seconds for which a login makes other logins wait. A host that is off must not delay the other hosts."""
 
@@ -212,13 +215,29 @@ class Stream:
         self._close_pipes()
         if self._process.returncode is None:
             ssh.kill(self._process.pid)  # `Process.kill` may reap the process, as only asyncio should
-        await self._process.wait()
+        try:
+            await self._process.wait()
+        except asyncio.CancelledError:
+            await _reap(self._process)
+            raise
 
     def _close_pipes(self) -> None:
         if not self._out.is_closing():
             self._out.abort()
         for pipe in self._pipes:
             pipe.close()
+
+
+async def _reap(process: asyncio.subprocess.Process) -> None:
+    """Wait for the end of a killed program, also through further cancellations.
+
+    If the loop closed first, asyncio would warn on standard error: "Loop ... that handles pid N is closed".
+    """
+    deadline_s = time.monotonic() + REAP_S
+    while process.returncode is None and (left_s := deadline_s - time.monotonic()) > 0:
+        with contextlib.suppress(asyncio.CancelledError, TimeoutError):
+            async with asyncio.timeout(left_s):
+                await process.wait()
 
 
 class LastWords(asyncio.Protocol):
