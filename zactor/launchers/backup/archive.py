@@ -172,6 +172,8 @@ def new_save(folder: Path, head: SaveHead) -> Iterator[SaveWriter]:
     Raises `UserError` when the folder is not empty, and `OSError`.
     """
     was_there = folder.exists()
+    if was_there and not folder.is_dir():
+        raise UserError(f"{folder} is no folder; name a new folder for the save, or - for standard output")
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     taken = UserError(f"{folder} is not empty; name a new folder for the save")
     if any(each.name != FINDER_FILE for each in folder.iterdir()):
