@@ -82,3 +82,17 @@ def test_the_log_of_a_run_is_shown_as_any_other(tmp_path: Path, capsys: pytest.C
     events = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [event["event"] for event in events] == ["kill", "pause", "cut", "power"]
     assert sorted(events, key=lambda event: event["hlc"]) == events
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("faults", ["", "{at: 100ms, do: step, node: register, by: -3s}"])
+def test_a_trace_warns_of_its_times_if_a_fault_has_set_a_clock(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], faults: str
+) -> None:
+    topology = stage.topology(faults=faults, span="500ms")
+    run_recorded(topology, stage.plan(topology), tmp_path / "run")
+
+    assert run(["trace", "Write", "-r", str(tmp_path / "run")]) == 0
+    printed = capsys.readouterr()
+    assert ("a fault has set clocks" in printed.err) == bool(faults)
+    assert "+-" not in printed.out

@@ -23,6 +23,7 @@ from zactor.cli.common import (
     table,
 )
 from zactor.cli.gaps import RAW_OUTPUT, moment, say_starts
+from zactor.cli.selection import note_of
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.coverage import log_starts
 from zactor.debug.envelopes import form_of
@@ -45,6 +46,9 @@ BODY_LENGTH_MAX = 60
 
 REQUESTS_MAX = 10
 """The most requests shown for an entity."""
+
+EARLY_NS_MAX = 1_000_000
+"""A message that seems to be handled so long before it was sent shows a wrong clock. Stamps are rounded to 65 µs."""
 
 COLUMNS = ("MESSAGE", "PATH", "AT", "WAITED", "ANSWERED", "ID", "")
 
@@ -137,7 +141,9 @@ def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:
             f"the last causes of {format_id(number)} and its effects are shown"
         )
     line = _line_to(hops, number)
-    _say_gaps(traces, [hop for _, hop in _walk(line)])
+    shown = [hop for _, hop in _walk(line)]
+    _say_gaps(traces, shown)
+    _say_wrong_clocks(traces, shown)
     if as_json:
         for depth, hop in _walk(line):
             print_json(_row(hop, depth, traces.contents))
@@ -156,6 +162,14 @@ def _say_gaps(traces: Traces, hops: list[Hop]) -> None:
         if began_ns < (since_ns := traces.times.whole_since_ns(process)):
             say(f"{process} is recorded since {moment(since_ns)}: older messages, and their effects, may be missing")
     say_starts((each for each in log_starts(traces.folder) if not each.name.endswith(RAW_OUTPUT)), began_ns)
+
+
+def _say_wrong_clocks(traces: Traces, hops: list[Hop]) -> None:
+    """Warn if a simulated fault has set a clock, or if a message seems to be handled before it was sent."""
+    if any(hit.do in ("step", "wrong_clock") for hit in note_of(traces.folder).hits):
+        say("a fault has set clocks in this simulation, so these times may be wrong; `logs` shows the true times")
+    elif any(hop.sent_ns and hop.handled_ns and hop.sent_ns - hop.handled_ns > EARLY_NS_MAX for hop in hops):
+        say("the clocks of the computers differ, so the times between them are wrong; the order of causes is right")
 
 
 def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> int:
@@ -281,7 +295,7 @@ def _ending(hop: Hop) -> str:
 
 
 def _span(start_ns: int | None, end_ns: int | None, sign: str = "") -> str:
-    return "-" if start_ns is None or end_ns is None else f"{sign}{(end_ns - start_ns) / 1e6:.3f} ms"
+    return "-" if start_ns is None or end_ns is None else f"{(end_ns - start_ns) / 1e6:{sign}.3f} ms"
 
 
 def _text(hop: Hop, contents: Contents) -> str:
