@@ -10,7 +10,7 @@ from __future__ import annotations
 import gc
 import traceback
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -24,7 +24,7 @@ from zactor.judges.judge import is_judge, judge_named, model_named
 from zactor.judges.verdict import lines
 from zactor.judges.workload import Workload
 from zactor.kernel.scheduler import Kernel
-from zactor.message import CLIENT_NUMBER
+from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
 from zactor.sim import swarm
 from zactor.sim.escapes import guarded
@@ -650,6 +650,20 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
         if names:
             found[role] = tuple(dict.fromkeys(names))
     return found
+
+
+def bypass_warnings(topology: Topology) -> Iterator[str]:
+    """Yield a warning for each link of the workload that `sim.links` leaves out, and that bypasses a balancer."""
+    given = trial_of(topology).links
+    instances = [instance for process in topology.processes for instance in process.instances]
+    forwarders = [each for each in instances if Opaque in _handled_by(each)]
+    for role, targets in links_of(workload_kind(topology), topology).items():
+        front = next((each for each in forwarders if any(targets[0] in names for names in each.links.values())), None)
+        if front is not None and role not in given:
+            yield (
+                f"the workload's link {role} leads straight to {targets[0]}, so no request passes {front.node};"
+                f" choose its target under sim, as in links: {{{role}: {front.node}}}"
+            )
 
 
 def _handled_by(instance: Instance) -> set[object]:

@@ -128,6 +128,8 @@ def _prepare(topology: Topology) -> None:
         say(f"a simulation has one environment, so handlers do not get the different values of {', '.join(differing)}")
     with quietly():
         runner.check(topology)
+    for warning in runner.bypass_warnings(topology):
+        say(warning)
 
 
 def _range(text: str) -> range:
