@@ -62,6 +62,10 @@ class Detailed(Exception):
         return f"cannot reach {self.url}"
 
 
+class Several(ExceptionGroup):
+    pass
+
+
 @pytest.mark.parametrize(
     "error",
     [
@@ -72,6 +76,7 @@ class Detailed(Exception):
         Detailed(PASSWORD),
         Refused(PASSWORD),
         ExceptionGroup(PASSWORD, [ValueError(PASSWORD)]),
+        Several(PASSWORD, [ValueError(PASSWORD)]),
     ],
     ids=lambda error: type(error).__name__,
 )
@@ -88,5 +93,5 @@ def test_a_copy_has_the_name_and_the_causes_and_no_secret(error, monkeypatch):
         PASSWORD, "***"
     )
     assert PASSWORD not in repr(copy) + repr(vars(copy))
-    assert isinstance(copy, type(error)) or type(error) is Detailed
+    assert isinstance(copy, type(error)) or type(error) in (Detailed, Several)
     assert PASSWORD in str(error), "the original is as it was"

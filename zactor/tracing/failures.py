@@ -61,7 +61,7 @@ def _copy(error: BaseException, copies: dict[int, BaseException]) -> BaseExcepti
         return copies[id(error)]
     if isinstance(error, BaseExceptionGroup):
         members = [_copy(each, copies) for each in error.exceptions[: max(1, COPIES_MAX - len(copies))]]
-        copy: BaseException = BaseExceptionGroup(Secret.masked(error.message), members)
+        copy: BaseException = _group_namesake(type(error))(Secret.masked(error.message), members)
     else:
         copy = _with_masked_text(error)
     copies[id(error)] = copy
@@ -105,6 +105,15 @@ def _namesake(kind: type[BaseException]) -> type[BaseException]:
             subclass("")
             return subclass
     return type(kind.__name__, (Exception,), names)
+
+
+@functools.lru_cache(maxsize=256)
+def _group_namesake(kind: type[BaseException]) -> Any:
+    """Return a plain class of groups with the name of another, whose own constructor may take anything."""
+    if kind.__module__ == "builtins":
+        return BaseExceptionGroup  # it makes an `ExceptionGroup` of ordinary exceptions
+    names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
+    return type(kind.__name__, (ExceptionGroup if issubclass(kind, Exception) else BaseExceptionGroup,), names)
 
 
 def _masked(value: object) -> object:
