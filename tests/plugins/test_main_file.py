@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.scripts import own_modules, run_script
-from zactor import Failure, Node, Refused, Topology, UserError
+from zactor import Failure, Node, Refused, Topology, UserError, launch
 from zactor.kernel.formats.layouts import signed
 from zactor.plugins import registry
 from zactor.storage.statefolder import is_same_kind
@@ -191,3 +191,24 @@ def test_the_folder_of_a_script_belongs_to_the_class_of_that_name() -> None:
     assert is_same_kind("__main__:Seller", "./kiosk.py:Seller")
     assert not is_same_kind("__main__:Seller", "./kiosk.py:BestSeller")
     assert not is_same_kind("./stall.py:Seller", "./kiosk.py:Seller")
+
+
+@pytest.mark.parametrize(
+    ("more", "is_warned"),
+    [
+        ("CITY = sys.argv[-1]", True),
+        ("class Place: city: str = sys.argv[-1]", True),
+        ("FLAGS = argparse.ArgumentParser().parse_known_args([])", True),
+        ("def main(): return sys.argv[-1]", False),
+        ("if __name__ == '__main__': city = sys.argv[-1]", False),
+    ],
+)
+def test_a_script_is_warned_that_its_nodes_lack_its_arguments(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, more: str, is_warned: bool
+) -> None:
+    file = tmp_path / "booth.py"
+    with own_modules(tmp_path):
+        run_script(file, f"import argparse, sys, zactor\n{more}\nclass Booth(zactor.Actor): pass\n")
+        launch(file)  # nothing starts before `with`
+
+    assert (f"{file}:2: each process runs this line again" in caplog.text) is is_warned

@@ -89,6 +89,8 @@ def launch(
             checked = read.load(Path(topology), inline=inline, overrides=overrides)
     if not inline and _has_kinds_of_script(checked):
         main_file.check_guard()
+        if warning := main_file.warning_of_arguments():
+            _log.warning("%s", warning)
     return Launched(checked, home_of(checked, None if folder is None else Path(folder)), to_seconds(timeout_s))
 
 

@@ -26,6 +26,9 @@ from zactor.moved.main_names import MAIN, candidates
 
 _GUARD = 'put the call under `if __name__ == "__main__":`'
 
+_READ_ARGUMENTS = ("argv", "parse_args", "parse_known_args")
+"""The names by which a script usually reads its command line."""
+
 _is_importing: ContextVar[bool] = ContextVar("is_importing", default=False)
 
 
@@ -132,6 +135,36 @@ def check_guard() -> None:
             return
     if tree.body:
         raise UserError(f"{file}:{calls[-1][1]}: each process imports this file, and would launch again; {_GUARD}")
+
+
+def warning_of_arguments() -> str:
+    """Return a warning if the script reads its command line at each import, or else "". A node has another one."""
+    file = getattr(sys.modules[MAIN], "__file__", None) or ""
+    try:
+        tree = ast.parse("".join(linecache.getlines(file)))
+    except (SyntaxError, ValueError):  # the file was saved again since the start
+        return ""
+    lines = [each.lineno for each in _names_at_import(tree) if _text_of(each) in _READ_ARGUMENTS]
+    if not lines:
+        return ""
+    fix = 'read them under `if __name__ == "__main__":`, and pass them on by launch(..., overrides=[...])'
+    return f"{file}:{min(lines)}: each process runs this line again, and does not have the script's arguments; {fix}"
+
+
+def _names_at_import(code: ast.AST) -> Iterator[ast.Name | ast.Attribute]:
+    """Yield the names and attributes of a module that stand outside of functions and of the guard."""
+    if isinstance(code, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+        return
+    if isinstance(code, ast.If) and "__name__" in map(_text_of, _names_at_import(code.test)):
+        return
+    if isinstance(code, ast.Name | ast.Attribute):
+        yield code
+    for part in ast.iter_child_nodes(code):
+        yield from _names_at_import(part)
+
+
+def _text_of(name: ast.Name | ast.Attribute) -> str:
+    return name.id if isinstance(name, ast.Name) else name.attr
 
 
 # --- renaming
