@@ -265,7 +265,8 @@ class Catalog:
             former = message.wire.rpartition(".")[2]
             is_free = former not in contract.handled and (actor, former) not in self.routes
             is_of_user = not message.wire.startswith((OWN_PREFIX, "balancer."))
-            if is_free and is_of_user and self.exposure.covers(actor, former):
+            is_hidden = message.name.startswith("_") and not self.exposure.covers(actor, message.name)
+            if is_free and is_of_user and not is_hidden and self.exposure.covers(actor, former):
                 mirror = self._mirror(message, known)
                 self.routes[actor, former] = MessageRoute(actor, node, message, mirror, is_published=False)
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from nodes.gateway.exposure import Exposure
 from tests.support.scripts import own_modules
 from zactor import UserError
 from zactor.cli.main import run
@@ -143,11 +144,16 @@ def test_the_name_is_known_without_an_import() -> None:
     assert GivenTopology.of(Path("Till_2.py:Counter")).named().name == "till_2"
 
 
-def test_a_gateway_serves_all_nodes_on_loopback() -> None:
+def test_a_gateway_serves_the_public_messages_of_all_nodes_on_loopback() -> None:
     gateway = load("class Http(Actor): pass\n", http_port=8123).nodes["http-gateway"]
 
     assert gateway.links == {"nodes": ("counter", "http")}
-    assert gateway.settings == {"listen": "127.0.0.1:8123", "expose": ["counter.*", "http.*"]}
+    assert gateway.settings == {"listen": "127.0.0.1:8123", "expose": ["counter.[!_]*", "http.[!_]*"]}
+    exposure = Exposure(gateway.settings["expose"])
+    assert [name for name in ("Add", "x", "_reset", "_Counter__wipe") if exposure.covers("counter", name)] == [
+        "Add",
+        "x",
+    ]
     with pytest.raises(UserError, match="--http is for a Python file"):
         GivenTopology.of(Path("till.yaml"), (), 8123)
 

@@ -26,6 +26,9 @@ from zactor.values.text import did_you_mean
 GATEWAY_NAMES = ("http", "http-gateway")
 """The name of the node that `--http` adds, and its name beside a class `Http`. No class gives a name with a dash."""
 
+PUBLIC_MESSAGES = "[!_]*"
+"""The pattern of the messages that `--http` serves: those whose name does not begin with `_`."""
+
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _NODE_PATH = re.compile(r"nodes\.([^.]+)(?:\.(links|settings)(?:\.(\w+))?)?")
 _PLAIN_WORD = re.compile(r"(?!(?:null|true|false)$)[a-z][a-z0-9_-]*")
@@ -157,7 +160,7 @@ class PythonTopology:
 
     def _gateway_lines(self) -> list[str]:
         name = next(each for each in GATEWAY_NAMES if each not in self._nodes)
-        patterns = ", ".join(f'"{node}.*"' for node in self._nodes)
+        patterns = ", ".join(f'"{node}.{PUBLIC_MESSAGES}"' for node in self._nodes)
         return [
             f"  {name}:",
             "    kind: gateway.http",
