@@ -11,6 +11,7 @@ from nodes.gateway.exposure import Exposure
 from tests.support.scripts import own_modules
 from zactor import UserError
 from zactor.cli.main import run
+from zactor.cli.restart import warn_of_new_classes
 from zactor.sim import runner
 from zactor.topology import read
 from zactor.topology.loading import GivenTopology
@@ -156,6 +157,15 @@ def test_a_gateway_serves_the_public_messages_of_all_nodes_on_loopback() -> None
     ]
     with pytest.raises(UserError, match="--http is for a Python file"):
         GivenTopology.of(Path("till.yaml"), (), 8123)
+
+
+def test_a_restart_names_the_classes_that_it_does_not_start(capsys: pytest.CaptureFixture[str]) -> None:
+    whole = load(FRONT, http_port=8123)
+    warn_of_new_classes(whole)
+    assert capsys.readouterr().err == ""
+
+    warn_of_new_classes(load(FRONT, "till.py:Counter"))
+    assert "till.py also has front, and a restart starts no new node" in capsys.readouterr().err
 
 
 def test_a_workload_is_no_node_and_is_judged() -> None:

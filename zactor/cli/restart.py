@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from pathlib import Path
 
 import typer
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from zactor.home.folders import Home, LockFile, command_name
 from zactor.launchers.changes import listing
 from zactor.launchers.control import Nodes
 from zactor.launchers.process_state import RequestOutcome
+from zactor.plugins.apart import apart
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.upgrades.code_check import check_code
@@ -62,6 +64,23 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
             typer.echo(harmless(f"~ {name}: new code in {listing(changed[process.name])}"))
             found.append(name)
     return found
+
+
+def warn_of_new_classes(topology: Topology) -> None:
+    """Name the classes of a Python file's topology that have no node, since only `up` adds nodes."""
+    file = Path(topology.folder, Path(topology.file).name)
+    if file.suffix != ".py":
+        return
+    from zactor.topology.python_file import node_names
+
+    try:
+        missing = [name for name in apart(node_names, file) if name not in topology.nodes]
+    except UserError as problem:
+        say(f"the classes of {file.name} are no topology any more: {problem}")
+        return
+    if missing:
+        hint = f"for that, call `{command_name()} up --code {file.name}` with the flags that you gave before"
+        say(f"{file.name} also has {listing(missing)}, and a restart starts no new node; {hint}")
 
 
 def check_restart(

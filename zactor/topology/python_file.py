@@ -48,6 +48,11 @@ def topology_name(file: Path) -> str:
     return name
 
 
+def node_names(file: Path) -> list[str]:
+    """Return the node of each class that a Python file runs. This imports the file. Raises `UserError`."""
+    return list(PythonTopology(file)._nodes)
+
+
 class PythonTopology:
     """The nodes and links of a Python file, which is imported here. Raises `UserError`.
 

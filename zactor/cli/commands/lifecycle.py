@@ -26,7 +26,7 @@ from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves
+from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves, warn_of_new_classes
 from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
 from zactor.errors import Refused, UserError
@@ -188,6 +188,8 @@ def _load_code(
         check_states(home, wanted.topology, checked, timeout_s, may_erase=yes, command=command.words)
     if is_changed and (errors := late_syntax_errors(command.store, running, kept_code.current())):
         raise Refused("nothing was changed: " + "\n".join(errors))
+    if is_changed:
+        warn_of_new_classes(running)
     if not meant or is_dry:
         typer.echo(f"nothing was done: {len(meant)} to restart" if meant else "nothing to restart: no code has changed")
     if is_dry or not (meant or codes):
