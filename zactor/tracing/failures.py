@@ -61,7 +61,8 @@ def _copy(error: BaseException, copies: dict[int, BaseException]) -> BaseExcepti
         return copies[id(error)]
     if isinstance(error, BaseExceptionGroup):
         members = [_copy(each, copies) for each in error.exceptions[: max(1, COPIES_MAX - len(copies))]]
-        copy: BaseException = _group_namesake(type(error))(Secret.masked(error.message), members)
+        kind: Any = type(error)
+        copy: BaseException = _group_namesake(kind)(Secret.masked(error.message), members)
     else:
         copy = _with_masked_text(error)
     copies[id(error)] = copy
