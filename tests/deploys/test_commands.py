@@ -114,6 +114,19 @@ def test_a_failed_step_ends_the_deploy_and_the_same_command_does_the_rest(played
     assert (played.steps, played.outcomes()) == ([["b/0", "b/1"], ["a/0", "a/1"]], ["done", "failed", "done"])
 
 
+@pytest.mark.parametrize(("sender", "waits"), [({}, False), ({"durable": 1}, True), ({"copies": 1}, True)])
+def test_a_node_keeps_a_handler_while_any_outbox_may_have_its_message(played, monkeypatch, sender, waits) -> None:
+    played.running = with_code(built(node("a", to="b", **sender), node("b")), "old")
+    played.survey = CodeSurvey({each.name: {} for each in played.running.processes} | {"b": CHANGED}, {}, set())
+    played.undelivered = lambda _home, lost, _timeout_s: dict.fromkeys(lost, "its messages wait")
+    monkeypatch.setattr(deploying, "state_checks", lambda: played)
+    monkeypatch.setattr(code_check, "running_interfaces", lambda *_given: {"b": KindInterface(("shop.Noted",))})
+
+    code = played.deploy(WantedRelease(with_code(played.running, "new"), present=PresentCode()))
+
+    assert (bool(code), played.steps) == (waits, [] if waits else [["b"]])
+
+
 def test_a_return_loses_only_the_fields_that_are_named(played: Played, capsys) -> None:
     played.deploy()
     played.steps.clear()

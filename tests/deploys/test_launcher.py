@@ -41,6 +41,20 @@ async def test_after_a_failed_turn_the_others_crash_into_the_old_code(tmp_path: 
 
 
 @virtual
+async def test_code_whose_start_has_failed_is_accepted_only_when_that_process_has_started(tmp_path: Path) -> None:
+    async with VirtualRun(tmp_path, OLD) as run:
+        run.run.code.accept(OLD)
+        new = with_code(OLD, "new")
+        accepted = []
+
+        for started, failed in (([], ["a/1"]), (["b"], []), (["a/1"], [])):
+            run.run.code.accept(new, started, failed)
+            accepted.append(ReleaseStore(run.home, print).accepted().processes[1].code)
+
+        assert accepted == ["old", "old", "new"]
+
+
+@virtual
 async def test_an_order_to_reload_counts_once_and_other_processes_only_get_the_code(tmp_path: Path) -> None:
     *others, last = with_code(OLD, "new").processes
     wanted = replace(OLD, processes=(*others, replace(last, reload=Reload("1", "new code"))))

@@ -96,6 +96,14 @@ def test_it_ends_with_the_last_error_within_the_deadline_that_it_inherits(virtua
     assert virtual.kernel("asker").dead["unknown"] == 8  # after 10, 20, 40, 80, 160, 250 and 250 ms
 
 
+def test_it_ends_within_its_own_timeout_if_its_caller_would_wait_longer(virtual: Stage) -> None:
+    virtual.add("asker", Asker, store="nobody")
+    began_ns = virtual.now_ns
+
+    assert virtual.ask("asker", Go(), timeout_s=60.0) == "ActorStopped"
+    assert 3.7 < (virtual.now_ns - began_ns) / 1e9 <= 4.0
+
+
 def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
     virtual.add("asker", Asker, store="nobody")
     answer = virtual.start_ask("asker", Go())

@@ -11,7 +11,7 @@ from zmq.utils import z85
 from tests.live.running import eventually_in_loop
 from zactor.home import client_keys
 from zactor.kernel.connections.rights import Rights
-from zactor.live.net.curve import HANDLER, RUN, KeyPair, new_secret
+from zactor.live.net.curve import HANDLER, RUN, Admission, KeyPair, new_secret
 from zactor.live.port_keys import PortAdmission
 
 KEYS = {
@@ -20,6 +20,24 @@ KEYS = {
     "c" * 40: Rights("for another node", nodes=("pools",), may_work=True),
     "d" * 40: Rights("for other things", ("tell", "watch"), may_erase=True, may_query=True),
 }
+
+
+def test_a_process_admits_each_key_that_has_any_right() -> None:
+    keys = {
+        "a" * 40: Rights("asks"),
+        "b" * 40: Rights("works", (), may_work=True),
+        "c" * 40: Rights("erases", (), may_erase=True),
+        "d" * 40: Rights("queries", (), may_query=True),
+    }
+
+    async def admitted() -> set[str]:
+        with zmq.Context() as context:
+            admission = Admission(context, KeyPair.of(new_secret()), print)
+            admission.admit(keys | {"e" * 40: Rights("revoked", ())})
+            admission.close()
+        return set(admission.users.values())
+
+    assert asyncio.run(admitted()) == {RUN, *keys}
 
 
 def test_a_key_has_at_a_port_only_its_present_rights_for_that_node() -> None:

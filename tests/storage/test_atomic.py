@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.storage.atomic import make_folders, write_output, write_whole
+from zactor.storage.atomic import make_folders, new_file, write_output, write_whole
 from zactor.storage.statefolder import replacing
 from zactor.world import Rename, Sync, SyncFolder, Truncate, Write
 
@@ -113,3 +113,26 @@ def test_a_file_of_a_node_is_replaced_by_way_of_an_emptied_and_synced_one() -> N
         Rename("node", "@0.part", "sub/file"),
         SyncFolder("node", "sub"),
     ]
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("way", ["unnamed", "linked", "renamed"])
+def test_a_new_file_is_synced_before_it_has_its_name_and_replaces_nothing(tmp_path, monkeypatch, order, way) -> None:
+    def refuse(*_paths: object) -> None:
+        raise PermissionError("this file system has no hard links")
+
+    if way != "unnamed":
+        monkeypatch.setattr("zactor.storage.atomic.open_unnamed", lambda *_: None)
+    if way == "renamed":
+        monkeypatch.setattr(os, "link", refuse)
+
+    with new_file(tmp_path / "save") as file:
+        file.write(b"first")
+        assert not (tmp_path / "save").exists()
+    first, last = (step for step in order if step.startswith("sync"))
+    with pytest.raises(FileExistsError), new_file(tmp_path / "save") as file:
+        file.write(b"second")
+
+    assert first == order[0] not in ("sync save", last)
+    assert last == f"sync {tmp_path.name}"
+    assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"first"]

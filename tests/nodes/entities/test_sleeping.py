@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from nodes.entities.heartbeats import ANSWER_NS_MAX, BEAT_NS
+from nodes.raft.messages import AppendEntries
 from tests.nodes.entities.cluster import Cluster, TrialPlacement
 from zactor.stateful.entities.store import wake
 
@@ -41,6 +42,16 @@ def cut_off(cluster, name):
     for way in itertools.permutations(cluster.members, 2):
         if name in way:
             cluster.sim.network.shut(*way)
+
+
+def lose_entries(monkeypatch, core):
+    receive = type(core).receive
+
+    def without_entries(self, source, message, *more):
+        if self is not core or not isinstance(message, AppendEntries):
+            receive(self, source, message, *more)
+
+    monkeypatch.setattr(type(core), "receive", without_entries)
 
 
 def seconds_to_a_leader(cluster, names):
@@ -197,3 +208,17 @@ def test_no_group_sleeps_beside_a_process_that_knows_no_shared_heartbeats(monkey
 
         assert all(node.startswith("carts/2") for node, _ in cluster.logged("group_sleeps"))
         assert {node[:7] for node, fields in cluster.logged("copy_created") if fields["is_first"]} == {"carts/0"}
+
+
+def test_a_group_stays_awake_until_each_follower_has_all_entries(cluster, monkeypatch):
+    leader, (follower, _) = leader_and_followers(cluster)
+    with monkeypatch.context() as losing:
+        lose_entries(losing, cluster.copy(follower, 0).core)
+        done = use_store(cluster, leader, lambda store, done: store.keep({b"e": b"1"}, done))
+        cluster.run(1.6)
+
+        assert done
+        assert not cluster.copy(leader, 0).group_sleep.is_asleep
+
+    cluster.until(lambda: all(copy.group_sleep.is_asleep for copy in copies(cluster)), seconds=4)
+    assert len({copy.applied_index for copy in copies(cluster, shards=[0])}) == 1

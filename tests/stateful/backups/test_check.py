@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import shutil
 import sys
@@ -10,11 +11,17 @@ from pathlib import Path
 
 import pytest
 import typer
+from msgspec.structs import replace
 
 from tests.launchers.keeping import operating
 from tests.support.user_modules import forgotten_afterwards
+from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
+from zactor.home.folders import Home
+from zactor.launchers.backup.archive import read_save
+from zactor.stateful.checks.returns import try_return
+from zactor.topology.read import load
 
 CODE = Path(__file__).with_name("clinic.py").read_text()
 NODES = {
@@ -84,3 +91,44 @@ def test_without_a_topology_each_checksum_is_checked(saved, tmp_path, capsys, mo
     largest.write_bytes(largest.read_bytes() + b"\0")
     with pytest.raises(UserError, match="is damaged"):
         restore(Path("copy"), check=True)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "lost", "objections"),
+    [
+        ("", "", [], 0),
+        ("    rings: int = 0\n", "", ["Chart.rings"], 0),
+        ("await self.sleep(message.seconds)", "pass", [], 1),
+    ],
+    ids=["the same", "without a field", "other steps"],
+)
+def test_a_return_tries_each_sort_of_node_in_its_folders(saved, tmp_path, old, new, lost, objections) -> None:
+    with forgotten_afterwards():
+        topology = load(Path(project(tmp_path, NODES, CODE.replace(old, new))))
+        names = [name for node in topology.nodes.values() for name in node.instances()]
+        verdict = try_return(Home(saved.parent / ".zactor/t", "t"), topology, names, 30, None)
+
+    assert (list(verdict.losses), len(verdict.objections), verdict.is_upgraded) == (lost, objections, False)
+    for places in verdict.losses.values():
+        assert [name for name in ("desk", "copied", "1 entity of patients") if name not in " ".join(places)] == []
+
+
+@pytest.mark.parametrize(
+    ("restored", "refusal", "warns"),
+    [
+        ({}, "", False),
+        ({"time": "9999"}, "older than", False),
+        ({"topology": "renamed"}, "", False),
+        ({"cluster": "other"}, "", True),
+        ({"topology": "other", "cluster": "other"}, "the restored one is of other", False),
+    ],
+)
+def test_purges_are_taken_only_from_a_later_save_of_the_same_topology(
+    saved, tmp_path, capsys, restored, refusal, warns
+):
+    head = replace(read_save(saved)[0], **restored)
+
+    with pytest.raises(UserError, match=refusal) if refusal else contextlib.nullcontext():
+        purges_in_later_save(str(saved), head, tmp_path)
+
+    assert ("its list may lack purges" in capsys.readouterr().err) == warns

@@ -575,3 +575,25 @@ def test_a_reader_beyond_the_bound_is_refused_and_an_answered_one_frees_its_plac
             second.result()
         assert not first.done
         virtual.ask("carts:ada", Clear())
+
+
+@pytest.mark.parametrize("items", ["x", "wxyz"])
+def test_a_shard_that_went_back_in_time_neither_loses_nor_repeats_its_next_messages(virtual, world, items):
+    virtual.add("carts", Cart)
+    virtual.add("ledger", Ledger)
+    virtual.ask("carts:ada", Pass(to="ledger", items=("a",)))
+    virtual.run(1)
+    stored = world.store("ada").rows
+    before = dict(stored)
+    virtual.ask("carts:ada", Pass(to="ledger", items=("b", "c")))
+    virtual.run(1)
+
+    stored.clear()
+    stored.update(before)
+    world.new_terms()
+    virtual.run(1)
+    virtual.ask("carts:ada", Pass(to="ledger", items=tuple(items)))
+    virtual.run(1)
+
+    assert virtual.ask("ledger", Items()) == [*"abc", *items]
+    assert len(virtual.logged("state_outdated")) == 1

@@ -82,6 +82,18 @@ def test_missed_times_count_as_the_last_one(virtual):
     assert len(virtual.logged("run_scheduled")) == 1
 
 
+@pytest.mark.parametrize(("line", "count"), [("0 * * * *", 1), ("0 0 29 2 *", 0)])
+def test_a_missed_time_stays_due_if_the_new_line_has_it_too(virtual, line, count):
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    (missed,) = map(datetime.fromisoformat, next_times(virtual))
+
+    restart_within_process(virtual, "bills", down_s=HOUR_S, at=Cron(line, "UTC"))
+    virtual.run(1)
+
+    assert [datetime.fromisoformat(key.removeprefix("hourly-")) for key in virtual.keys("bills")] == [missed] * count
+
+
 def test_a_schedule_follows_its_setting_and_makes_up_for_no_time_while_it_was_off(virtual):
     virtual.add("bills", Billing, shards=1)
     virtual.run(1)
