@@ -106,7 +106,7 @@ def _say_next_start(wanted: Topology, home: Home) -> None:
     is_durable = any(node.durable or node.sharding for node in wanted.nodes.values())
     if is_durable:
         say("the timers, schedules, steps and messages since the save will happen again")
-        say("the run of a workflow's Schedule has its old idempotency keys; other repeated work gets new ones")
+        say("saved runs, and runs of a Schedule, keep their idempotency keys; other repeated work gets new ones")
     if is_held(home):
         say(f"{home.name} is still held, also at its next start")
     elif is_durable:
