@@ -200,6 +200,7 @@ def test_parked_runs_are_listed_and_retried(depot):
         depot.zactor(f"workflow start shipping:{key} Ship gate={depot.place.folder / key}")
     eventually(lambda: len(depot.zactor("workflow list --status parked").splitlines()) == 2)
     assert "FileNotFoundError" in depot.zactor("workflow list shipping --limit 1")
+    eventually(lambda: "lost retry --all NODE" in depot.zactor("lost"))
 
     (depot.place.folder / "a").touch()
     depot.zactor("workflow retry shipping:a")

@@ -13,6 +13,7 @@ from zactor.cli.selection import TimeSpan
 from zactor.stateful.limits import cli as limits_cli
 from zactor.stateful.workflows import cli, cli_many
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWork
+from zactor.stateful.workflows.messages import RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 
 broken: set[str] = set()
@@ -212,3 +213,14 @@ def test_bad_filters_are_refused_with_what_is_known(jobs):
         cli._names_runs(jobs, ["jobs:1"], wanted(), CANCEL, is_all=True)
     with pytest.raises(UserError, match="retry is for runs that are parked"):
         cli._names_runs(jobs, ["jobs"], wanted(status="running"), RETRY, is_all=False)
+
+
+@pytest.mark.parametrize(("ending", "has_hint"), [("refused", True), ("done", False)])
+def test_a_retry_of_a_refused_run_says_what_a_new_start_repeats(capsys, ending, has_hint):
+    async def status(address, timeout_s):
+        return RunStatus(ending)
+
+    assert not asyncio.run(cli._retry(SimpleNamespace(status=status), "jobs:1", None, 5, as_json=False))
+    said = capsys.readouterr().err
+    assert f"jobs:1 is not parked: it is {ending}" in said
+    assert ("`workflow start --again` repeats all its asks and steps" in said) == has_hint

@@ -43,7 +43,7 @@ from zactor.stateful.feeds.cli import follow
 from zactor.stateful.limits.cli import pause, resume
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction
 from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run, statuses_of_runs
-from zactor.stateful.workflows.history import PARKED
+from zactor.stateful.workflows.history import PARKED, REFUSED
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 from zactor.topology.instances import workflows_in
@@ -326,6 +326,8 @@ async def _retry(client: TopologyClient, address: str, parked: str | None, timeo
         return False
     if parked is None:
         say(f"{one_line(address)} is not parked: it is {found.status}")
+        if found.status == REFUSED:
+            say("it has ended; `workflow start --again` repeats all its asks and steps, with new idempotency keys")
         return False
     _show(address, found, as_json)
     return found.status != PARKED
