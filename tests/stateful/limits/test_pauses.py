@@ -16,6 +16,7 @@ from zactor.clients.run_calls import AsyncRunCalls, RunCalls
 from zactor.stateful.limits import lines
 from zactor.stateful.limits.client import next_look
 from zactor.stateful.limits.messages import GetLimitPause, LimitPause
+from zactor.stateful.limits.pauses import LimitPauses
 from zactor.testing import Simulated
 
 __all__ = ["site"]
@@ -177,3 +178,18 @@ def test_jobs_of_one_worker_keep_their_order_under_a_rate(seeds):
                 site.submit(name)
             site.finish(4)
         assert outside.names() == list("abcd"), seed
+
+
+@pytest.mark.parametrize("ends_ns", [(5, 9), (9, 5), (9, 9)])
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_the_longest_hold_of_a_key_counts_and_its_end_does_not_end_a_pause(ends_ns, is_paused):
+    pauses = LimitPauses([], lambda _key: None)
+    for until_ns in ends_ns:
+        pauses.hold("acme", until_ns)
+    if is_paused:
+        pauses.pause("acme")
+
+    pauses.end_holds(8)
+    assert (pauses.covers("acme"), pauses.covers("other"), pauses.hold_end_ns()) == (True, False, 9)
+    pauses.end_holds(9)
+    assert (pauses.covers("acme"), pauses.hold_end_ns()) == (is_paused, None)

@@ -395,6 +395,22 @@ def test_an_ask_whose_handler_has_failed_is_made_again_by_a_retry(virtual, runs)
     assert (runs.result(), virtual.actor("other").count) == (1, 100)
 
 
+def test_a_retry_does_not_repeat_an_ask_that_may_have_had_its_effect(virtual, runs):
+    other = virtual.probe("other")
+    runs.begin(lambda self, go: self.ask(self.other, Reserve()))
+    other.expect(Reserve)
+    runs.crash()
+    virtual.run(15)
+    assert "OutcomeUnknown" in runs.status().error
+
+    with pytest.raises(ActorFailed, match="OutcomeUnknown"):
+        runs.retry()
+    virtual.run(1)
+
+    other.expect_nothing()
+    assert runs.status().status == "parked"
+
+
 def test_an_ask_of_a_plain_actor_follows_a_tell_and_is_unknown_after_a_crash(virtual, runs):
     async def run(self, go):
         self.tell(self.other, Release())
