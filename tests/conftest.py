@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from tests.support import core_alone, systems, user_modules
 from tests.support.choosing import KUBERNETES, Part, quick_among, read_part
@@ -54,8 +55,20 @@ def pytest_configure(config: pytest.Config) -> None:
             signal.signal(number, lambda *_: None)
     if config.getoption("--all"):
         settings.load_profile("thorough")
+    else:
+        _keep_examples_the_same(config)
     part = config.getoption("--part")
     config.stash[PART] = None if part is None else read_part(part)
+
+
+def _keep_examples_the_same(config: pytest.Config) -> None:
+    """Keep Hypothesis from drawing the constants of imported modules, for which it has no setting.
+
+    With them, the examples of a test would depend on each number in the source, and on the tests that ran before it.
+    """
+    patches = pytest.MonkeyPatch()
+    patches.setattr(providers, "_get_local_constants", providers.Constants)
+    config.add_cleanup(patches.undo)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
