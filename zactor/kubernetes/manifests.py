@@ -61,6 +61,9 @@ KEY_LENGTH_MAX = 253
 GRACE_S = 5
 """Seconds for a pod to end, in addition to the time for its process."""
 
+IMPORT_S_MAX = 600
+"""Seconds for a new pod to import the topology's code. Only after that does the pod answer probes."""
+
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The options of an export. With `together`, one computer may hold a whole quorum.
@@ -211,7 +214,12 @@ class Manifests:
         ports = {"hands": layout.HANDS_PORT, "status": layout.STATUS_PORT}
         command = ["zactor", "up", "--take", "--pods", f"{MOUNTS}/{FILE}"]
         # The launcher has no readiness probe: the topology gets ready only after agents have reached this pod.
-        container = {"ports": _ports("containerPort", ports), "resources": _resources(USUAL, 0)}
+        # Nor has it a startup probe, which would keep it out of its Service while it waits for the agents.
+        container = {
+            "ports": _ports("containerPort", ports),
+            "resources": _resources(USUAL, 0),
+            "livenessProbe": _probe(HEALTH, 10, 6) | {"initialDelaySeconds": IMPORT_S_MAX},
+        }
         own = [self._mounts.topology, self._mounts.name, self._mounts.secret]
         pod = self._pod(LAUNCHER, command, container, own, set(), 2 * GRACE_S)
         pod["spec"]["volumes"].append({"name": "state", "emptyDir": {}})
@@ -243,7 +251,9 @@ class Manifests:
         container = {
             "ports": _ports("containerPort", ports, gateways),
             "resources": _resources(asked, limit),
+            "startupProbe": {"tcpSocket": {"port": "status"}, "periodSeconds": 1, "failureThreshold": IMPORT_S_MAX},
             "readinessProbe": _probe(READY, 1, 2),
+            "livenessProbe": _probe(HEALTH, 10, 6),
         }
         instances = pods.processes[0].instances
         nodes = {each.node for each in instances}
@@ -335,7 +345,6 @@ class Manifests:
             "command": command,
             "env": self._environment(),
             **more,
-            "livenessProbe": _probe(HEALTH, 10, 6),
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "securityContext": {
                 "allowPrivilegeEscalation": False,
