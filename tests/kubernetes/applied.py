@@ -29,7 +29,7 @@ class Applied:
     def __exit__(self, kind: object, *_error: object) -> None:
         if kind is not None:
             print(self.story())
-        self.kubectl("delete statefulset,deployment,pdb --all --wait=false")
+        self.kubectl("delete statefulset,deployment,pdb,cronjob --all --wait=false")
 
     def kubectl(self, words: str) -> str:
         return self.cluster.sh(f"kubectl -n {self.space} {words}").stdout

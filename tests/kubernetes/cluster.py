@@ -30,7 +30,9 @@ NEEDED = {
 NODES = {"one": "10.98.0.1", "two": "10.98.0.2", "three": "10.98.0.3"}
 FIRST = NODES["one"]
 PODS = "10.97.0.0/24"
-VOLUMES_EACH = 45
+VOLUMES_EACH = 70
+"""Volumes on each computer. None is used twice, and all tests share them."""
+
 PATIENCE_S = 180.0
 CGROUPS = Path("/sys/fs/cgroup")
 

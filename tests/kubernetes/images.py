@@ -21,6 +21,9 @@ INSTALLED = "/usr/local/lib/python3.11/dist-packages/zactor"
 THIS, LATER, FOREIGN = f"localhost/zactor:{VERSION}", "localhost/zactor:later", "localhost/zactor:foreign"
 """This version, a later one that talks to it, and one that does not."""
 
+SAVING = "localhost/zactor:s3fs"
+"""This version with the package for saves to S3."""
+
 BASE = "localhost/debian:slim"
 SLIM = ("usr/share/doc", "usr/share/info", "usr/share/locale", "usr/share/man", "var/cache/apt", "var/lib/apt/lists")
 """The folders that Debian's slim image leaves empty."""
@@ -48,19 +51,24 @@ class Builder:
         if "localhost/debian" not in self.run("images"):
             self._base()
         trusted = [f"--secret=id=certificates,src={os.environ['PIP_CERT']}"] if "PIP_CERT" in os.environ else []
-        self._build(THIS, ROOT, f"--file={ROOT}/configs/Containerfile", f"--build-arg=BASE={BASE}", *trusted)
+        ignored = self._folder / "ignored"
+        ignored.write_text("**/__pycache__\n")  # else each run of tests would outdate the cached layers
+        flags = [f"--file={ROOT}/configs/Containerfile", f"--build-arg=BASE={BASE}", f"--ignorefile={ignored}"]
+        flags += trusted
+        self._build(THIS, ROOT, *flags)
+        self._build(SAVING, ROOT, *flags, "--build-arg=PACKAGES=s3fs")
         newer = {name: later(name, (ROOT / "zactor" / name).read_text()) for name in CHANGES | LONGER}
         foreign = newer["kernel/formats/wire.py"].replace(f"= {(PROTOCOLS[0], PROTOCOLS[1] + 1)}", "= (90, 90)")
         self._derive(LATER, f"FROM {THIS}\nCOPY . {INSTALLED}", newer)
         self._derive(FOREIGN, f"FROM {LATER}\nCOPY . {INSTALLED}", {"kernel/formats/wire.py": foreign})
         self._derive("localhost/pause:1", f'FROM {BASE}\nCMD ["bash", "-c", "sleep infinity & wait"]', {})
-        archives = {
-            name: self._folder / f"{name.partition(':')[2]}.tar" for name in (THIS, LATER, FOREIGN, "localhost/pause:1")
-        }
-        for name, path in archives.items():
-            path.unlink(missing_ok=True)
-            self.run("push", name, f"docker-archive:{path}:{name}")
-        return list(archives.values())
+        return [self._archive(name) for name in (THIS, LATER, FOREIGN, SAVING, "localhost/pause:1")]
+
+    def _archive(self, name: str) -> Path:
+        path = self._folder / f"{name.partition(':')[2]}.tar"
+        path.unlink(missing_ok=True)
+        self.run("push", name, f"docker-archive:{path}:{name}")
+        return path
 
     def _base(self) -> None:
         root = self._folder / "context"

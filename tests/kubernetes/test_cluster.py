@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,8 +13,8 @@ from tests.docs.test_sessions import steps
 from tests.hosts.serving import curl, streams_are_whole, write_project
 from tests.hosts.test_people import PLANTED, PROJECT
 from tests.kubernetes.applied import Applied
-from tests.kubernetes.cluster import CGROUPS, Cluster, missing, started, until
-from tests.kubernetes.images import FOREIGN, LATER, THIS, Builder
+from tests.kubernetes.cluster import Cluster, missing, until
+from tests.kubernetes.images import FOREIGN, LATER, SAVING, THIS
 from tests.kubernetes.load import S3_SECRET
 from tests.kubernetes.test_pods import TALLIES, TALLY
 from zactor.version import VERSION
@@ -35,19 +34,14 @@ OTHERS = sorted(
 OURS = " ".join(f"app.kubernetes.io/{each}" for each in ("name=zactor", "managed-by=zactor", "instance=raft-kv"))
 
 
-@pytest.fixture(scope="module")
-def images(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
-    return Builder(tmp_path_factory.mktemp("images")).archives()
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, images: list[Path]) -> Iterator[Cluster]:
-    folder = tmp_path_factory.mktemp("cluster")
-    with started(folder, images) as found:
-        yield found
-    assert not folder.exists()
-    assert not list(CGROUPS.glob(f"*/{found._cgroup}"))  # one with a process in it cannot be removed
-    assert str(folder) not in Path("/proc/mounts").read_text()
+def open_gateway(s3: Applied) -> str:
+    """Apply `configs/s3.yaml` with the key `load` and the certificate `door.crt`. Return the URL of its gateway."""
+    name = f"s3-s3-gateway.{s3.space}.svc"
+    made = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=t -keyout door.key -out door.crt"
+    s3.cluster.sh(f"{made} -addext subjectAltName=DNS:{name}; echo 'load: {{secret: {S3_SECRET}}}' >door.yaml")
+    files = {"keys": "../door.yaml", "certificate": "../door.crt", "private_key": s3.cluster.folder / "door.key"}
+    s3.apply(" ".join(f"--set s3.{key}={value}" for key, value in (files | {"listen": "0.0.0.0:9000"}).items()))
+    return f"https://{name}:9000"
 
 
 def test_the_image_is_small_and_runs_as_any_user_on_a_read_only_root(images: list[Path], cluster: Cluster) -> None:
@@ -185,18 +179,50 @@ def test_objects_are_exact_while_pods_are_deleted_and_a_gateway_has_a_port_and_k
         forward = f"timeout 20 kubectl -n {s3.space} port-forward service/s3-s3 9000 >/dev/null 2>&1 &"
         assert "<Name>first</Name>" in cluster.sh(f"{forward} curl --retry 9 --retry-connrefused 127.0.0.1:9000").stdout
 
-        name = f"s3-s3-gateway.{s3.space}.svc"
-        made = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=t -keyout door.key -out door.crt"
-        cluster.sh(f"{made} -addext subjectAltName=DNS:{name}; echo 'load: {{secret: {S3_SECRET}}}' >door.yaml")
-        files = {"keys": "../door.yaml", "certificate": "../door.crt", "private_key": cluster.folder / "door.key"}
-        s3.apply(" ".join(f"--set s3.{key}={value}" for key, value in (files | {"listen": "0.0.0.0:9000"}).items()))
+        url = open_gateway(s3)
         s3.ready()
-        with s3.under_load("s3", f"https://{name}:9000") as goes_on:
+        with s3.under_load("s3", url) as goes_on:
             for pod in ("s3-0", "store-0", "metadata-0", "store-2 --grace-period=1", "s3-0 --grace-period=1"):
                 s3.kubectl(f"delete pod s3-{pod}")
                 s3.ready()
                 goes_on()
         until(lambda: "no problem" in cluster.sh(f"zactor fs fsck --verify {s3.target}", check=False).stdout)
+
+
+def test_the_cron_job_writes_a_save_to_s3_that_a_computer_restores(cluster: Cluster) -> None:
+    folder = cluster.folder / "configs/saved"
+    folder.mkdir()
+    (folder / "tally.py").write_text(TALLY)
+    (folder / "saved.yaml").write_text(TALLIES.replace("name: t", "name: saved\nfiles: [door.crt]"))
+    with Applied(cluster, "s3") as s3, Applied(cluster, "saved") as saved:
+        variables = {
+            "AWS_ENDPOINT_URL": open_gateway(s3),
+            "AWS_ACCESS_KEY_ID": "load",
+            "AWS_SECRET_ACCESS_KEY": S3_SECRET,
+            "AWS_CA_BUNDLE": "/etc/zactor/code/door.crt",
+        }
+        shutil.copy(cluster.folder / "door.crt", folder)
+        literals = " ".join(f"--from-literal={name}={value}" for name, value in variables.items())
+        saved.kubectl(f"create secret generic saved-save {literals}")
+        saved.export = saved.export.replace("configs/", "configs/saved/")
+        saved.apply(f"--image {SAVING} --save-to s3://nightly/")
+        s3.ready()
+        s3.zactor("fs mkdir /nightly")
+        saved.ready()
+        assert saved.zactor("ask tally Add") == "1\n"
+
+        saved.kubectl("create job now --from=cronjob/saved-save")
+        until(lambda: saved.kubectl("get job now -o jsonpath={.status.succeeded}{.status.failed}"))
+        output = saved.kubectl("logs job/now")
+        assert saved.kubectl("get job now -o jsonpath={.status.succeeded},{.status.failed}") == "1,", output
+        name = s3.zactor("fs ls /nightly").split()[-1]
+        assert name in output
+        cluster.sh(f"zactor fs cat /nightly/{name} {s3.target} >saved.tar")
+
+    here = "-t configs/saved/saved.yaml"
+    cluster.sh(f"zactor restore saved.tar --yes {here} && zactor up -d configs/saved/saved.yaml")
+    assert cluster.sh(f"zactor ask tally Add {here}; zactor down {here} >&2").stdout == "2\n"
+    shutil.rmtree(folder)
 
 
 def test_pods_get_the_whole_project_and_a_planted_password_only_in_files_of_mode_600(cluster: Cluster) -> None:
