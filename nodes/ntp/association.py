@@ -42,6 +42,9 @@ BURST_COUNTS: dict[Stamps, int] = {"kernel": 3, "zeromq": 5, "user": 12}
 MISSED_MAX = 3
 """After this many polls in a row without a response by UDP, an actor is asked by ZeroMQ again."""
 
+UDP_TRIES_MAX = 3
+"""An actor's UDP address is given up after so many tries without any datagram. It may be another machine's loopback."""
+
 REFUSED_MAX = 3
 """A server leaves the selection after this many refused responses in a row. Eight polls could take hours."""
 
@@ -89,7 +92,7 @@ class Association:
     - `udp` is the server's UDP address. While it is "", an actor is asked by ZeroMQ.
     - `frequency` is the frequency error of the local clock, as saved before a restart.
     - `own` is this client's reference id, by which a loop is found.
-    - `counts_refused` says whether `REFUSED_MAX` applies. It does not in replays of old recordings.
+    - `counts_refused` says whether `REFUSED_MAX` and `UDP_TRIES_MAX` apply. They do not in replays of old recordings.
     """
 
     def __init__(
@@ -110,6 +113,8 @@ class Association:
         self.is_near = is_near
         self.stamps = stamps
         self.udp = udp
+        self.udp_tries = 0  # changes from ZeroMQ to `_offered_udp` since the last datagram
+        self._offered_udp = ""
         self._own_reference_id = own
         self._bits = bits
         self._counts_refused = counts_refused
@@ -161,6 +166,15 @@ class Association:
         self._burst = []
         self._interleaved = []
         return self._request(now_ns, None)
+
+    def try_udp(self, address: str) -> None:
+        """Ask an actor at the UDP address that it has named by ZeroMQ, unless no datagram ever comes from there."""
+        if address != self._offered_udp:
+            self._offered_udp = address
+            self.udp_tries = 0
+        if self.udp_tries < UDP_TRIES_MAX or not self._counts_refused:
+            self.udp_tries += 1
+            self.udp = address
 
     def _request(self, now_ns: int, last: Response | None) -> Request:
         """Return a new request, which becomes the only one whose response is accepted.

@@ -242,13 +242,14 @@ class NtpClient(Actor):
         elif name in self._refs:
             source = self._sources[name]
             if self.stamps != "zeromq" and message.udp and not source.udp:
-                source.udp = message.udp  # datagrams have better timestamps
+                source.try_udp(message.udp)  # datagrams have better timestamps
             self._on_response(source, message, t4)
 
     def _on_datagram(self, address: str, response: Response, t4: int) -> None:
         """Take a response by UDP, if a server has that address."""
         for source in self._sources.values():
             if source.udp == address:
+                source.udp_tries = 0
                 self._on_response(source, response, t4)
                 return
         self._gateway.dropped["unasked"] += 1

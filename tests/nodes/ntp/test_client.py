@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from nodes.ntp.client import NtpClient
+from nodes.ntp.gateway import NtpGateway
 from nodes.ntp.messages import Measure, Skew
 from nodes.ntp.server import NtpServer
 from nodes.ntp.stamper import Stamp, Stamper
@@ -62,6 +63,22 @@ def test_a_clock_that_was_never_right_is_right_after_a_second(stage: Simulated) 
     assert abs(error_ns(stage)) < 20_000
     assert -20_500 < found.frequency_ppb < -19_500
     assert found.sources[0].stamps == "kernel"
+
+
+def test_a_server_on_the_loopback_of_another_machine_is_asked_by_zeromq(
+    simulated: Simulated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(NtpGateway, "say", lambda *_: None)  # no datagram arrives
+    simulated.add("time", NtpServer)
+    simulated.add("client", NtpClient, servers=["time"], steers=True)
+
+    simulated.until(lambda: bool(simulated.logged("clock_synced")), within=5.0)
+    simulated.run(60.0)
+
+    found = status(simulated)
+    assert (found.status, found.sources[0].stamps) == ("synced", "zeromq")
+    assert not simulated.logged("clock_holdover")
+    assert abs(error_ns(simulated)) < 1_000_000
 
 
 def test_without_a_server_the_bound_grows_and_the_log_says_so(stage: Simulated) -> None:
