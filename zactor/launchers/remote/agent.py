@@ -342,7 +342,10 @@ class Agent:
         self.state.code = (*self.state.code, order.code)
 
     async def _reach(self, addresses: tuple[str, ...]) -> None:
-        curve = "" if self.state.book is None else self.state.book.curve
+        if self.state.book is None:  # this agent has come late, and has no key to try with
+            self._say(AgentEvent(reached={}))
+            return
+        curve = self.state.book.curve
         answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
         wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
         self._say(AgentEvent(reached=wrong))
