@@ -55,6 +55,29 @@ async def test_a_pod_is_ready_only_while_all_its_nodes_run_with_their_states(
 
 
 @virtual
+async def test_a_pod_whose_process_cannot_be_started_is_not_healthy(new_pod: Any, tmp_path: Path) -> None:
+    pod = new_pod()
+    assert (await pod._probe("/health", ""))[0] == 200
+
+    pod._agent.state.began("shared", "r", 1)
+    pod._own(assigned(tmp_path, pod._process.instances[0]))
+    pod._agent.state.say(AgentEvent("shared", failed="No space left on device"))
+
+    assert (await pod._probe("/health", ""))[0] == 503
+
+
+@virtual
+async def test_a_pod_without_a_book_answers_the_order_to_reach_others(new_pod: Any) -> None:
+    agent = new_pod()._agent
+    said: list[AgentEvent] = []
+    agent._say = said.append
+
+    await agent._reach(("tcp://127.0.0.1:1",))
+
+    assert said == [AgentEvent(reached={})]
+
+
+@virtual
 async def test_a_pod_runs_its_own_settings_and_its_successor_knows_its_incarnation_and_stamps(
     new_pod: Any, tmp_path: Path
 ) -> None:

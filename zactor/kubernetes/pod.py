@@ -80,6 +80,7 @@ class Pod:
         self._logs = home.run_folder(given.keys.run)
         self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
         self._said = ""
+        self._has_tried = False  # whether this agent has begun to start the process
         self._ready_incarnation = 0  # the last incarnation that was ready
         self._ready_since_s = 0.0
         launcher = addresses.join(given.launcher, HANDS_PORT)
@@ -123,6 +124,7 @@ class Pod:
 
     def _own(self, assignment: Assignment) -> Assignment:
         """Write a process's incarnation to the volume. Return its `Assignment` with this pod's address and settings."""
+        self._has_tried = True
         write_whole(self._home.folder / INCARNATION, str(assignment.incarnation).encode())
         own = {each.name: each for each in self._process.instances}
         instances = tuple(_following(own.get(each.name, each), each) for each in assignment.instances)
@@ -158,7 +160,9 @@ class Pod:
         """Answer a probe. Anybody in the cluster may ask, so the reasons appear only in the pod's log."""
         kept = self._agent.processes.get(self._process.name)
         if path == status.HEALTH:
-            return status.verdict("" if kept is None or kept.code in (None, 0, HOST_LOST) else "failed")
+            # The agent forgets a process that it could not start, as on a full volume.
+            has_failed = self._has_tried if kept is None else kept.code not in (None, 0, HOST_LOST)
+            return status.verdict("failed" if has_failed else "")
         if path == status.READY:
             return status.verdict("not ready" if self._waits_for() else "")
         return HTTPStatus.NOT_FOUND, f"a pod has {status.HEALTH} and {status.READY}\n"
