@@ -212,6 +212,21 @@ def test_deferred_messages_keep_their_order_with_later_ones(kind):
     burst.end()
 
 
+def test_a_message_does_not_overtake_deferred_ones_that_are_still_to_return():
+    burst = Burst()
+    burst.kernels["worker"].cells["worker"].turn_messages = 8  # so many return at a time
+    burst.stall()
+    for number in range(2 * COUNT):
+        burst.ask(Plain(number=number) if number < COUNT else Waiting(number=number, size=1))
+    burst.virtual.run(1)
+    burst.stall(is_stalled=False)
+    burst.virtual.run(100, until=lambda: len(burst.answered()) > COUNT + COUNT // 2)
+
+    burst.result(burst.ask(Note(number=2 * COUNT)))
+
+    assert burst.answered() == list(range(2 * COUNT + 1))
+
+
 @pytest.mark.parametrize("is_pool", [False, True])
 def test_a_small_request_of_another_caller_of_a_gateway_passes(is_pool):
     burst = Burst(is_pool=is_pool)
