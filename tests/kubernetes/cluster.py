@@ -16,7 +16,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -81,8 +80,8 @@ class Cluster:
         self.enter = ["nsenter", f"--target={first}", "--net", "--mount", "--pid", "--ipc", "--uts", f"--wdns={folder}"]
         self.enter += ["env", f"KUBECONFIG={folder}/admin", f"HOME={folder}", f"PYTHONPATH={Path(__file__).parents[2]}"]
         self.enter += [f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"]
-        with ThreadPoolExecutor() as threads:
-            list(threads.map(self.power_on, NODES))
+        for name in NODES:
+            self.power_on(name)
         until(lambda: self.sh("kubectl get nodes", check=False).stdout.count(" Ready") == len(NODES))
         self.sh("kubectl create -f volumes")
 
