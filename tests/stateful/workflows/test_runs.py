@@ -395,6 +395,28 @@ def test_an_ask_whose_handler_has_failed_is_made_again_by_a_retry(virtual, runs)
     assert (runs.result(), virtual.actor("other").count) == (1, 100)
 
 
+class UnsteadyStock(Actor, durable=True):
+    """Fails at the first two asks, refuses the third, and answers all others."""
+
+    @on
+    def reserve(self, message: Reserve) -> int:
+        calls.append(("asked", 0, ""))
+        if len(calls) == 3:
+            raise Refused("sold out")
+        return 1 // (len(calls) // 3)
+
+
+def test_a_retry_repeats_the_asks_that_have_failed_and_not_the_one_that_was_refused(virtual, runs):
+    virtual.add("other", UnsteadyStock)
+    runs.begin(lambda self, go: self.gather(*(self.ask(self.other, Reserve()) for _ in range(3))))
+    assert (runs.status().status, len(calls)) == ("parked", 3)
+
+    runs.retry()
+    virtual.run(1)
+
+    assert (runs.status().status, len(calls)) == ("refused", 5)
+
+
 def test_a_retry_does_not_repeat_an_ask_that_may_have_had_its_effect(virtual, runs):
     other = virtual.probe("other")
     runs.begin(lambda self, go: self.ask(self.other, Reserve()))
