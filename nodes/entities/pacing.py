@@ -1,4 +1,4 @@
-"""The shards of one process take turns to commit: a few in each pass of the kernel, in the order in which they asked.
+"""The shards of one process take turns to commit: one in each pass of the kernel, in the order in which they asked.
 
 Each commit costs a sync, and with copies some messages. A busy process touches most of its shards in every pass. If
 they all committed each time, each commit would have one or two messages, and the process would mostly wait for its
@@ -19,14 +19,6 @@ from zactor.stateful.entities.store import ShardRuntime
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
-
-COMMITS_MAX = 4
-QUEUE_SHARE = 3
-"""A pass has the commits of a third of the shards that wait, and at most four.
-
-A pass costs about as much as a commit, in this process and in the callers. But the answers of a pass leave together,
-so with more commits the callers wait for each other, and each commit has fewer calls.
-"""
 
 REST_NS_MAX = 20_000_000
 """The longest rest of a shard. A commit that takes longer has waited for a distant copy, or for a stalled disk."""
@@ -59,8 +51,7 @@ class CommitPacer:
 
     def _release(self, kernel: Kernel) -> None:
         self._last_ns = kernel.now_ns
-        for _ in range(min(COMMITS_MAX, 1 + len(self._waiting) // QUEUE_SHARE)):
-            self._waiting.popleft()()
+        self._waiting.popleft()()
         if self._waiting:
             self._plan(kernel)
 

@@ -1,10 +1,8 @@
-"""What the shards of a process cost: a few commits in each pass when it is busy, and nothing when it is idle."""
+"""What the shards of a process cost: one commit in each pass when it is busy, and nothing when it is idle."""
 
 from __future__ import annotations
 
-from collections import Counter
-
-from nodes.entities import pacing, records
+from nodes.entities import records
 from nodes.entities.records import RecordService
 from tests.launchers.shardkeepers import Add, Cart
 from zactor import Actor, Keyed, Message, on
@@ -33,8 +31,7 @@ def test_the_shards_of_a_busy_process_commit_in_turns(virtual, monkeypatch):
     monkeypatch.setattr(RecordService, "propose", noting)
     answers = [virtual.start_ask(f"carts:{number}", Add()) for number in range(200)]
     assert [answer.result() for answer in answers] == [1] * 200
-    assert 24 <= len(times) < 50
-    assert 1 < max(Counter(times).values()) <= pacing.COMMITS_MAX + 1
+    assert 24 <= len(times) == len(set(times)) < 50
 
 
 def test_groups_of_one_have_no_timer_while_they_are_idle(virtual):
