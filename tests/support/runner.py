@@ -48,7 +48,7 @@ INSTANT_GATES = (
 SLOW_GATES = (
     "mypy --platform darwin",
     # Only this package has branches for Linux: tests/system/test_sources.py holds that.
-    "mypy --platform linux --cache-dir .mypy_cache/linux --follow-imports skip zactor/system zactor/errors.py",
+    "mypy --platform linux --cache-dir .venv/mypy/linux --follow-imports skip zactor/system zactor/errors.py",
     "lint-imports --no-cache",
 )
 
