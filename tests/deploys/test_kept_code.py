@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import inspect
+import linecache
 import multiprocessing
 import os
 import pkgutil
@@ -23,7 +24,7 @@ from zactor.errors import Refused, UserError
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
-from zactor.plugins import kept_code, loaded_code, registry
+from zactor.plugins import kept_code, kept_imports, loaded_code, registry
 from zactor.plugins.apart import apart, before_import
 from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
 from zactor.topology.model import Env, Topology
@@ -279,3 +280,93 @@ def test_a_file_that_changes_during_a_deploy_is_not_half_loaded(tmp_path: Path) 
     assert seen == [b"first", b"saved 1"] == [b"first", release.present.code.content_of(tmp_path / "app.py")]
     with pytest.raises(Refused, match=r"app\.py has changed again"):
         release.check_unchanged()
+
+
+@pytest.mark.parametrize(
+    ("others", "is_kept"),
+    [
+        (["x/conda-meta/a"], False),
+        (["x/state/a", "x/runs/a", "x/hand.lock"], False),
+        (["x/state/a", "x/runs/a"], True),
+        (["x/state/a", "x/lock"], True),
+        (["pyvenv.cfg"], True),
+    ],
+)
+def test_a_folder_is_left_out_only_if_it_is_an_environment_or_a_whole_home(tmp_path, others, is_kept) -> None:
+    files = dict.fromkeys(["app.py", "x/a.py", ".draft.py", "node_modules/a.py", *others], "")
+
+    assert kept_names(project(tmp_path / ".named", files)) == ["app.py", *["x/a.py"] * is_kept]
+
+
+def test_a_link_in_a_circle_is_followed_once_and_the_limit_of_entries_is_exact(tmp_path: Path) -> None:
+    project(tmp_path, {"app.py": "", "x/a.py": ""})
+    (tmp_path / "x/up").symlink_to(tmp_path)
+
+    assert kept_code.python_files(tmp_path, 4) == [str(tmp_path / "app.py"), str(tmp_path / "x/a.py")]
+    with pytest.raises(UserError, match="more than 3 files"):
+        kept_code.python_files(tmp_path, 3)
+
+
+def test_kept_code_hides_only_the_new_files_that_it_would_have_kept(tmp_path: Path) -> None:
+    folder = tmp_path / "p"
+    code = present_code(project(folder, dict.fromkeys(["app.py", "lib/a.py", "library/b.py"], "old"))).code
+    hidden = ["new.py", "lib/new.py", "fresh/deep/new.py"]
+    shown = ["data.txt", ".new.py", "env/pyvenv.cfg", "env/lib/new.py", "../p2/new.py"]
+    project(folder, dict.fromkeys(["app.py", *hidden, *shown], "new"))
+    shutil.rmtree(folder / "lib")
+
+    with kept_code.viewing(code):
+        assert [name for name in hidden + shown if kept_code.is_file(folder / name)] == shown
+        assert [name for name in hidden + shown if kept_code.is_kept(folder / name)] == hidden
+        assert [kept_code.read_bytes(folder / name) for name in ("app.py", "data.txt")] == [b"old", b"new"]
+        with pytest.raises(FileNotFoundError):
+            kept_code.read_bytes(folder / "new.py")
+        assert (kept_code.is_folder(folder / "lib"), kept_code.names_in(folder / "lib")) == (True, ["a.py"])
+        assert "new.py" not in kept_code.names_in(folder)
+        assert kept_code.is_same(folder / "lib/a.py", folder / "library/../lib/a.py")
+        assert not kept_code.is_same(folder / "none.py", folder / "none.py")
+        assert present_code(project(folder, {})).code.content_of(folder / "app.py") == b"new"
+
+
+def test_the_id_of_code_depends_on_nothing_but_its_files() -> None:
+    files = {"a.py": b"1", "b.py": b"2"}
+
+    assert archive_of(files, "", ["x", "y"]) == archive_of(dict(reversed(files.items())), "", ["y", "x"])
+
+
+def after_other_code(folder: Path, code: KeptCode) -> list[object]:
+    before_import()
+    registry.module_of(folder / "app.py")
+    found: list[object] = [importlib.util.find_spec("added"), linecache.getline(str(folder / "late.py"), 1)]
+    kept_imports.use(code)
+    with kept_code.viewing(code):  # this fork has inherited the view of the test
+        found += [importlib.import_module(name).WORD for name in ("late", "added")]
+    return [*found, linecache.getline(str(folder / "late.py"), 1)]
+
+
+def test_other_code_counts_for_later_imports_also_beside_bytecode_of_the_same_size_and_time(tmp_path: Path) -> None:
+    late = tmp_path / "late.py"
+    old = present_code(project(tmp_path, {"app.py": "", "late.py": "WORD = 'old'"})).code
+    os.utime(late, (1, 1))
+    bytecode = py_compile.compile(str(late), invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
+    new = present_code(project(tmp_path, {"late.py": "WORD = 'new'", "added.py": "WORD = 'added'"})).code
+    for file in (late, bytecode):
+        os.utime(file, (1, 1))
+
+    with kept_code.viewing(old):
+        assert apart(after_other_code, tmp_path, new) == [None, "WORD = 'old'\n", "new", "added", "WORD = 'new'\n"]
+
+
+def found_after_invalidation(folder: Path) -> list[bool]:
+    before_import()
+    registry.module_of(folder / "app.py")
+    (folder / "copied.py").write_text("")
+    found = [bool(importlib.util.find_spec("copied"))]
+    importlib.invalidate_caches()
+    kept_imports._began_ns = 2**62  # as if the process had started after the file was written
+    return [*found, bool(importlib.util.find_spec("copied"))]
+
+
+def test_a_new_file_counts_as_generated_only_if_it_is_younger_than_the_process_that_asks_for_it(tmp_path) -> None:
+    with kept_code.viewing(present_code(project(tmp_path, {"app.py": ""})).code):
+        assert apart(found_after_invalidation, tmp_path) == [False, False]

@@ -8,9 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import typer
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
+from zactor.cli.commands import topology as commands
 from zactor.cli.deploys import returning
 from zactor.cli.deploys.listing import release_lines
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
@@ -19,6 +21,7 @@ from zactor.cli.deploys.starting import after_takeover, check_flags, check_store
 from zactor.cli.deploys.wanted import WantedRelease, home_with_releases, of_store
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, LockFile
+from zactor.launchers.backup.hold import is_held
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.releases.gathering import PresentCode
@@ -390,3 +393,51 @@ def test_ps_names_each_difference_between_the_release_and_the_files(history, tmp
     lines = list(release_lines(history.home, running, {}))
 
     assert [line in each for each in lines] == [True] * bool(line)
+
+
+# --- the whole command, up to its launcher
+@pytest.fixture
+def up(history: History, checks: Checks, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a function that calls `up` and returns the topologies that it launches."""
+    launches: list[Topology] = []
+    monkeypatch.delenv("ZACTOR_DIR", raising=False)
+    monkeypatch.setattr(commands, "CAN_FORK", False)
+    monkeypatch.setattr("zactor.cli.launch.run_up", lambda topology, **_how: launches.append(topology) or 0)
+    monkeypatch.setattr("zactor.cli.apply.show_changes", lambda *_given, **_how: 0)
+    files = files_with("3", replace(SHARDED, folder=str(tmp_path)))
+    monkeypatch.setattr("zactor.cli.deploys.wanted.of_files", lambda *_given, **_how: replace(files))
+    (tmp_path / "t.yaml").write_text("{name: t, nodes: {a: {kind: hello.greeter}}}")
+
+    def call(**flags: Any) -> list[Topology]:
+        with pytest.raises(typer.Exit):
+            commands.up(tmp_path / "t.yaml", **flags)
+        return launches
+
+    return call
+
+
+@pytest.mark.parametrize(("flag", "text"), [("code", "3"), ("accepted", "2"), ("back", "1")])
+def test_up_launches_the_code_that_its_flag_names(history: History, up: Any, flag: str, text: str) -> None:
+    history.add("1", "2")
+
+    (topology,) = up(**{flag: True})
+
+    assert topology.processes[0].code == code_of(text).id
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+def test_up_tries_the_state_and_a_dry_run_neither_holds_nor_launches(history, checks, up, is_on: bool) -> None:
+    launches = up(hold=True, dry_run=is_on, yes=is_on)
+
+    assert checks.asked == [f"new code, may_erase={is_on}"]
+    assert (len(launches), is_held(history.home)) == ((0, False) if is_on else (1, True))
+
+
+@pytest.mark.parametrize(("override", "is_taken"), [("a.key=x", True), ("a.size=2", False), ("b.key=x", False)])
+def test_a_return_takes_a_setting_only_for_a_secret_that_was_left_out(history, override: str, is_taken: bool) -> None:
+    secret = built(node("a", settings={"key": "hush", "size": 1}, written_secrets=(("key",),)))
+    history.store.end(history.store.begin(with_code(secret, ""), "up", ["a"]), DONE)
+    history.add("2")
+
+    with contextlib.nullcontext() if is_taken else pytest.raises(UserError, match="is no secret that was left out"):
+        of_store(history.home, [override, "SIZE=1.5"], goes_back=True)

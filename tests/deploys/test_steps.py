@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import random
+
 from msgspec.structs import replace
 
-from tests.launchers.virtual_runs import built, node
+from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.launchers.changes import differences
 from zactor.topology.interfaces import KindInterface
-from zactor.topology.model import Reload, Topology
+from zactor.topology.model import Reload, Topics, Topology
 from zactor.upgrades.deploy_steps import DeploySteps, steps_of
 from zactor.upgrades.unknown_messages import UnknownMessage, unknown_messages
 
@@ -89,3 +91,61 @@ def test_a_new_link_to_old_code_counts_as_a_new_message() -> None:
     wanted = built(node("a", to="b"), node("b"))
 
     assert unknown_messages(wanted, {"a": SENDS, "b": IDLE}, {"a": SENDS}, running) == [UnknownMessage("a", "b", "M")]
+
+
+def test_a_message_that_has_no_handler_already_holds_up_no_deploy() -> None:
+    broken = (BEFORE[0], {"a": SENDS, "b": IDLE})
+
+    names, found = steps(*broken, *broken)
+
+    assert (names, found.lasting, found.passing) == (["~b", "~a"], [], [])
+
+
+def test_a_change_that_concerns_all_processes_is_one_step() -> None:
+    running, interfaces = BEFORE
+
+    assert steps(*BEFORE, replace(running, peer_timeout_ns=10**11), interfaces)[0] == ["~a ~b"]
+    assert steps(*BEFORE, replace(running, hosts=HOSTS), interfaces)[0] == ["~a ~b"]
+
+
+def test_a_handler_waits_for_the_outboxes_of_entities_but_not_for_a_plain_sender() -> None:
+    found = [
+        steps(pair, {"a": SENDS, "b": HANDLES}, pair, dict.fromkeys("ab", IDLE))[0]
+        for pair in (built(node("a", to="b", **facts), node("b")) for facts in ({"copies": 1}, {}))
+    ]
+
+    assert found == [["~a", "~b"], ["~a ~b"]]
+
+
+def drawn(dice: random.Random) -> Topology:
+    names = sorted(dice.sample("abcde", dice.randint(2, 5)))
+    nodes = []
+    for index, name in enumerate(names):
+        to = " ".join(each for each in names[index + 1 :] if dice.random() < 0.4)
+        nodes.append(copies(name, to, dice.choice((2, 2, 3))) if name in "bd" else node(name, to=to))
+    return built(*nodes, shared=[name for name in "ace" if dice.random() < 0.3])
+
+
+def test_at_each_step_each_node_is_whole_and_in_one_place_and_each_link_has_its_target() -> None:
+    idle = dict.fromkeys("abcde", IDLE)
+    for seed in range(60):
+        dice = random.Random(seed)
+        for step in steps(drawn(dice), idle, drawn(dice), idle)[1].topologies:
+            instances = [each for process in step.processes for each in process.instances]
+            names = sorted(each.name for each in instances)
+            assert names == sorted(name for each in step.nodes.values() for name in each.instances()), seed
+            assert {name for each in instances for name in each.links.get("to", ())} <= {*names, *step.nodes}, seed
+
+
+def test_a_publisher_expects_a_new_subscriber_only_from_the_step_that_starts_it() -> None:
+    running = built(copies("a"))
+    wanted = built(copies("a"), node("b", to="a"))
+    topics = Topics(subscribers={"b": {}})
+    publishers = (
+        replace(each, instances=(replace(each.instances[0], pubsub=topics),)) for each in wanted.processes[:2]
+    )
+    wanted = replace(wanted, processes=(*publishers, wanted.processes[2]))
+
+    found = steps(running, {"a": IDLE}, wanted, dict.fromkeys("ab", IDLE))[1].topologies
+
+    assert [list(each.processes[0].instances[0].topics.subscribers) for each in found] == [[], ["b"]]

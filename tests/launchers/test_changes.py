@@ -10,6 +10,7 @@ import pytest
 from tests.launchers.story import instance, topology
 from zactor.cli.apply import request_for
 from zactor.errors import UserError
+from zactor.kernel.addresses import Sharding
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.launchers.state.memory import Consent
 from zactor.live.process import encode_line
@@ -208,3 +209,9 @@ def test_a_plain_up_sends_only_the_fields_that_an_older_launcher_knows() -> None
     sent = msgspec.json.decode(encode_line(request_for(topology(instance("a")), True, 1.0, Consent())))
 
     assert sent.keys() == {"type", "topology", "only_show", "timeout_s"}
+
+
+def test_a_node_restarts_to_begin_its_list_of_purges() -> None:
+    before, after = (topology(changed(sharding=Sharding(lists_purges=is_on))) for is_on in (False, True))
+
+    assert said(before, after) == ["~ a: list_purges false -> true"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 import pytest
@@ -116,3 +117,16 @@ def test_a_group_begins_without_a_host_only_if_no_peer_has_ever_had_a_state(
     wanted = Topology("t", "t.yaml", "/t", {"kv": node}, processes, (), hosts=HOSTS)
 
     assert [list(each) for each in founders_of(wanted, remembered, away)] == founders
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_refused"), [("", False), ("__main__:Store", False), ("__main__:Other", True), ("shop:Store", True)]
+)
+def test_a_state_of_another_kind_is_refused_but_not_that_of_the_same_class_in_a_script(stored, is_refused) -> None:
+    node = NodeSpec("docs", "kiosk:Store", None, {}, {}, None)
+    process = Process("p", 1, "tcp", (Instance("docs", "docs", node.kind, "/t", {}, {}, None),), "a")
+    wanted = Topology("t", "t.yaml", "/t", {"docs": node}, (process,), (), hosts=HOSTS)
+    memory = StateMemory(records={"docs": Record(A, "docs", stored)})
+
+    with pytest.raises(StateRefused, match="belongs to the kind") if is_refused else contextlib.nullcontext():
+        plan_state(memory, wanted, Wish(Consent(), "up"), lambda _place: survey(STAMP))
