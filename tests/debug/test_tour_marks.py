@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -43,15 +44,19 @@ zactor workflow start review:2 Submit author=ada section=sport text=Waits
 """
 
 
-def marks_in(folder: Path, *, is_running: bool) -> list[object]:
-    """Return the marks in the diagram of all messages, and in the traces of the requests from outside."""
+def marks_in(folder: Path, *, down_ns: int | None) -> list[object]:
+    """Return the marks in the diagram of all messages, and in the traces of the requests from outside.
+
+    From `down_ns` on, a message that a protocol repeats may really be dropped, since its receiver has stopped first.
+    """
     run = RunFolder(folder)
     messages = run.messages
-    traces = Traces(list(folder.glob("*.rec")), is_running=is_running)
+    traces = Traces(list(folder.glob("*.rec")), is_running=down_ns is None)
     marks: list[object] = []
     traced: Counter[str] = Counter()
     for row in range(len(messages)):
-        if run.ending(row) or messages.flags[row] & REFUSED:
+        is_cut_off = down_ns is not None and messages.sent[row] >= down_ns and row not in run.endings
+        if (run.ending(row) and not is_cut_off) or messages.flags[row] & REFUSED:
             marks.append((messages.text(row), run.ending(row), messages.answer(row)))
         name = short_name(messages.names[messages.kind[row]])
         root = traces.root_of(messages.id.item(row)) if _is_request(run, row) and traced[name] < TRACED_MAX else None
@@ -83,13 +88,14 @@ def test_no_healthy_request_has_a_mark() -> None:
         (folder,) = (each for each in (place.folder / ".zactor/tour/runs").iterdir() if not each.is_symlink())
         waiting = place.start("zactor workflow result review:2")
         assert place.shell("zactor trace Publish --json").code == 0
-        running = marks_in(folder, is_running=True)
+        running = marks_in(folder, down_ns=None)
         place.shell("zactor send review:2 Approve")
         waiting.communicate(timeout=60)
+        down_ns = time.time_ns()
         place.shell("zactor down")
 
         assert running == []
-        assert marks_in(folder, is_running=False) == []
+        assert marks_in(folder, down_ns=down_ns) == []
         assert place.shell("zactor lost -t tour.yaml").out == "dead letters: none\n"
     finally:
         place.close()
