@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
+import pytest
+
 from zactor.live.step_items import PAUSE_S, ROUND_DELIVERIES, ROUND_S_MAX, ItemBatches
 
 
@@ -79,3 +83,32 @@ def test_the_end_of_a_call_finds_no_item_left():
     steps.emit("c", 1, b"4")
     steps.batches.deliver_all()
     assert steps.delivered() == [("b", 1, [b"2", b"3"]), ("c", 1, [b"4"])]
+
+
+@pytest.mark.parametrize(
+    ("stores", "count", "served", "pause_s"),
+    [
+        (1, 2, 1, 2 * PAUSE_S),
+        (2, 64, 1, ROUND_S_MAX / 2),
+        (ROUND_DELIVERIES - 1, 64, 1, PAUSE_S),
+        (ROUND_DELIVERIES, 1, 2, PAUSE_S),
+    ],
+)
+def test_the_stores_share_the_time_of_a_round_and_only_many_share_a_delivery(stores, count, served, pause_s):
+    steps = Steps()
+    for store in range(stores):
+        for step in range(count):
+            steps.emit(store, step)
+
+    assert len(steps.go_on()[1]) == served * count
+    assert steps.go_on()[0] == pytest.approx(pause_s)
+
+
+def test_an_item_after_the_end_of_the_loop_does_not_fail_its_step():
+    loop = asyncio.new_event_loop()
+    loop.close()
+    delivered = []
+
+    ItemBatches(loop).report(delivered.append, b"late")
+
+    assert delivered == []

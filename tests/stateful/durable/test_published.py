@@ -10,8 +10,10 @@ from tests.stateful.durable.harness import Ground
 from tests.stateful.durable.shapes import JOURNAL, WITHOUT_KEYS, only_in
 from zactor import Actor, Message, Ref, Topic, on
 from zactor.debug.replay import Replay
+from zactor.message import INCARNATION_BITS, SEQUENCE_BITS
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
+from zactor.stateful.durable.published import Mark, is_of_later_life
 from zactor.topics import Interest
 
 
@@ -133,3 +135,23 @@ def test_a_subscriber_beside_its_publisher_is_started_again():
     kernel.cells["sensor"].actor.tell(Ref("display"), Reading(key="told"))
 
     assert ground.taken() == ["a", "b", "told"]
+
+
+@pytest.mark.parametrize(
+    ("marked", "process", "incarnation", "hlc", "is_later"),
+    [
+        (5, 1, 6, 0, True),  # the clock was set back
+        (5, 1, 4, 99, False),
+        ((1 << INCARNATION_BITS) - 1, 1, 0, 0, True),
+        (0, 1, (1 << INCARNATION_BITS) - 1, 99, False),
+        (0, 1, (1 << INCARNATION_BITS - 1) - 1, 0, True),
+        (0, 1, 1 << INCARNATION_BITS - 1, 99, False),
+        (5, 0, 4, 51, True),
+        (5, 2, 6, 50, False),
+    ],
+)
+def test_incarnations_order_the_lives_of_one_process_and_stamps_the_others(marked, process, incarnation, hlc, is_later):
+    def id_of(process: int, incarnation: int) -> int:
+        return ((process << INCARNATION_BITS | incarnation) << SEQUENCE_BITS) + 7
+
+    assert is_of_later_life(id_of(process, incarnation), hlc, Mark("", (), id_of(1, marked), 50)) == is_later

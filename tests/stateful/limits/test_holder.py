@@ -6,10 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from zactor.stateful.limits import lines
 from zactor.stateful.limits.holder import ANSWER_NS, PermitHolder
 from zactor.stateful.limits.lines import PermitWaiter
 from zactor.stateful.limits.link import StepLimit
-from zactor.stateful.limits.messages import RECALLED_NS, UNUSED_NS, PermitGrants
+from zactor.stateful.limits.messages import HEARTBEAT_NS, RECALLED_NS, UNUSED_NS, PermitGrants
 
 MS_NS = 1_000_000
 
@@ -109,3 +110,92 @@ def test_a_hold_voids_the_permits_here_and_on_their_way_and_reaches_a_limit_that
 
     assert played.began == []
     assert (played.asked[-1].is_first, played.asked[-1].holds) == (True, (("", 7),))
+
+
+def add_two(played, limit_of_b=("",), since_of_b=2, state_of_a="committed"):
+    """Add the waiters `a` and `b`, which get the tickets 1 and 2. A queued `a` notes that it is woken."""
+    first = PermitWaiter("a", "a", StepLimit("crm"), 1, is_async=True)
+    if state_of_a == "committed":
+        first.start = lambda _release: played.began.append("a")
+    elif state_of_a == "queued":
+        first.wake = lambda: played.began.append("a is woken")
+    second = PermitWaiter("b", "b", StepLimit("crm", *limit_of_b), since_of_b, is_async=True)
+    second.start = lambda _release: played.began.append("b")
+    played.holder.add(first)
+    played.holder.add(second)
+    played.at(0)
+
+
+@pytest.mark.parametrize("starts_ms", [{1: 100, 2: 200}, {2: 200}], ids=["missed", "in line"])
+@pytest.mark.parametrize(
+    ("case", "began"),
+    [
+        ({}, "a"),
+        ({"limit_of_b": ("other",)}, "b"),
+        ({"limit_of_b": ("", 1)}, "b"),
+        ({"since_of_b": 1}, "b"),
+        ({"state_of_a": "uncommitted"}, "b"),
+    ],
+)
+def test_a_permit_goes_only_to_a_ready_and_older_waiter_of_the_same_key_and_priority(played, starts_ms, case, began):
+    add_two(played, **case)
+    played.answer(starts_ms, 20)
+    played.at(150)
+    played.at(200)
+
+    assert played.began == [began]
+
+
+def test_a_waiter_that_has_passed_its_permit_on_waits_again_and_the_spare_ticket_goes_back(played):
+    add_two(played, state_of_a="queued")
+    played.answer({2: 100}, 20)
+
+    assert played.began == ["a is woken"]
+    assert (played.asked[-1].unused, [each.since_ns for each in played.asked[-1].added]) == ((1,), [2])
+
+
+def test_without_a_rate_a_permit_stays_with_its_waiter(played):
+    add_two(played)
+    played.answer({2: 0})
+
+    assert played.began == ["b"]
+
+
+@pytest.mark.parametrize("is_on_its_way", [False, True])
+def test_a_hold_spares_other_keys_and_the_limit_hears_once_of_the_longest(played, is_on_its_way):
+    add_two(played, ("other",))
+    if not is_on_its_way:
+        played.answer({1: 100, 2: 100}, 20)
+    for span_ns in (7, 9, 8):
+        played.holder.hold_key("", span_ns)
+    if is_on_its_way:
+        played.answer({1: 100, 2: 100}, 20)
+    played.at(100)
+    played.answer({}, 20)
+    played.holder.ask_soon()
+    played.at(101)
+
+    assert played.began == ["b"]
+    assert [(each.holds, each.unused) for each in played.asked[1:]] == [((("", 9),), (1,)), ((), ())]
+
+
+def test_a_hold_and_a_recall_that_came_too_late_do_not_wait_for_the_heartbeat(played):
+    played.add("a")
+    played.answer({1: 0}, again_ns=HEARTBEAT_NS)
+    played.holder.hold_key("", 7)
+    played.at(1)
+    played.answer({1: RECALLED_NS}, again_ns=HEARTBEAT_NS)
+    played.answer({}, again_ns=HEARTBEAT_NS)
+
+    told = [(each.number, each.holds, [ticket.id for ticket in each.running]) for each in played.asked[1:]]
+    assert told == [(1, (("", 7),), []), (2, (), [1])]
+
+
+def test_the_waiters_without_a_ticket_are_counted_by_key_over_all_priorities(played, monkeypatch):
+    monkeypatch.setattr(lines, "PLACES_MAX", 1)
+    for key, priority, count in (("x", 0, 3), ("x", 1, 2), ("y", 0, 5), ("z", 0, 1)):
+        for since_ns in range(count):
+            played.holder.add(PermitWaiter("a", "a", StepLimit("crm", key, priority), since_ns, is_async=True))
+    played.at(0)
+
+    assert dict(played.asked[-1].behind) == {"x": 3, "y": 4}

@@ -106,3 +106,16 @@ def test_a_copy_that_is_away_falls_behind(simulated):
 
     assert {away, other} < {"node/0", "node/1", "node/2"}
     assert scrape(simulated).by("copy", "zactor_copy_behind_entries") == {away: 3, other: 0}
+
+
+@pytest.mark.parametrize("is_limited", [True, False], ids=["permit", "thread"])
+def test_later_steps_of_any_shard_do_not_hide_the_oldest(simulated, is_limited):
+    simulated.add("crm", StepLimiter, at_once=1)
+    simulated.add("a", Enrich, crm="crm", thread_pool_size=1, shards=2)
+    time_all(simulated)
+    for names in ("xy", "abcd"):
+        for name in names:
+            simulated.start(f"a:{name}", Job(name=name, takes_s=9, is_limited=is_limited))
+        simulated.run(2)
+
+    assert scrape(simulated).by("node", WAIT, node="a") == {"a": pytest.approx(4, abs=0.5)}

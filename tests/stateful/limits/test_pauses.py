@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.entities.limit import actor
-from tests.stateful.limits.kinds import outside
+from tests.stateful.limits.kinds import Job, outside
 from tests.stateful.limits.restarts import restart_within_process
 from tests.stateful.limits.test_limit import Site, each_worker, site
-from zactor import AskTimeout, Refused, UserError
+from zactor import AskTimeout, Limit, Refused, RetryAfter, UserError, Workflow
 from zactor.clients.run_calls import AsyncRunCalls, RunCalls
 from zactor.stateful.limits import lines
 from zactor.stateful.limits.client import next_look
@@ -193,3 +193,39 @@ def test_the_longest_hold_of_a_key_counts_and_its_end_does_not_end_a_pause(ends_
     assert (pauses.covers("acme"), pauses.covers("other"), pauses.hold_end_ns()) == (True, False, 9)
     pauses.end_holds(9)
     assert (pauses.covers("acme"), pauses.hold_end_ns()) == (is_paused, None)
+
+
+def refuse(job):
+    raise RetryAfter(30, hold_key=bool(job.hold_s))
+
+
+async def refuse_later(job):
+    refuse(job)
+
+
+class Refusing(Workflow):
+    crm: Limit
+    thread_pool_size: int = 1
+
+    async def run(self, job: Job) -> None:
+        limit = {"limit": self.crm(job.tenant)} if job.is_limited else {}
+        await self.step(globals()[job.name], job, **limit)
+
+
+@pytest.mark.parametrize(
+    ("job", "held"),
+    [
+        (Job(name="refuse", tenant="acme", hold_s=1), ["acme"]),
+        (Job(name="refuse_later", tenant="acme", hold_s=1), ["acme"]),
+        (Job(name="refuse", tenant="acme"), []),
+        (Job(name="refuse", hold_s=1, is_limited=False), []),
+    ],
+)
+def test_also_a_last_attempt_holds_its_key_if_it_says_so_and_has_a_limit(virtual, job, held):
+    virtual.add("crm", actor.StepLimiter, at_once=1)
+    virtual.add("a", Refusing, crm="crm", shards=1)
+    virtual.start("a:1", job)
+    virtual.run(0.5)
+
+    assert virtual.status("a:1").error.startswith("RetryAfter")
+    assert [each["key"] for each in virtual.actor("crm").shown_pauses()] == held

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 import math
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 
 import pytest
 
-from zactor import Actor, Attempt, Message, RetryAfter, RunStatus, Secret, Workflow, on
+from zactor import Actor, Attempt, Cancelled, Message, RetryAfter, RunStatus, Secret, Workflow, on
 from zactor.stateful.durable import retries
-from zactor.stateful.durable.retries import WAIT_S_MAX, hold_ns_of
+from zactor.stateful.durable.retries import WAIT_S_MAX, fix_wait, hold_ns_of
 from zactor.stateful.workflows import failing, gateway
-from zactor.stateful.workflows.messages import FAILING_TEXT, GetStatus
+from zactor.stateful.workflows.messages import FAILING_TEXT, CancelRun, GetResult, GetStatus
 
 errors: list[Exception] = []
 began: dict[str, list[float]] = {}
@@ -199,3 +200,126 @@ def test_a_gateway_keeps_the_last_error_from_its_callers():
 
     assert answer["last_error"] == FAILING_TEXT
     assert RunStatus("running").last_error == ""
+
+
+@pytest.mark.parametrize(("wire", "text", "shown"), [(CancelRun.wire, "x", FAILING_TEXT), (GetStatus.wire, "", "")])
+def test_a_gateway_hides_the_last_error_of_each_status_and_invents_none(wire, text, shown):
+    status = {"status": "running", "last_error": text}
+    result = dict(status)
+    gateway.REQUESTS.hide_errors(wire, status)
+    gateway.REQUESTS.hide_errors(GetResult.wire, result)
+
+    assert (status["last_error"], result["last_error"]) == (shown, text)
+
+
+@pytest.mark.parametrize(("asked_s", "most_s"), [(8, 2), (1000, 15)])
+def test_the_jitter_adds_up_to_a_quarter_or_15_s_and_differs_for_each_attempt(virtual, asked_s, most_s):
+    begin(virtual, Retrying, *(RetryAfter(asked_s) for _ in range(9)))
+    virtual.settle()
+    virtual.kernel("runs").world.has_jitter = True
+    virtual.start("runs:1", Go())
+    virtual.run(12 * asked_s)
+
+    added_s = [later - earlier - asked_s for earlier, later in itertools.pairwise(began["job"])]
+    assert len(added_s) == 9
+    assert 0 <= min(added_s) < most_s / 2 < max(added_s) < most_s
+
+
+@pytest.mark.parametrize(
+    ("when", "hold_ns", "because"),
+    [
+        (0, 0, ""),
+        (1e-10, 1, ""),
+        (-0.001, 0, "it is in the past, and counts as 0"),
+        (-(10**400), 0, "it is in the past, and counts as 0"),
+        (WAIT_S_MAX, WAIT_S_MAX * 10**9, ""),
+        (WAIT_S_MAX + 1, WAIT_S_MAX * 10**9, "it counts as 24 hours"),
+        (datetime.fromtimestamp(90, timezone(timedelta(hours=2))), 30 * 10**9, ""),
+        (None, 10**9, ""),
+        (b"\xff", 10**9, "it is no time, so the usual pause applies"),
+    ],
+    ids=lambda each: str(each)[:20],
+)
+def test_only_a_time_beyond_its_bounds_is_changed_and_named(when, hold_ns, because):
+    error = RetryAfter(when, hold_key=True)
+
+    assert (hold_ns_of(error, 60 * 10**9), fix_wait(error, 60 * 10**9)) == (hold_ns, because)
+
+
+@each_owner
+def test_a_retry_after_sets_only_its_own_pause_and_counts_its_date_from_the_failure(virtual, kind):
+    begin(virtual, kind)
+    virtual.settle()
+    date = datetime.fromtimestamp(virtual.kernel("runs").world.wall_ns() / 1e9 + 50, UTC)
+    errors[:] = [RetryAfter(date), OSError()]
+    virtual.tell("runs:1", Go())
+    virtual.run(60)
+
+    first, second, third = began["job"]
+    assert (second - first, third - second) == (pytest.approx(50, abs=0.5), pytest.approx(2, abs=0.01))
+
+
+class Troubled(Workflow):
+    """Its steps fail at 0, 1 and 3 s; at 0, 4 and 12 s; and at 0 s. At 10 s it does what its message names."""
+
+    async def run(self, go: Go) -> None:
+        if go.name == "wait":
+            await self.receive(Stop)
+        steps = [
+            self.step(fail, text, failures, retries=9, pause_s=pause_s)
+            for text, failures, pause_s in (("first", 9, 100), ("often", 3, 1), ("twice", 9, 4), ("last", 9, 100))
+        ]
+        try:
+            await self.sleep(10)
+            if go.name == "park":
+                raise KeyError("a bug")
+            if go.name == "go on":
+                await self.gather(*steps)
+            await self.first(steps[0], *steps[2:], self.sleep(0.1))
+            if go.name == "continue":
+                self.continue_as_new(Go(name="wait"))
+        except Cancelled:
+            await self.receive(Stop)
+
+
+@pytest.mark.parametrize(("name", "status"), [("continue", "running"), ("park", "parked"), ("end", "done")])
+def test_the_status_moves_on_to_the_step_with_most_attempts_and_ends_with_its_history(virtual, name, status):
+    virtual.add("runs", Troubled, shards=1)
+    started_ns = virtual.start("runs:1", Go(name=name)).started_ns
+    seen = []
+    for seconds in (5, 3):
+        virtual.run(seconds)
+        found = virtual.status("runs:1")
+        seen.append((found.attempt, found.last_error, round((found.next_attempt_ns - started_ns) / 1e9)))
+    virtual.run(3)
+
+    assert seen == [(4, "ConnectionError: often", 7), (3, "ConnectionError: twice", 12)]
+    found = virtual.status("runs:1")
+    assert (found.status, found.attempt, found.last_error, found.next_attempt_ns) == (status, 0, "", 0)
+
+
+def test_a_cancelled_run_that_compensates_shows_that_and_no_step_that_it_has_given_up(virtual):
+    virtual.add("runs", Troubled, shards=1)
+    virtual.start("runs:1", Go(name="go on"))
+    virtual.run(11)
+
+    status = virtual.cancel("runs:1")
+
+    assert (status.status, status.is_cancelled, status.attempt) == ("running", True, 0)
+
+
+class Login(Message[None]):
+    short: Secret
+    long: Secret
+
+
+def test_a_secret_that_begins_with_another_one_is_masked_whole(virtual):
+    class LoggingIn(Workflow):
+        async def run(self, login: Login) -> None:
+            await self.step(fail, login.long, 1, retries=1, pause_s=100)
+
+    virtual.add("runs", LoggingIn, shards=1)
+    virtual.start("runs:1", Login(short=Secret("hunter2-hunter2"), long=Secret("hunter2-hunter2-and-more")))
+    virtual.run(1)
+
+    assert virtual.status("runs:1").last_error == "ConnectionError: ***"

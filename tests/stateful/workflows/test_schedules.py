@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import ClassVar
 
 import pytest
 
 from tests.stateful.limits.restarts import restart_within_process
 from zactor import Actor, Attempt, Cron, Message, Schedule, Workflow
+from zactor.sim.virtual import VirtualWorld
+from zactor.stateful.durable.delivery import Delivery
+from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.entities import rows
+from zactor.stateful.workflows.schedules import NAME_SIZE_MAX
 from zactor.testing import Simulated
 
 HOUR_S = 3600
@@ -173,3 +178,107 @@ def test_a_schedule_needs_a_cron_a_message_and_a_workflow():
         Schedule(Cron("@daily"), Due)
     with pytest.raises((TypeError, RuntimeError), match="Schedule"):  # Python 3.11 wraps the error
         type("Plain", (Actor,), {"nightly": Schedule(Cron("@daily"), Due())})
+
+
+def test_a_name_of_the_largest_size_and_a_class_variable_are_schedules():
+    def define(name, **annotations):
+        type("Report", (Billing,), {name: Schedule(Cron("@daily"), Due()), "__annotations__": annotations})
+
+    define("n" * NAME_SIZE_MAX)
+    define("nightly", nightly=ClassVar[Schedule])
+    with pytest.raises(TypeError, match="choose a shorter one"):
+        define("n" * (NAME_SIZE_MAX - 1) + "é")
+
+
+@pytest.fixture
+def clock_error_s(monkeypatch):
+    """The seconds by which the wall clock is wrong, in a list."""
+    true = VirtualWorld.wall_ns
+    error_s = [0]
+    monkeypatch.setattr(VirtualWorld, "wall_ns", lambda world: true(world) + error_s[0] * 10**9)
+    return error_s
+
+
+@pytest.mark.parametrize(
+    ("line", "before_s", "after_s"), [("0 * * * *", 100 * HOUR_S, 0), ("0 0 1 1 *", 0, 366 * 24 * HOUR_S)]
+)
+def test_a_schedule_follows_a_clock_that_is_set_within_an_hour(virtual, clock_error_s, line, before_s, after_s):
+    clock_error_s[0] = before_s
+    virtual.add("bills", Billing, shards=1, at=Cron(line))
+    virtual.run(1)
+    clock_error_s[0] = after_s
+    virtual.run(2 * HOUR_S)
+
+    assert virtual.keys("bills")
+
+
+def test_a_crash_neither_loses_the_next_time_nor_repeats_the_last(virtual, shards, clock_error_s):
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    (first,) = next_times(virtual)
+    clock_error_s[0] = HOUR_S
+    for _ in range(2):
+        shards.crash("bills")
+        virtual.run(1)
+
+    assert [each["key"] for each in virtual.logged("run_scheduled")] == virtual.keys("bills") == [f"hourly-{first}"]
+
+
+@pytest.mark.parametrize("before", [Cron("0 0 29 2 *", "Asia/Kolkata"), Cron("0 * * * *", "UTC")])
+def test_a_new_line_or_only_a_new_zone_begins_with_its_own_next_time(virtual, before):
+    virtual.add("bills", Billing, shards=1, at=before)
+    virtual.run(1)
+    restart_within_process(virtual, "bills", at=Cron("0 * * * *", "Asia/Kolkata"))
+    virtual.run(1)
+    (shown,) = next_times(virtual)
+    virtual.run(HOUR_S)
+
+    assert shown.endswith(":00:00+05:30")
+    assert virtual.keys("bills") == [f"hourly-{shown}"]
+
+
+def test_a_time_waits_for_room_in_a_full_outbox(virtual, monkeypatch):
+    virtual.add("bills", Billing, shards=1, at=Cron("*/10 * * * * *"))
+    virtual.run(1)
+    (first,) = next_times(virtual)
+    with monkeypatch.context() as patch:
+        patch.setattr(Delivery, "is_full", lambda *_: True)
+        virtual.run(10)
+        assert virtual.keys("bills") == []
+    virtual.run(1)
+
+    assert virtual.keys("bills") == [f"hourly-{first}"]
+
+
+def test_a_time_does_not_repeat_a_run_that_has_its_key(virtual):
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    virtual.start(f"bills:hourly-{next_times(virtual)[0]}", Due(round=1))
+    virtual.run(HOUR_S)
+
+    assert (len(virtual.logged("run_scheduled")), len(charges)) == (1, 1)
+
+
+def test_a_start_that_the_run_no_longer_takes_is_parked(virtual, monkeypatch):
+    virtual.allow_failures = True
+    virtual.add("bills", Billing, shards=1)
+    virtual.run(1)
+    monkeypatch.setattr(Billing, "_first", (Other,))
+    virtual.run(HOUR_S)
+
+    assert len(virtual.ask("bills#0", ListAside())) == 1
+
+
+def test_a_subclass_ends_a_schedule_and_adds_others_whose_steps_have_keys_of_their_own(virtual):
+    class Twice(Billing):
+        hourly = None
+        one = Schedule(Cron("0 * * * *"), Due(round=1))
+        two = Schedule(Cron("0 * * * *"), Due(round=1))
+
+    virtual.add("bills", Twice, shards=2)
+    virtual.run(1)
+    virtual.run(HOUR_S)
+
+    assert [key.partition("-")[0] for key in virtual.keys("bills")] == ["one", "two"]
+    assert len({key for _, key in charges}) == 2
+    assert all([item for _, item in virtual.follow(f"bills:{run}")] == [run] for run, _ in charges)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 import time
 from pathlib import Path
@@ -12,7 +13,21 @@ import pytest
 from tests.nodes.gateway.serving import served
 from tests.stateful.workflows import askers
 from tests.stateful.workflows.askers import Add, Adding, Counter, Counters, DurableCounter, Go
-from zactor import ActorStopped, Attempt, Cancelled, Failure, Refused, RunParked, Workflow
+from zactor import (
+    Actor,
+    ActorStopped,
+    AskTimeout,
+    Attempt,
+    Cancelled,
+    ConnectionLost,
+    Failure,
+    Message,
+    Refused,
+    RunParked,
+    Stream,
+    Workflow,
+    on,
+)
 from zactor.testing import Simulated
 
 
@@ -121,7 +136,13 @@ def test_only_a_step_that_names_ask_leaves_the_thread_of_the_test(virtual):
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
     ("is_stopping", "answer", "raised"),
-    [(True, ActorStopped, Cancelled), (False, ActorStopped, ActorStopped), (True, Refused, Refused)],
+    [
+        (True, ActorStopped, Cancelled),
+        (True, AskTimeout, Cancelled),
+        (True, ConnectionLost, Cancelled),
+        (False, ActorStopped, ActorStopped),
+        (True, Refused, Refused),
+    ],
 )
 def test_a_stop_that_takes_the_asked_node_away_is_no_failure_of_the_step(is_async, is_stopping, answer, raised):
     attempt = Attempt(is_stopping=is_stopping)
@@ -146,3 +167,89 @@ def test_a_thread_and_a_coroutine_ask_over_real_sockets():
             shop.zactor(f"workflow start runs:{key} Go node={node} is_async={is_async}")
             assert shop.zactor(f"workflow result runs:{key} --timeout 60s") == total
         assert "differs" not in shop.zactor("replay runs:0") + shop.zactor("replay durable")
+
+
+class Keep(Message[list[int]], idempotent=True):
+    numbers: list[int]
+    takes_s: float = 0.0
+
+
+class Numbers(Stream[int]):
+    pass
+
+
+class Keeper(Actor):
+    @on
+    async def keep(self, message: Keep) -> list[int]:
+        await self.sleep(message.takes_s)
+        return message.numbers
+
+
+async def changes_its_message(go, attempt: Attempt):
+    numbers = [1]
+    asking = asyncio.ensure_future(attempt.ask_async("keeper", Keep(numbers=numbers, takes_s=1)))
+    await asyncio.sleep(0)
+    numbers.append(2)
+    return await asking
+
+
+async def has_a_key_for_a_plain_actor(go, attempt: Attempt):
+    return await attempt.ask_async("keeper", Keep(numbers=[1]), idempotency_key=attempt.key)
+
+
+async def gives_up_an_ask(go, attempt: Attempt):
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(attempt.ask_async("keeper", Keep(numbers=[2], takes_s=2)), 1)
+    return await attempt.ask_async("keeper", Keep(numbers=[1], takes_s=2))
+
+
+def waits_too_long(go, attempt: Attempt):
+    began_s = time.monotonic()
+    with pytest.raises(AskTimeout):
+        attempt.ask("keeper", Keep(numbers=[], takes_s=3), 1)
+    return [round(time.monotonic() - began_s)]
+
+
+def waits_between_asks(go, attempt: Attempt):
+    began_s = time.monotonic()
+    attempt.ask("keeper", Keep(numbers=[]))
+    attempt.wait(1)
+    attempt.ask("keeper", Keep(numbers=[]))
+    return [round(time.monotonic() - began_s)]
+
+
+async def would_block_the_loop(go, attempt: Attempt):
+    with pytest.raises(RuntimeError, match="ask_async"):
+        attempt.ask("keeper", Keep(numbers=[]))
+    return [1]
+
+
+async def has_a_key_for_nobody(go, attempt: Attempt):
+    with pytest.raises(Failure, match="nobody"):
+        await attempt.ask_async("nobody", Add(), idempotency_key=attempt.key)
+    return [1]
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        changes_its_message,
+        has_a_key_for_a_plain_actor,
+        gives_up_an_ask,
+        waits_too_long,
+        waits_between_asks,
+        would_block_the_loop,
+        has_a_key_for_nobody,
+    ],
+)
+def test_an_ask_has_its_own_message_and_time_and_the_step_goes_on_after_its_error(simulated, function):
+    simulated.add("keeper", Keeper, process="runs")
+    importing(simulated, function)
+
+    assert simulated.result("runs:1", 30) == [1]
+
+
+@pytest.mark.parametrize(("node", "message"), [(17, Add()), ("plain", Add), ("plain", Numbers())])
+def test_an_ask_takes_a_name_and_a_message_that_is_no_stream(node, message):
+    with pytest.raises(TypeError, match="takes a name or a Ref, and a Message"):
+        Attempt().ask(node, message)

@@ -1,0 +1,75 @@
+"""`workflow pause` and `workflow resume` on a stage, and how a client waits for a pause."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from nodes.entities.limit.actor import StepLimiter
+from zactor import AskTimeout, Refused, UserError
+from zactor.stateful.limits import cli
+from zactor.stateful.limits.client import next_look, pause_of, resume_of
+from zactor.stateful.limits.messages import GetLimitPause, LimitPause
+
+
+@pytest.fixture
+def client(virtual, monkeypatch):
+    async def ask(node, message, _timeout_s):
+        return virtual.ask(node, message)
+
+    async def pause_limit(node, key, _timeout_s):
+        virtual.ask(node, pause_of(node, key, []))
+
+    virtual.add("crm", StepLimiter, at_once=1)
+    found = SimpleNamespace(ask=ask, pause_limit=pause_limit, book=SimpleNamespace(stopped=()))
+    found.nodes = found.names = lambda _kind: ["crm"]
+    monkeypatch.setattr(cli, "run", lambda work, *_flags: asyncio.run(work(found)))
+    return found
+
+
+@pytest.mark.usefixtures("client")
+def test_a_limit_its_steps_without_a_key_and_each_key_are_resumed_apart_and_what_stays_is_said(capsys):
+    for address in ("crm", "crm:", "crm:acme:eu"):
+        cli.pause(address)
+        assert capsys.readouterr().out == f"{address}: paused\n"
+
+    for address, outcome, left in [
+        ("crm:acme", "was not paused", "the whole limit is still paused"),
+        ("crm:", "resumed", "the whole limit is still paused"),
+        ("crm", "resumed", "these keys are still paused: acme:eu\n"),
+        ("crm:", "was not paused", ""),
+        ("crm:acme:eu", "resumed", ""),
+        ("crm", "was not paused", ""),
+    ]:
+        cli.resume(address)
+        said = capsys.readouterr()
+        assert said.out == f"{address}: {outcome}\n"
+        assert left in said.err if left else not said.err
+
+
+def test_a_limit_that_is_unknown_or_stopped_is_named(client):
+    with pytest.raises(UserError, match="'cmr' is no limit"):
+        cli.pause("cmr:acme")
+    client.book.stopped = ["crm"]
+    with pytest.raises(UserError, match="crm is stopped"):
+        cli.resume("crm")
+
+
+def test_a_client_looks_at_its_key_until_all_permits_are_back_or_its_time_is_over():
+    waiting = LimitPause(is_paused=True, unrecalled=("a",))
+
+    assert next_look("crm", "acme", waiting, 0.001) == GetLimitPause(key="acme")
+    assert next_look("crm", "acme", LimitPause(is_paused=True, running=3), 0) is None
+    with pytest.raises(AskTimeout, match="a may still use a permit"):
+        next_look("crm", "acme", waiting, 0)
+    with pytest.raises(UserError, match="is a text"):
+        resume_of("crm", 17)
+
+
+@pytest.mark.parametrize("old", ["0.1.0", "0.2.1", "0.3.0.dev0"])
+def test_one_process_of_any_version_without_pauses_refuses_a_pause(old):
+    assert pause_of("crm", "acme", ["0.4.0", "0.30.0", "1.0.0"]).key == "acme"
+    with pytest.raises(Refused, match="without pauses"):
+        pause_of("crm", "acme", ["0.4.0", old])
