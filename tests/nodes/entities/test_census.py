@@ -277,3 +277,13 @@ def test_with_fewer_than_three_copies_only_a_handover_is_awaited_and_no_risk_is_
 ) -> None:
     assert verdicts.step_aside(census).word == word
     assert "quorum_at_risk" not in verdicts.warnings_of(census, ())
+
+
+def test_a_process_that_answers_again_with_its_old_report_counts_again() -> None:
+    census = led(by=B, down=(1,))
+    census.down.clear()
+    assert census.leader_of(0) is None
+
+    census.hear(census.reports[1])
+
+    assert census.leader_of(0).copy.identity == B

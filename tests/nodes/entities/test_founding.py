@@ -115,8 +115,15 @@ def able(number: int, **fields: Any) -> ProcessReport:
         (census_with(able(0), able(1), empty(2)), False),
         (census_with(able(0, held=copy(A)), able(1), able(2)), False),
         (census_with(able(0, copies=1)), False),
+        (census_with(able(0), able(1, genesis=2, held=copy(A)), able(2)), True),
     ],
-    ids=["all can", "one is older, or has imported rows", "the founder has begun", "the founder is alone"],
+    ids=[
+        "all can",
+        "one is older, or has imported rows",
+        "the founder has begun",
+        "the founder is alone",
+        "copies of a failed founding",
+    ],
 )
 def test_the_plan_names_the_start_of_each_first_leader(census: Census, has_plan: bool) -> None:
     assert plan_founders(census) == ((10 + census.wanted[0][0],) if has_plan else ())
@@ -133,7 +140,9 @@ def test_only_the_start_that_the_plan_names_founds_a_group(memory: PlacementMemo
     assert planned_here(memory, census) == shards
 
 
-@pytest.mark.parametrize(("fields", "begins_again"), [({}, False), ({"founded": 1}, True), ({"start": 12}, True)])
+@pytest.mark.parametrize(
+    ("fields", "begins_again"), [({}, False), ({"founded": 2}, False), ({"founded": 1}, True), ({"start": 12}, True)]
+)
 def test_a_missing_group_is_awaited_while_its_process_works_on_the_plan(fields: dict, begins_again: bool) -> None:
     census = census_with(able(0, genesis=1, founders=(11,)), able(1, genesis=1, **fields))
 

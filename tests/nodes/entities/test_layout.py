@@ -6,6 +6,7 @@ import random
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from nodes.entities.layout import layout, led_by, without
 from nodes.entities.steering import ChangeMembers, GroupView, HandOver, next_change, rank_leaders
@@ -137,3 +138,20 @@ def test_a_step_takes_in_only_wanted_copies_and_removes_none_that_is_needed(grou
 def test_code_that_half_of_the_voters_run_is_not_agreed():
     assert rank_leaders({A: 2, B: 2, C: 1, D: 1}, (0, 1, 2, 3), (D,)) == (C, A, B)
     assert rank_leaders({A: 3, B: 1, C: 2}, (0, 1, 2), ()) == (C, B, A)
+
+
+@pytest.mark.parametrize(
+    ("group", "expected"),
+    [
+        (view((A,), (0, 1, 2), [A], offered=(B, C, D)), ((A, B, C), ())),
+        (view((A,), (0, 1, 2), [A], offered=(B,)), None),
+        (view((A,), (0,), [A]), None),
+        (view((A,), (0, 1, 2), [A], (B,), offered=(C,)), ((A,), (B, C))),
+        (view((A, B), (0, 1, 2), [A, B], offered=(C,)), ((A, B), (C,))),
+    ],
+    ids=["all are there", "one is missing", "it is complete", "it has a learner", "it has other voters"],
+)
+def test_a_new_group_of_one_takes_all_its_voters_by_one_change(group, expected):
+    step = next_change(replace(group, is_new=True))
+
+    assert (step and (step.voters, step.learners)) == expected

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from nodes.entities import records
 from nodes.entities.records import RecordService
 from tests.launchers.shardkeepers import Add, Cart
+from tests.nodes.entities.cluster import Cluster
 from zactor import Actor, Keyed, Message, on
+from zactor.stateful.entities.store import wake
 
 
 class Call(Message[int]):
@@ -57,3 +61,28 @@ def test_callers_of_a_shard_with_copies_do_not_stay_in_two_groups(virtual, monke
 
     assert [virtual.ask("b", Call(count=30)), first.result()] == [31, 31]
     assert len(commits) < 40
+
+
+def test_a_shard_queues_once_keeps_its_turn_for_one_record_and_needs_none_behind_a_record_in_flight():
+    with Cluster(2, 2, shards=6, write_s=0) as cluster:
+        cluster.settle()
+        cluster.run(0.1)
+        runtime = cluster.placement("carts/0").runtime
+        first, second, third = runtime.stores.values()
+        turns, verdicts = [], []
+
+        def ask(*stores):
+            verdicts.append([store.may_keep(partial(turns.append, store.shard)) for store in stores])
+
+        def commit():
+            ask(first, second, second)
+            second.keep({b"e": b"1"}, list)
+            second.keep({b"e": b"2"}, list)
+            ask(second)
+
+        for turn in (partial(ask, first, second, second), commit, partial(ask, first, second, third)):
+            wake(runtime, turn)
+            cluster.run(0.1)
+
+    assert verdicts == [[True, False, False], [True, True, True], [True], [True, False, False]]
+    assert turns == [second.shard, second.shard, third.shard]

@@ -244,3 +244,15 @@ def test_a_copy_that_cannot_run_its_shard_hands_over_or_steps_down(is_unfit: boo
         assert (leader.successor(), leader.is_serving) == (B, False)
         leader.pilot.steer()
         assert leader.core.leadership is not None  # until the handover ends
+
+
+@pytest.mark.parametrize(("is_open", "has_rows"), [(False, False), (True, False), (False, True)])
+def test_an_empty_copy_votes_at_once_only_in_a_group_that_has_nothing_to_lose(is_open: bool, has_rows: bool) -> None:
+    reports = [report(number, copy(name, voters=()), wanted=WANTED) for number, name in enumerate(VOTERS)]
+    leader = LeadingCopy(census_with(*reports), Members((A,)), ())
+    leader.placement.memory = SimpleNamespace(is_open=is_open, has_rows=has_rows)
+
+    leader.pilot.steer()
+
+    assert leader.core.members.voters == ((A,) if is_open or has_rows else VOTERS)
+    assert sorted(leader.core.members.all) == list(VOTERS)
