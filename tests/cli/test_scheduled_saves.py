@@ -8,12 +8,15 @@ import shlex
 import shutil
 import subprocess
 import sys
+from contextlib import nullcontext
 from http import HTTPStatus
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.kubernetes.exported import Project
+from tests.launchers.virtual_runs import settled, virtual
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.kubernetes import saves
@@ -127,3 +130,80 @@ def test_a_job_ends_as_its_one_save_does(token, code, text, tmp_path, monkeypatc
     assert text in "".join(capsys.readouterr())
     calls = (tmp_path / "calls").read_text() if (tmp_path / "calls").exists() else ""
     assert calls == ("s3://nightly/t/\n" if token == "right" else "")
+
+
+def test_a_save_to_a_folder_gets_no_keys_and_a_system_unit_may_write_there(project: Project) -> None:
+    project.patch.setenv("AWS_SECRET_ACCESS_KEY", "planted-key")
+
+    said = project.zactor(*shlex.split("export systemd t.yaml -o units --system nobody --save-to saves"))
+
+    lines = Path("units/zactor-t.save.service").read_text().splitlines()
+    assert {"User=nobody", f"ReadWritePaths=-{project.folder}/saves", "After=zactor-t.service"} <= set(lines)
+    assert f"install -d -m 700 -o nobody {project.folder}/saves" in said.out
+    assert project.holders("planted-key") == set()
+
+
+class PlayedSave:
+    """The process of a save, which ends when the test sets `ended`."""
+
+    def __init__(self) -> None:
+        self.ended = asyncio.Event()
+        self.returncode = 0
+
+    async def communicate(self) -> tuple[bytes, None]:
+        await self.ended.wait()
+        return b"saved", None
+
+    def kill(self) -> None:
+        self.returncode = -9
+
+    async def wait(self) -> None: ...
+
+
+@virtual
+async def test_the_launcher_runs_one_save_at_a_time_and_one_for_each_job(tmp_path, monkeypatch) -> None:
+    async def start(*_words: str, **_pipes: int) -> PlayedSave:
+        started.append(PlayedSave())
+        return started[-1]
+
+    async def others(_path: str, _token: str) -> tuple[HTTPStatus, str]:
+        return HTTPStatus.NO_CONTENT, ""
+
+    async def asks(*names: str) -> list[int]:
+        await settled()
+        return [(await jobs.answer(f"/save/{name}", "right"))[0] for name in names]
+
+    started: list[PlayedSave] = []
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", start)
+    monkeypatch.setattr(saves, "SAVE_S_MAX", 100)
+    monkeypatch.setattr(saves, "JOBS_MAX", 2)
+    monkeypatch.delenv(saves.TARGET, raising=False)
+    home = Home(tmp_path / "t", "t")
+    jobs = saves.SaveJobs(home, "right", others)
+    assert await asks("a") == [404]
+    monkeypatch.setenv(saves.TARGET, "s3://nightly/t/")
+    assert (await jobs.answer("/ready", ""))[0] == 204
+    assert (await saves.SaveJobs(home, "", others).answer("/save/a", ""))[0] == 403
+
+    assert (await asks("a", "b"), await asks("a", "b"), len(started)) == ([202, 202], [202, 202], 1)
+    started[0].ended.set()
+    assert (await asks("a", "b", "c"), await asks("a", "c"), len(started)) == ([200, 202, 202], [200, 202], 2)
+    await asyncio.sleep(100)  # the second save hangs
+    assert await asks("a", "b", "c", "a", "b") == [200, 500, 202, 202, 500]
+    await settled()
+
+
+@pytest.mark.parametrize(("silent_polls", "code"), [(2, 0), (3, 1)])
+def test_a_job_waits_for_a_launcher_for_a_bounded_time_after_its_last_answer(silent_polls, code, monkeypatch) -> None:
+    def open_url(_request: object, timeout: float) -> nullcontext:
+        if (status := statuses.pop(0)) is None:
+            raise ConnectionRefusedError
+        return nullcontext(SimpleNamespace(status=status, read=bytes))
+
+    statuses = [202] * 5 + [None] * silent_polls + [200]
+    slept: list[float] = []
+    monkeypatch.setattr(saves, "AWAY_S", 3 * saves.POLL_S)
+    monkeypatch.setattr(saves, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    monkeypatch.setattr("urllib.request.build_opener", lambda *_handlers: SimpleNamespace(open=open_url))
+
+    assert saves.ask_for_save("127.0.0.1:1", "job", "token") == code

@@ -401,3 +401,97 @@ def test_the_variable_for_the_folder_takes_no_url(monkeypatch, capsys) -> None:
 
     assert main.run(["up"]) == 2
     assert "is a URL" in capsys.readouterr().err
+
+
+def test_a_name_that_is_taken_is_refused_before_the_first_byte() -> None:
+    Bucket.objects["b/x"] = b""
+    Path("x").touch()
+
+    for url in ("bucket://b/x", "file://x"):
+        with pytest.raises(UserError, match="exists; name a new file"), places.writing(url):
+            pytest.fail("the save has begun")
+
+
+def forbid(*_given: object, **_named: object) -> None:
+    raise PermissionError("this account may only write")
+
+
+def test_an_account_that_may_only_write_saves_and_does_not_replace_a_save_that_it_cannot_see(monkeypatch) -> None:
+    def commit(upload: Upload) -> None:
+        if upload.mode == "xb":
+            raise FileExistsError
+        Bucket.objects[upload.path] = b"later"
+
+    monkeypatch.setattr(Bucket, "info", forbid)
+    with places.writing("bucket://b/x") as write:
+        write(b"first")
+
+    monkeypatch.setattr(places, "_S3", ("bucket://",))
+    monkeypatch.setattr(Upload, "commit", commit)
+    monkeypatch.setattr(Upload, "_upload_chunk", lambda *_given, **_named: None)
+    with pytest.raises(Refused, match="FileExistsError"), places.writing("bucket://b/x") as write:
+        write(b"later")
+
+    assert Bucket.objects == {"b/x": b"first"}
+
+
+def test_the_parts_of_a_long_upload_grow(monkeypatch) -> None:
+    sizes = []
+    upload = Upload._upload_chunk
+    monkeypatch.setattr(places, "PARTS_OF_A_SIZE", 2)
+    monkeypatch.setattr(
+        Upload, "_upload_chunk", lambda self, final: (sizes.append(self.buffer.tell()), upload(self, final))[1]
+    )
+
+    with places.writing("bucket://b/x") as write:
+        for _ in range(15):
+            write(bytes(1024))
+
+    assert [size // 1024 for size in sizes] == [1, 1, 2, 2, 4, 4, 1]
+
+
+def test_a_failed_save_removes_its_file_from_a_place_that_writes_at_once(monkeypatch) -> None:
+    monkeypatch.setattr(Bucket, "_open", lambda _self, *_given, **_named: Path("remote").open("wb"))  # noqa: SIM115
+    monkeypatch.setattr(Bucket, "rm_file", lambda _self, _path: Path("remote").unlink())
+
+    with pytest.raises(KeyboardInterrupt), places.writing("bucket://b/x"):
+        raise KeyboardInterrupt
+
+    assert not Path("remote").exists()
+
+
+def test_a_pipe_that_takes_few_bytes_at_a_time_gets_them_all(capfdbinary, monkeypatch) -> None:
+    write_some = os.write
+    with monkeypatch.context() as patch, places.writing("-") as write:
+        patch.setattr(os, "write", lambda handle, content: write_some(handle, content[:3]))
+        write(b"0123456789")
+
+    assert capfdbinary.readouterr().out == b"0123456789"
+
+
+def test_a_terminal_takes_and_gives_no_save_and_standard_input_has_only_one(monkeypatch) -> None:
+    with pytest.raises(UserError, match="only one save"):
+        commands.restore("-", "t.yaml", purges="-")
+    with pytest.raises(UserError, match="only one save"):
+        commands.restore("-", "-")
+    with pytest.raises(UserError, match="is empty"):
+        save("")
+
+    for name, command in (("stdin", restore), ("stdout", save)):
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, name, type("Terminal", (io.StringIO,), {"isatty": lambda _self: True})())
+            with pytest.raises(UserError, match="a terminal"):
+                command("-")
+
+
+@pytest.mark.parametrize("names", [("a", "a"), ("a", "a/b"), ("a/b", "a")])
+def test_a_tar_with_a_name_twice_is_no_save(names: tuple[str, str], tmp_path: Path) -> None:
+    with pytest.raises(UserError, match="twice"):
+        unpack(io.BytesIO(tar_of(*((name, tarfile.REGTYPE) for name in names))), "it", tmp_path / "out")
+
+
+@pytest.mark.parametrize(("tops", "found"), [("a", "out/a"), ("ab", "out")])
+def test_no_save_is_picked_from_a_tar_with_several_and_its_padding_is_read(tops: str, found: str) -> None:
+    source = io.BytesIO(tar_of(*((f"{top}/{archive.ABOUT}", tarfile.REGTYPE) for top in tops)) + bytes(200_000))
+
+    assert (unpack(source, "it", Path("out")), source.read()) == (Path(found), b"")

@@ -31,6 +31,7 @@ class Mailed(Message[None]):
 
 class Forward(Message[None]):
     text: str
+    to: str = ""
 
 
 class Treat(Message[str]):
@@ -77,8 +78,7 @@ class Desk(Actor, durable=True):
 
     @on
     def forward(self, message: Forward) -> None:
-        assert self.next is not None
-        self.tell(self.next, Note(text=message.text))
+        self.tell(self.next or Ref(message.to), Note(text=message.text))
 
 
 class Patient(Desk, keyed=True):

@@ -7,6 +7,7 @@ import contextlib
 import json
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,13 +15,19 @@ import typer
 from msgspec.structs import replace
 
 from tests.launchers.keeping import operating
+from tests.launchers.virtual_runs import built
 from tests.support.user_modules import forgotten_afterwards
+from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.purges import purges_in_later_save
+from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.archive import read_save
+from zactor.launchers.backup.forms import given_save
 from zactor.stateful.checks.returns import try_return
+from zactor.stateful.erasing.purge_list import listed_purge
+from zactor.stateful.erasing.saved_purges import purges_in_state
 from zactor.topology.read import load
 
 CODE = Path(__file__).with_name("clinic.py").read_text()
@@ -132,3 +139,68 @@ def test_purges_are_taken_only_from_a_later_save_of_the_same_topology(
         purges_in_later_save(str(saved), head, tmp_path)
 
     assert ("its list may lack purges" in capsys.readouterr().err) == warns
+
+
+SAVED_NS = 128 * 10**9
+"""A whole second that is also a whole stamp of the hybrid logical clock."""
+
+
+@pytest.mark.parametrize(
+    ("purged_ns", "is_erased", "nodes", "note"),
+    [
+        (SAVED_NS, True, NODES, "patients: 1 entity was purged again"),
+        (SAVED_NS, True, {"desk": NODES["desk"]}, "patients: 1 entity was purged again"),
+        (SAVED_NS - 1, True, NODES, "these were purged before the save, but in another history, so they stay"),
+        (SAVED_NS - 1, False, NODES, "patients: 0 entities were purged again"),
+    ],
+    ids=["at the save", "the file lacks the node", "before the save", "former values before the save"],
+)
+def test_an_unlisted_purge_is_repeated_from_the_moment_of_the_save_on(
+    saved, tmp_path, purged_ns, is_erased, nodes, note
+):
+    head, files = read_save(saved)
+    listed = dict([listed_purge("ada", 1, purged_ns, is_erased=is_erased)])
+    with forgotten_afterwards():
+        wanted = load(Path(project(tmp_path, nodes)))
+    head = replace(head, time="1970-01-01 00:02:08 UTC")
+    given = given_save(saved, head, files, wanted, {"patients": listed, "copied": listed})
+
+    with given.dealt(Home(tmp_path / "t", "t")):
+        content = b"".join(piece for path, read in given.files() if path.startswith("patients") for piece in read())
+
+    assert given.notes[-1].startswith(note)
+    assert (b"flu" in content) == (purged_ns < SAVED_NS)
+    assert (given.head.nodes, given.saved.plain["patients"].kind) == (head.nodes, "@keyed:2")
+
+
+def test_a_shard_that_was_damaged_before_fails_the_save_its_check_and_the_search_for_purges(
+    saved, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    home = Home(tmp_path / ".zactor/t", "t")
+    shutil.copytree(saved / "state", home.state)
+    for journal in (home.state / "patients").rglob("journal.*"):
+        journal.write_bytes(bytes(range(200)))
+    with forgotten_afterwards():
+        wanted = load(Path(project(tmp_path, NODES)))
+
+    for command in (partial(save_state, "new", wanted, home, is_running=False), partial(check_save, Path("new"), None)):
+        with pytest.raises(typer.Exit):
+            command()
+        assert "damaged before it was saved" in capsys.readouterr().err
+    with pytest.raises(UserError, match="list of purges in new cannot be read"):
+        purges_in_later_save("new", read_save(saved)[0], tmp_path)
+    with pytest.raises(UserError, match="list of purges of patients cannot be read"):
+        purges_in_state(home, wanted)
+
+
+def test_no_purge_is_read_from_a_file_with_a_wrong_checksum(saved, tmp_path):
+    copy = shutil.copytree(saved, tmp_path / "copy")
+    largest = max((copy / "state/patients").rglob("journal.*"), key=lambda path: path.stat().st_size)
+    largest.write_bytes(largest.read_bytes() + b"\0")
+    head, files = read_save(copy)
+
+    with pytest.raises(UserError, match="is not what was saved"):
+        purges_in_later_save(str(copy), head, tmp_path)
+    with pytest.raises(UserError, match="is not what was saved"):
+        given_save(copy, head, files, built(), {"patients": dict([listed_purge("ada", 1, 1, is_erased=True)])})

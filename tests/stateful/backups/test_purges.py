@@ -17,8 +17,10 @@ from zactor.cli.backups import restoring, saving
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import moment_of
 from zactor.launchers.backup.hold import note_hold
+from zactor.launchers.state.files import states_in
 from zactor.stateful.entities import dealing
 from zactor.stateful.entities.messages import CountShard
+from zactor.stateful.erasing.saved_purges import purges_in_save, receivers_in_save
 
 
 @pytest.fixture(autouse=True)
@@ -170,3 +172,18 @@ async def test_purges_are_repeated_with_copies_hosts_other_shards_and_without_th
     await command(operator, "save", "third", nodes, more)
     await command(operator, "restore", "second", desk, more, yes=True, purges=operator.folder / "third")
     assert [path for host in "abc" for path in files_with(operator.folder / host, b"cornelia")] == []
+
+
+@story
+async def test_the_receivers_of_all_waiting_messages_are_found_and_no_purge_is_listed_unasked(operator) -> None:
+    nodes = PATIENTS | {"desk": node("Desk")}
+    note_hold(operator.home, is_on=True)
+    await operator.up(nodes, processes={"all": {"nodes": list(nodes)}})
+    await operator.client.erase("patients:berenike", purge=True)
+    for address, to in (("desk", "patients:cornelia"), ("patients:adalbert", "desk")):
+        await operator.ask(address, clinic().Forward(text="+", to=to))
+    await operator.down()
+    found = operator.home.state, states_in(operator.home.state)
+
+    assert sorted(receivers_in_save(*found)) == ["desk", "patients:cornelia"]
+    assert purges_in_save(*found) == {"patients": {}}

@@ -216,3 +216,17 @@ def test_repeated_asks_of_an_ended_run_are_logged_once_a_minute_and_are_no_warni
         stage.ask("runs:1", Pay())
 
     assert [level for _, _, level in ignored_starts(stage)] == ["info"]
+
+
+def test_a_hold_erases_no_run_and_its_release_does(stage):
+    begin(stage, "ended")
+    stage.run(50)
+    stage.kernel("runs").is_on_hold = True
+    change(stage, 10)
+    stage.run(20)
+    assert stage.keys("runs") == ["1"]
+
+    stage.kernel("runs").is_on_hold = False
+    change(stage, 10)
+    stage.run(2)
+    assert stage.keys("runs") == []
