@@ -326,3 +326,20 @@ agents: list[Any] = []
 class Support(Workflow):
     async def run(self, start: Start) -> None:
         await agents[0].run("Hello")
+
+
+def test_a_new_leader_drops_the_contexts_of_delivered_messages_and_keeps_those_of_waiting_ones(virtual):
+    traced = Traced(virtual)
+    account = add_account(virtual, KeyedAccount)
+    traced.ask(account, Do(what="tell"))
+    virtual.settle()
+    leader = virtual._leader(account)
+    leader.kernel.is_on_hold = True
+    traced.ask(account, Do(what="tell"))
+    [shard] = leader.durable.shards.values()
+    [(waiting, _)] = shard.entries.of(rows.OUTGOING_TRACE)
+
+    shard.entries.put(rows.OUTGOING_TRACE + waiting.replace(" 2", " 1"), SAMPLED)
+    shard.outboxes.load()
+
+    assert [name for name, _ in shard.entries.of(rows.OUTGOING_TRACE)] == [waiting]

@@ -42,7 +42,7 @@ def test_with_other_shards_each_row_follows_its_slot() -> None:
         rows.due_row(5, "ada", 1),
         rows.channel_prefix(slot, "ledger") + (1).to_bytes(8),
         f"sx{3 * SLOTS + slot}".encode(),
-        *(f"s{letter}{slot:02}7".encode() for letter in "hiEWOXZGVP"),
+        *(f"s{letter}{slot:02}7".encode() for letter in "hiEWOXZGVPCK"),
     ]
 
     assert [rows.deal(row, b"") for row in of_the_slot] == [slot] * len(of_the_slot)
@@ -122,3 +122,11 @@ def test_a_new_term_notices_that_the_clock_was_ahead_before(stored_ns: int, setb
     clock.recall(stored_ns)
 
     assert (clock.setbacks, clock.lead_ns) == (setbacks, stored_ns if setbacks else 0)
+
+
+def test_a_waiting_message_keeps_its_trace_context_when_its_actor_gets_copies() -> None:
+    values = {"a": b"\x80", "o7 book": ("Note", b"", "book"), "o8 book": ("Note", b"", "book", b"context")}
+
+    found = rows.rows_of_durable(values)
+
+    assert {row: decode_any(value) for row, value in found.items() if row[:2] == b"sK"} == {b"sK00book 8": b"context"}

@@ -29,7 +29,7 @@ from zactor.stateful.durable import ordered_sessions as sessions
 from zactor.stateful.durable.messages import GiveBack, ListAside
 from zactor.stateful.entities import entity, rows, runtime
 from zactor.stateful.entities.messages import CountShard, EraseEntity, ListKeys
-from zactor.stateful.entities.shard import Shard
+from zactor.stateful.entities.shard import RECORD_SIZE, Shard
 from zactor.stateful.feeds.messages import ReadFeed
 
 
@@ -597,3 +597,31 @@ def test_a_shard_that_went_back_in_time_neither_loses_nor_repeats_its_next_messa
 
     assert virtual.ask("ledger", Items()) == [*"abc", *items]
     assert len(virtual.logged("state_outdated")) == 1
+
+
+@pytest.mark.parametrize("ending", ["its turn", "a full record"])
+def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in_one_record(virtual, world, ending):
+    virtual.add("carts", Cart)
+    virtual.ask("carts:ada", Add(item="tea"))
+    virtual.run(5)
+    store, turns = world.store("ada"), []
+    store.is_held = True
+    store.may_keep = turns.append
+    answers = []
+    for message in (Add(item="milk"), Items(), Add(item="rum")):
+        answers.append(virtual.start_ask("carts:ada", message))
+        virtual.run(0.01)
+    assert (store.held, [each.done for each in answers]) == ([], [False] * 3)
+    assert virtual._leader("carts:ada").durable.shards[store.shard].is_syncing
+
+    if ending == "its turn":
+        store.may_keep = lambda _on_turn: True
+        turns[-1]()
+    else:
+        virtual.tell("carts:ada", Fill(rows=RECORD_SIZE // 50_000 + 1, size=50_000))
+    virtual.run(0.01)
+
+    assert len([changes for changes, _ in store.held if changes]) == 1
+    store.is_held = False
+    store.commit()
+    assert [each.result() for each in answers] == [2, ["tea", "milk"], 3]
