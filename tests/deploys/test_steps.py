@@ -149,3 +149,10 @@ def test_a_publisher_expects_a_new_subscriber_only_from_the_step_that_starts_it(
     found = steps(running, {"a": IDLE}, wanted, dict.fromkeys("ab", IDLE))[1].topologies
 
     assert [list(each.processes[0].instances[0].topics.subscribers) for each in found] == [[], ["b"]]
+
+
+def test_a_node_loses_a_replica_in_the_step_in_which_its_sender_loses_that_link() -> None:
+    running, wanted = (built(node("a", 2, "b", copies=2), node("b", count)) for count in (3, 2))
+    idle = dict.fromkeys("ab", IDLE)
+
+    assert steps(running, idle, wanted, idle)[0] == ["-b ~a ~b"]
