@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from nodes.ntp.association import BURST_COUNTS, MISSED_MAX, Association
+from nodes.ntp.association import BURST_COUNTS, MISSED_MAX, UDP_TRIES_MAX, Association
 from nodes.ntp.clockfilter import ClockFilter
 from nodes.ntp.messages import Request, Response
 from nodes.ntp.packet import code, from_ns, identity
@@ -214,3 +214,16 @@ def test_section_10_the_shortest_of_eight_is_the_truest_and_tells_the_jitter() -
     for number in range(8):
         stages.add(Exchange(2_000 + number, 2_400, 2_400, 2_400 + number), 10)
     assert stages.delay_ns == 400
+
+
+@pytest.mark.parametrize("is_old_replay", [False, True])
+def test_a_silent_udp_address_is_given_up_until_the_server_names_another_one(is_old_replay: bool) -> None:
+    source = Wire(is_near=True, udp="", counts_refused=not is_old_replay).source
+
+    def tries(address: str) -> bool:
+        source.udp = ""  # as after `MISSED_MAX` polls
+        source.try_udp(address)
+        return source.udp == address
+
+    for address in ("x:1", "x:2"):
+        assert [tries(address) for _ in range(UDP_TRIES_MAX + 1)] == [True] * UDP_TRIES_MAX + [is_old_replay]

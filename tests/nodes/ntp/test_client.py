@@ -397,3 +397,10 @@ def test_an_answer_that_is_sent_again_by_somebody_is_of_no_use(stage: Simulated)
     assert source.on_response(source.last, client._cell.kernel.clock.raw_ns(), WALL_NS) == "duplicate"
     source.ask(client._cell.kernel.clock.raw_ns())
     assert source.on_response(source.last, client._cell.kernel.clock.raw_ns(), WALL_NS) == "bogus"
+
+
+def test_a_datagram_from_a_server_gives_its_address_all_tries_back(stage: Simulated) -> None:
+    stage.run(2.0)
+
+    source = stage.actor("client")._sources["time"]
+    assert (bool(source.udp), source.udp_tries) == (True, 0)
