@@ -8,9 +8,9 @@ import traceback
 import pytest
 
 from tests.tracing.traced import TRACE_ID, Back, Look, Traced, failure_records
-from zactor import ActorFailed, Refused, Secret
+from zactor import Actor, ActorFailed, Refused, Secret, Supervision, on
 from zactor.live import masking
-from zactor.tracing.failures import masked_copy
+from zactor.tracing.failures import COPIES_MAX, are_wanted, masked_copy, write_record
 
 PASSWORD = "hunter2-of-tracing"
 
@@ -95,3 +95,67 @@ def test_a_copy_has_the_name_and_the_causes_and_no_secret(error, monkeypatch):
     assert PASSWORD not in repr(copy) + repr(vars(copy))
     assert isinstance(copy, type(error)) or type(error) in (Detailed, Several)
     assert PASSWORD in str(error), "the original is as it was"
+
+
+def test_the_text_and_the_fields_of_a_record_have_no_secret(monkeypatch):
+    monkeypatch.setattr(Secret, "masked", masking.masked_text)
+    masking.hide(PASSWORD)
+    with failure_records() as records:
+        write_record("step_failed", f"at {PASSWORD}", ValueError(PASSWORD), {"key": PASSWORD, "attempt": 2}, None)
+
+    [record] = records
+    assert (record.getMessage(), record.key, record.attempt, str(record.exc_info[1])) == ("at ***", "***", 2, "***")
+
+
+def test_a_level_alone_turns_the_records_on(caplog):
+    assert not are_wanted()
+    with caplog.at_level(logging.ERROR, "zactor.failures"):
+        assert are_wanted()
+
+
+@pytest.mark.parametrize("link", ["__cause__", "__context__"])
+def test_a_copy_has_a_bounded_number_of_causes_and_members(link):
+    error = ValueError()
+    for _ in range(2 * COPIES_MAX):
+        outer = ValueError()
+        setattr(outer, link, error)
+        error = outer
+    copies = [masked_copy(error)]
+    while (inner := getattr(copies[-1], link)) is not None:
+        copies.append(inner)
+
+    assert len(copies) == COPIES_MAX
+    assert len(masked_copy(ExceptionGroup("", [KeyError(n) for n in range(2 * COPIES_MAX)])).exceptions) == COPIES_MAX
+
+
+def test_a_copy_hides_the_context_that_its_original_hides_and_needs_no_text():
+    class Mute(Exception):
+        def __str__(self) -> str:
+            raise RuntimeError
+
+    error = Mute()
+    error.__context__ = KeyError("hidden")
+    error.__suppress_context__ = True
+
+    [line] = traceback.format_exception(masked_copy(error))
+    assert line.endswith("Mute: <exception str() failed>\n")
+
+
+def test_a_failure_that_a_child_escalates_is_one_record(virtual):
+    class Child(Back):
+        supervision = Supervision(directives=((LookupError, "escalate"),))
+
+    class Parent(Actor):
+        @on
+        def look(self, message: Look) -> str:
+            self.tell(self.spawn(Child, "child"), message)
+            return ""
+
+    traced = Traced(virtual)
+    virtual.add("parent", Parent)
+    with failure_records() as records:
+        traced.ask("parent", Look(where="nowhere"))
+        virtual.settle()
+
+    assert [each["where"] for each in virtual.logged("handler_failed")] == ["handler", "child"]
+    assert [(each.node, each.actor) for each in records] == [("parent", "parent/child")]

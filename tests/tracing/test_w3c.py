@@ -83,3 +83,24 @@ def test_any_headers_give_none_or_a_context_that_parses_to_itself():
 def test_a_user_names_a_trace_by_its_id_or_by_a_traceparent():
     assert w3c.trace_id_in(IDS[:32].upper()) == w3c.trace_id_in(PARENT.decode()) == IDS[:32]
     assert w3c.trace_id_in("4.1.17") is None
+
+
+def members(*lengths: int) -> list[str]:
+    return [f"k{number}=".ljust(length, "v") for number, length in enumerate(lengths)]
+
+
+@pytest.mark.parametrize(
+    ("written", "gone"),
+    [
+        (members(*[5] * 32), []),
+        (["k" * 256 + "=1"], []),
+        (["k=" + "v" * 256], []),
+        (["k=" + "v" * 257], [0]),
+        (members(128, 128, 128, 125), []),
+        (members(128, 128, 128, 126), [3]),
+        (members(128, 129, 128, 125), [1]),
+        (members(200, 200, 100, 100), [1]),
+    ],
+)
+def test_section_3_3_a_tracestate_is_kept_up_to_each_limit(written, gone):
+    assert state_of(",".join(written)) == ",".join(each for place, each in enumerate(written) if place not in gone)
