@@ -20,7 +20,10 @@ import pytest
 from zactor import Actor, ActorFailed, AsyncClient, Bulk, Later, Message, Ref, Refs, Refused, Topic, field, method, on
 from zactor.actor import describe
 from zactor.kernel.formats.layouts import layout_of, misfit
+from zactor.kernel.topics.missed import count_matching
+from zactor.message import is_repeated
 from zactor.testing import Stage
+from zactor.topics import interest_in
 from zactor.values.classes import class_named
 
 
@@ -445,3 +448,113 @@ def test_a_client_subscribes_to_the_method_of_one_class(virtual: Stage, kind: An
     virtual.add("market", Market)
 
     assert virtual.run(first_news) == kind(value=value)
+
+
+def test_a_subscriber_misses_only_the_method_of_its_own_class() -> None:
+    published = {("news", Prices.changed): {None: 1}, ("news", Stocks.changed): {None: 2}}
+
+    assert count_matching(published, (interest_in(Stocks.changed, "*"),)) == (2, True)
+
+
+class Oven(Actor):
+    @method(interleave=True, repeated=True)
+    async def warm(self) -> None:
+        await self.sleep(1)
+
+    @method(concurrency=2)
+    async def bake(self) -> None:
+        await self.sleep(1)
+
+    @method
+    def fill(self, trays: list[int] = [], nested: list[list[int]] = [[]]) -> int:  # noqa: B006
+        trays.append(1)
+        nested[0].append(1)
+        return len(trays) + len(nested[0])
+
+    load = fill
+
+    @method
+    def label(
+        self,
+        *,
+        text: str = field(was="name", default="none"),
+        tags: list[str] = field(was="", default_factory=list),  # noqa: B008
+    ) -> str:
+        return f"{text} {tags}"
+
+    @method
+    def plain_label(self) -> str:
+        return self.label()
+
+
+class SlowOven(Oven):
+    async def warm(self) -> None:
+        await self.sleep(2)
+
+    async def bake(self) -> None:
+        await self.sleep(2)
+
+
+class QuickOven(Oven):
+    def warm(self) -> None:
+        pass
+
+    def bake(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(("kind", "seconds"), [(Oven, [1, 2]), (SlowOven, [2, 4]), (QuickOven, [0, 0])])
+def test_an_override_that_waits_keeps_the_interleaving_and_the_concurrency_of_its_base(
+    virtual: Stage, kind: type[Oven], seconds: list[int]
+) -> None:
+    oven = virtual.add("oven", kind)
+    taken = []
+    for message in (Oven.warm(), Oven.bake()):
+        began_ns = virtual.now_ns
+        for answer in [virtual.start_ask(oven, message, 60) for _ in range(3)]:
+            answer.result()
+        taken.append(round((virtual.now_ns - began_ns) / 1e9))
+
+    assert taken == seconds
+
+
+def test_each_message_has_defaults_of_its_own_and_a_second_name_is_the_same_message(virtual: Stage) -> None:
+    oven = virtual.add("oven", Oven)
+    Oven.fill().trays.append(1)
+    Oven.fill().nested[0].append(1)
+
+    assert Oven.load is Oven.fill
+    assert virtual.ask(oven, Oven.load()) == 2
+    assert virtual.ask(oven, Oven.label()) == virtual.ask(oven, Oven.plain_label()) == "none []"
+    assert (is_repeated(Oven.warm), is_repeated(Oven.bake)) == (True, False)
+
+
+def test_an_override_may_repeat_the_options_of_its_base() -> None:
+    class Same(Oven):
+        @method(interleave=True, repeated=True)
+        async def warm(self) -> None: ...
+
+    assert Same.warm is Oven.warm
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("def add(self, *, amount: int = 1) -> int: ...", "overrides Counter.add"),
+        ("def add(self, amount: float = 1) -> int: ...", "overrides Counter.add"),
+        ("def release(self, answer: str = '', listener: Ref | None = None) -> None: ...", "overrides Counter.release"),
+        (
+            "async def slowly(self, seconds: float) -> int:\n    super().slowly(seconds)",
+            "does not await Counter.slowly",
+        ),
+        ("@method\ndef f(*, a: int) -> int: ...", "takes no `self`"),
+        ("@method\ndef f(self, a: Envelope | None) -> int: ...", "takes an Envelope"),
+        ("@method\n@classmethod\ndef f(cls) -> int: ...", "a `def` that takes `self`"),
+        ("@method\n@property\ndef f(self) -> int: ...", "cannot be a property"),
+        ("@method('shop.F')\ndef f(self) -> int: ...", "takes options by keyword"),
+        ("@method(concurrency=2)\ndef f(self) -> int: ...", "a plain def handles one message at a time"),
+    ],
+    ids=range(10),
+)
+def test_a_near_miss_of_a_method_or_of_its_override_is_refused(body: str, expected: str) -> None:
+    assert expected in _error_of(body)

@@ -9,7 +9,7 @@ import pytest
 
 from nodes.kv import KvClient
 from tests.support.scrape import scrape, time_all
-from zactor import Actor, ActorFailed, Message, Refused, Replicated, Stream, on
+from zactor import Actor, ActorFailed, Message, Opaque, Refused, Replicated, Stream, method, on
 from zactor.kernel.metrics import NAMES_MAX, OTHER, ROUTES_MAX, Measures
 from zactor.testing import Simulated, Stage
 
@@ -153,3 +153,53 @@ def test_the_leader_says_how_far_a_peer_is_behind(simulated: Simulated, kind: st
 
     assert level == {away: 0, other: 0}
     assert scrape(simulated).by("copy", "zactor_copy_behind_entries") == {away: 2, other: 0}
+
+
+def test_a_known_label_still_counts_when_the_labels_are_used_up() -> None:
+    measures = Measures()
+    for number in (*range(NAMES_MAX + 1), 0):
+        measures.count_failure(f"M{number}")
+        measures.observe_duration(f"M{number}", 0.0001)
+    about: dict[str, dict[str, object]] = measures.about()  # type: ignore[assignment]
+
+    assert (about["failures"]["M0"], about["failures"][OTHER]) == (2, 1)
+    assert about["durations"]["M0"]["buckets"][0] == 2  # a bucket includes its bound
+
+
+class Odd(Actor):
+    @method
+    def add(self, amount: int) -> int:
+        return amount
+
+    @on(batch=4)
+    def many(self, messages: list[Many]) -> list[int]:
+        return [1 for _ in range(len(messages)) if messages.pop()]
+
+    @on
+    def other(self, message: Opaque) -> Opaque:
+        return message
+
+
+def test_methods_in_a_burst_emptied_batches_and_unknown_messages_are_timed_once(virtual: Stage) -> None:
+    virtual.add("odd", Odd)
+    time_all(virtual)
+    time_all(virtual)  # with each further address book
+
+    for message in (*[Odd.add(1)] * 5, Many(), Quick(), Slow()):
+        virtual.tell("odd", message)
+    virtual.settle()
+
+    assert scrape(virtual).by("message", f"{DURATION}_count") == {"add": 5, "Many": 1, "Opaque": 2}
+
+
+def test_a_failed_hook_counts_under_its_own_name(virtual: Stage) -> None:
+    class Sloppy(Worker):
+        def on_turn_end(self) -> None:
+            if not virtual.logged("handler_failed"):
+                raise LookupError
+
+    virtual.add("worker", Sloppy)
+    virtual.tell("worker", Quick())
+    virtual.settle()
+
+    assert scrape(virtual).by("message", FAILURES) == {"on_turn_end": 1}

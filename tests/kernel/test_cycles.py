@@ -299,3 +299,37 @@ def test_without_a_cycle_a_deadline_is_a_deadline() -> None:
 
     with pytest.raises(AskTimeout):
         virtual.result(outside.ask(outside.to("m0"), Begin(seconds=9.0), timeout_s=1.0))
+
+
+class Chatter(Actor):
+    """Asks without a pause, so that each look at the waiting handlers finds an ask that has just begun."""
+
+    next: Ref[Any]
+
+    @on
+    async def begin(self, message: Begin) -> str:
+        for _ in range(round(message.seconds * 1000)):
+            await self.ask(self.next, Value(seconds=0.001))
+        return ""
+
+    @on(interleave=True)
+    async def value(self, message: Value) -> str:
+        await self.sleep(message.seconds)
+        return ""
+
+
+@pytest.mark.parametrize(("last_s", "has_chatter"), [(0.01, True), (0.03, False)])
+def test_a_ring_is_found_soon_beside_short_asks_and_after_a_probe_in_vain(last_s: float, has_chatter: bool) -> None:
+    virtual = ring(2, "local")
+    outside = outside_of(virtual)
+    for name in ("c0", "c1"):
+        virtual.processes["p"].kernel.life.spawn(Chatter, name, next=outside.to("c1"))
+    started_ns = virtual.now_ns
+    if has_chatter:
+        outside.say("c0", Begin(seconds=0.1))
+
+    first_s = 0.005 if has_chatter else 0.0
+    waits = [outside.ask(outside.to(name), Begin(seconds=at_s)) for name, at_s in (("m0", first_s), ("m1", last_s))]
+
+    assert [virtual.result(wait) for wait in waits].count("value") == 1
+    assert virtual.now_ns - started_ns < 4 * PROBE_NS

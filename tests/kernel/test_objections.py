@@ -24,6 +24,8 @@ NEEDS = [
     (READ_FEED, ASK, "watch"),
     (f"{BUILT_IN}ScanState", ASK, "query"),
     *((f"{BUILT_IN}{name}", ASK, "ask") for name in ("ListKeys", "StartRun", "StartRunAgain", "RetryRun")),
+    *((f"{BUILT_IN}{name}", ASK, "ask") for name in ("CancelFoundRun", "RetryFoundRun")),
+    *((f"{BUILT_IN}{name}", ASK, "ask") for name in ("PauseLimit", "ResumeLimit", "GetLimitPause")),
     *((f"{BUILT_IN}{name}", ASK, "erase") for name in (*ERASING, "CheckPurge", "PurgeRecordings")),
 ]
 

@@ -516,3 +516,14 @@ def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_
     run(tmp_path, scenario)
 
     assert on_the_spot == [False, True, False, True, True, False, True]
+
+
+def test_a_child_that_only_lists_gets_no_folder_and_finds_its_files_after_a_restart(tmp_path: Path) -> None:
+    async def first(rig: Rig) -> None:
+        assert not await rig.perform(List("n/@child", ""))
+        assert rig.prepared == []
+        await rig.perform(Append("n/@other", "file", b"1"))
+
+    run(tmp_path, first)
+
+    assert list(run(tmp_path, lambda rig: rig.perform(List("n/@other", "")))) == ["file"]

@@ -12,12 +12,15 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance
+from zactor.kernel.connections.rights import Rights
 from zactor.live.assignment import Assignment, ProcessReport
 from zactor.live.book import Book, BookEntry
 from zactor.live.cow_snapshot import ImageStep
+from zactor.live.ports import Ports
 from zactor.live.process import NodeProcess
 from zactor.live.stamps import Expected, StateMissing
 from zactor.values.secret import Secret
+from zactor.world import Hear
 
 pytestmark = pytest.mark.live
 
@@ -139,3 +142,32 @@ def test_a_start_keeps_the_last_recording_a_first_failure_and_full_ones(tmp_path
     reports_of(tmp_path, nothing, record=record, incarnation=3, failed=failed)
 
     assert {path.name for path in tmp_path.glob("*.rec")} == left
+
+
+def test_a_process_reports_failures_and_times_its_handlers_once_a_book_asks_for_metrics(tmp_path: Path) -> None:
+    def scenario(process: NodeProcess) -> None:
+        kernel = process.world.kernel
+        for version, has_metrics in enumerate((False, True), 1):
+            process.use_book(Book(version, "run", {"a": "p"}, {"p": BookEntry(1, 1)}, has_metrics=has_metrics))
+            assert kernel.cells["a"].is_timed is has_metrics
+        assert kernel.hooks.reports_failures
+
+    reports_of(tmp_path, scenario)
+
+
+def test_ports_get_the_keys_of_an_earlier_book_and_of_each_later_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given = []
+    monkeypatch.setattr(Ports, "use_keys", lambda _ports, secret, programs: given.append((secret, programs)))
+    keys = {"k" * 40: Rights("ada")}
+    book = Book(1, "run", {"a": "p"}, {"p": BookEntry(1, 1)}, programs=keys, gateway_curve="of gateways")
+
+    def scenario(process: NodeProcess) -> None:
+        process.use_book(book)
+        process.world.begin(1, Hear("a"))
+        process.use_book(msgspec.structs.replace(book, version=2, programs={}, curve="of hosts"))
+
+    reports_of(tmp_path, scenario)
+
+    assert given == [("of gateways", keys), ("of hosts", {})]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import threading
 from pathlib import Path
 
 import pytest
@@ -75,3 +77,35 @@ def test_a_damaged_mark_still_says_that_the_folder_is_not_the_latest(content: by
 
     assert setback is not None
     assert setback.cause == "older"
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_renewed"),
+    [
+        ("file", True),
+        ("@shards/s3/journal", True),
+        ("@own", False),
+        ("@shards/s3/@own", False),
+        ("@shards/other/journal", False),
+    ],
+)
+def test_a_stamp_is_renewed_after_a_write_of_the_node_or_of_any_shard(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, changed: str, is_renewed: bool
+) -> None:
+    monkeypatch.setattr("zactor.live.stamps.sync_data", lambda _handle: None)
+    for name in (changed, "@shards/s1/journal"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    (folder / "@shards/s2").mkdir()
+    stamps = Stamps(folder.parent, "docs", "cluster", {"docs": Expected("docs")}, lambda _report: None)
+    stamps.admit(instance("docs"))
+    before = read_stamp(folder)
+    os.utime(folder / changed, (0, (folder / "file").stat().st_mtime + 1000))
+
+    stamps.look()
+    for thread in (each for each in threading.enumerate() if each.name == "stamps"):
+        thread.join()
+    after = read_stamp(folder)
+    stamps.close()
+
+    assert (after > before) is is_renewed

@@ -12,7 +12,8 @@ import pytest
 from tests.support.scripts import own_modules, run_script
 from zactor import Failure, Node, Refused, Topology, UserError, launch
 from zactor.kernel.formats.layouts import signed
-from zactor.plugins import registry
+from zactor.moved.main_names import home_of, present_module, script_named, with_module
+from zactor.plugins import main_file, registry
 from zactor.storage.statefolder import is_same_kind
 from zactor.topology import build, read
 from zactor.values.classes import class_named
@@ -212,3 +213,60 @@ def test_a_script_is_warned_that_its_nodes_lack_its_arguments(
         launch(file)  # nothing starts before `with`
 
     assert (f"{file}:2: each process runs this line again" in caplog.text) is is_warned
+
+
+def test_only_the_script_itself_stands_for_its_module(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+    (folder / "stall.py").write_text(KIOSK)
+    registry.find("./stall.py:Seller", folder)
+
+    assert (script_named("kiosk"), script_named("stall"), present_module("__main__")) == (script, None, "__main__")
+    assert home_of("Seller.Inner") is home_of("Item[int]") is script
+    registry.find("./kiosk.py:Seller", folder)
+    assert (present_module("__main__"), present_module("stall")) == ("kiosk", "stall")
+
+
+def test_a_class_that_two_files_of_kinds_share_is_still_found(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK)
+    (folder / "stall.py").write_text("from kiosk import Item, Seller\nclass Stall(Seller): pass\n")
+    for kind in ("./kiosk.py:Seller", "./stall.py:Stall"):
+        registry.find(kind, folder)
+
+    assert class_named("__main__", "Item") is sys.modules["kiosk"].Item
+
+
+def test_a_path_is_renamed_only_at_its_whole_module() -> None:
+    paths = ("shop.pay", "shops.pay", "my.shop.pay")
+
+    assert [with_module(path, "shop", "__main__") for path in paths] == ["__main__.pay", *paths[1:]]
+
+
+def test_a_message_with_a_wire_name_of_its_own_gets_no_name_of_a_script(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK + "    @on\n    def pinned(self, message: Pinned) -> None: ...\n")
+
+    wires = registry.find("./kiosk.py:Seller", folder)._wires
+
+    assert [wire for wire in wires if wire.startswith("__main__")] == ["__main__.Buy"]
+
+
+def test_methods_and_wrapped_functions_of_a_script_are_renamed_too(folder: Path) -> None:
+    more = "    @staticmethod\n    def a(): ...\n    @classmethod\n    def b(cls): ...\n"
+    script = run_script(folder / "kiosk.py", f"{KIOSK}{more}pay = functools.wraps(pay)(lambda: None)\n")
+
+    registry.find("./kiosk.py:Seller", folder)
+
+    functions = (script.Seller.a, script.Seller.b, script.Seller.buy, script.pay, script.pay.__wrapped__)
+    assert {each.__module__ for each in functions} == {"kiosk"}
+
+
+def test_a_module_is_the_script_only_within_a_replay(folder: Path) -> None:
+    (folder / "kiosk.py").write_text(KIOSK)
+    registry.find("./kiosk.py:Seller", folder)
+    kiosk = sys.modules["kiosk"]
+    program = sys.modules["__main__"]
+
+    with main_file.as_script(kiosk):
+        assert sys.modules["__main__"] is kiosk
+        assert (kiosk.Buy.wire, kiosk.__name__, present_module("__main__")) == ("__main__.Buy", "__main__", "__main__")
+
+    assert sys.modules["__main__"] is program

@@ -15,7 +15,7 @@ from zactor.cli.restart import warn_of_new_classes
 from zactor.sim import runner
 from zactor.topology import read
 from zactor.topology.loading import GivenTopology
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, file_and_class
 from zactor.topology.python_file import snake_case
 
 FILE = Path("till.py")
@@ -210,3 +210,46 @@ def test_a_link_to_a_file_finds_the_neighbours_of_that_file() -> None:
     FILE.symlink_to("source/real.py")
 
     assert list(GivenTopology.of(FILE).load_to_run().nodes) == ["counter"]
+
+
+@pytest.mark.parametrize(
+    ("written", "file", "name"),
+    [("a/b.py:C", "a/b.py", "C"), ("b.py:", "b.py", ""), ("b.py:x.yaml", "b.py:x.yaml", ""), ("shop", "shop", "")],
+)
+def test_only_a_name_behind_a_python_file_is_a_class(written: str, file: str, name: str) -> None:
+    assert file_and_class(Path(written)) == (Path(file), name)
+
+
+PROXY = "class Proxy(Actor):\n    @on\n    def any(self, message: Opaque) -> Opaque: ...\n"
+BOTH = """\
+class Reset(Message[None]): pass
+class Both(Actor):
+    @on
+    def add(self, message: Add) -> int: ...
+    @on
+    def reset(self, message: Reset) -> None: ...
+"""
+
+
+@pytest.mark.parametrize(
+    ("more", "target"),
+    [
+        (PROXY + FRONT, "counter"),
+        (PROXY + FRONT + "del Counter\n", "proxy"),
+        (BOTH + FRONT.replace("Add", "Add | Reset"), "both"),
+    ],
+    ids=range(3),
+)
+def test_a_link_prefers_the_node_that_handles_all_its_messages_to_one_that_takes_any(more: str, target: str) -> None:
+    assert load(more).nodes["front"].links == {"counter": (target,)}
+
+
+def test_neither_of_two_workloads_is_chosen() -> None:
+    assert load("class One(Workload): pass\nclass Two(Workload): pass\n").sim is None
+
+
+def test_an_error_does_not_quote_the_line_of_a_setting() -> None:
+    error = refusal("class Shop(Actor):\n    city: str  # hunter2\n")
+
+    assert error.startswith("till.py:14:5")
+    assert "hunter2" not in error

@@ -156,3 +156,16 @@ def test_a_restart_reads_secrets_again_and_keeps_a_variable_that_it_lacks(monkey
 
     assert process.instances[0].settings == {"password": "new", "tokens": {"a": "newer"}}
     assert settings_of(topology)["tokens"] == {"a": "swordfish"}
+
+
+def test_each_node_names_its_own_secrets_that_are_written_out() -> None:
+    Path("t.yaml").write_text(
+        "name: t\nnodes:\n"
+        "  a: {kind: ./vault.py:Vault, settings: {password: null, tokens: {x: plain, y: {env: PW}}, owner: ada}}\n"
+        "  b: {kind: ./vault.py:Vault, settings: {password: {env: PW}}}\n"
+        "  c: {kind: ./vault.py:Vault, settings: {password: plain}}\n"
+    )
+
+    written = [node.written_secrets or () for node in read.load(Path("t.yaml")).nodes.values()]
+
+    assert written == [(("tokens", "x"),), (), (("password",),)]
