@@ -166,11 +166,13 @@ def test_a_known_label_still_counts_when_the_labels_are_used_up() -> None:
     assert about["durations"]["M0"]["buckets"][0] == 2  # a bucket includes its bound
 
 
-class Odd(Actor):
+class Adder(Actor):
     @method
     def add(self, amount: int) -> int:
         return amount
 
+
+class Odd(Actor):
     @on(batch=4)
     def many(self, messages: list[Many]) -> list[int]:
         return [1 for _ in range(len(messages)) if messages.pop()]
@@ -182,10 +184,13 @@ class Odd(Actor):
 
 def test_methods_in_a_burst_emptied_batches_and_unknown_messages_are_timed_once(virtual: Stage) -> None:
     virtual.add("odd", Odd)
+    virtual.add("adder", Adder)
     time_all(virtual)
     time_all(virtual)  # with each further address book
 
-    for message in (*[Odd.add(1)] * 5, Many(), Quick(), Slow()):
+    for number in range(5):
+        virtual.tell("adder", Adder.add(number))
+    for message in (Many(), Quick(), Slow()):
         virtual.tell("odd", message)
     virtual.settle()
 
