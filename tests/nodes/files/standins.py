@@ -28,7 +28,7 @@ from nodes.files.messages import (
     WriteChunk,
 )
 from nodes.files.metaserver.namespace import Namespace
-from nodes.files.operations import Configure, Format, Lost, Operation, Report
+from nodes.files.operations import Configure, Format, Lost, Operation, Report, decode_outcomes
 from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused
 from zactor.message import Message, Ref, encode
@@ -115,9 +115,10 @@ class Cluster(AskSoon):
             self.own(self.report(server, number))
 
     # --- what happens to it
-    def own(self, *operations: Operation) -> None:
-        """Changes by whoever runs the namespace."""
-        self._log(encode_own(encode(operations)))
+    def own(self, *operations: Operation) -> tuple[Any, ...]:
+        """Changes by whoever runs the namespace, and their outcomes."""
+        outcomes: tuple[Any, ...] = decode_outcomes(self._log(encode_own(encode(operations))))
+        return outcomes
 
     @staticmethod
     def report(server: Server, number: int = 0) -> Report:

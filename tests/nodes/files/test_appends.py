@@ -12,9 +12,10 @@ from nodes.files.clients.gathering import GatheringClient
 from nodes.files.invariants import is_whole
 from nodes.files.messages import SMALL_SIZE_MAX, IsAFolder, NoRoom, NotUpgraded
 from nodes.files.metaserver import merging
-from nodes.files.metaserver.actor import Metadata
+from nodes.files.metaserver.actor import MARK_AGAIN_S, Metadata
 from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
-from zactor.message import Ref
+from zactor.errors import Refused
+from zactor.message import Ref, encode
 
 
 def line(number: int) -> bytes:
@@ -242,3 +243,41 @@ def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> 
     system.run(6)
 
     assert system.append("/log", b"a").size == 1
+
+
+@pytest.mark.parametrize("refused", [op.ContinueSnapshots(), op.AllowSharing()], ids=["step", "upgrade"])
+def test_a_proposal_of_the_leader_that_fails_is_repeated_at_a_later_survey(monkeypatch, refused) -> None:
+    propose = Metadata.propose
+    attempts = []
+
+    def fail_once(actor: Metadata, body: bytes, tell) -> None:
+        if body == encode((refused,)):
+            attempts.append(actor.now_ns())
+            if len(attempts) == 1:
+                return tell(Refused("the disk is full"))
+        return propose(actor, body, tell)
+
+    monkeypatch.setattr(Metadata, "propose", fail_once)
+    system = System(servers=2)
+    system.run(2)
+
+    system.change(op.Create("/a"), op.TakeSnapshot("/", "s"))
+    system.run(3)
+
+    assert (system.listing("/.snapshots/s"), len(attempts)) == ([("a", 0)], 2)
+
+
+def test_the_snapshot_that_older_versions_refuse_is_written_later_if_it_cannot_be_at_once(monkeypatch) -> None:
+    system = System(servers=2)
+
+    async def refuse() -> None:
+        raise Refused("an earlier snapshot is being written")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(system.actors()["metadata"]._member_parts.snapshotter, "take_now", refuse)
+        log_of(system, 1)
+    assert not system.events("snapshot_taken")
+
+    system.run(MARK_AGAIN_S + 1)
+
+    assert len(system.events("snapshot_taken")) == 1

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from nodes.files import operations as op
+from nodes.files.cli_output import hindrance
 from nodes.files.metaserver.draining import let_go, may_go, welcome
 from nodes.files.metaserver.health import Health, ServerHealth
 from tests.nodes.files.machine import MIB, Machine
@@ -82,3 +85,21 @@ def test_a_server_that_comes_back_is_welcome_when_it_takes_files_again() -> None
 
     assert verdict.word == welcome(machine.namespace, health(), ["s0", "s3"])[0].word == "wait"
     assert welcome(machine.namespace, health(), ["s0"])[0].word == "yes"
+
+
+@pytest.mark.parametrize(("is_in_snapshot", "word"), [(False, "yes"), (True, "no")])
+def test_the_others_need_room_for_snapshots_and_none_for_copies(is_in_snapshot: bool, word: str) -> None:
+    machine = three_servers(room=8 * MIB)
+    machine.do(op.AllowSharing(), 0)
+    paths = [f"/{number}" for number in range(9)]
+    for path in paths if is_in_snapshot else paths[:3]:
+        machine.put(path, MIB)
+    if is_in_snapshot:
+        machine.all(op.TakeSnapshot("/", "s"), op.ContinueSnapshots(), *map(op.Remove, paths), session=0)
+    else:
+        machine.all(*(op.CopyFile("/0", path) for path in paths[3:]))
+    machine.do(op.Drain("s0"), 0)
+    space = machine.ask(op.GetSpace())
+
+    assert may_go(machine.namespace, health(), ["s0"], []).word == word
+    assert bool(hindrance(space, space.servers[0], machine.ask(op.GetUsage()))) == is_in_snapshot

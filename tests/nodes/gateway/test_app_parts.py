@@ -321,3 +321,28 @@ def test_a_wsgi_app_and_wrong_settings_for_a_proxy_are_refused_with_their_fix():
     assert not list(proxy_errors("/a/b/", "10.0.0.0/8, ::1")) + list(proxy_errors("", "*"))
     for root_path, allowed in (("shop", "localhost"), ("/a b", ("*", "::1")), ("/é", "10.0.0.1/8")):
         assert [name for name, _ in proxy_errors(root_path, allowed)] == ["root_path", "forwarded_allow_ips"]
+
+
+def test_each_request_is_counted_by_the_pattern_of_its_route_and_its_first_status(events, monkeypatch):
+    counted = []
+    monkeypatch.setattr(sidecar, "request_counter", lambda: lambda *request: counted.append(request))
+    app = shop()
+
+    @app.get("/items/{key}", status_code=201)
+    async def item(key: str):
+        return key
+
+    async def fails_at_once(scope, receive, send):
+        if scope.get("path") == "/early":
+            raise OSError("a bug")
+        await app(scope, receive, send)
+
+    async def calls(http):
+        for path in ("/items/ada", "/refused", "/none", "/early"):
+            await http.get(path)
+        with pytest.raises(ConnectionClosed):
+            await (await connect(f"ws://{http.base_url.netloc.decode()}/socket?accepts=yes", proxy=None)).recv()
+
+    calling(fails_at_once, calls)
+
+    assert sorted(counted) == [("", 404), ("", 500), ("/items/{key}", 201), ("/refused", 409), ("/socket", 101)]

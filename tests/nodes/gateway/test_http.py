@@ -12,21 +12,24 @@ import time
 
 import pytest
 
-from tests.live.running import eventually
-from tests.nodes.gateway.serving import events_of, gateway, post, raw, served, until_stats
+from tests.live.running import PATIENCE_S, eventually
+from tests.nodes.gateway.serving import HERE, events_of, gateway, post, raw, served, until_stats
+from zactor import Client
 
 pytestmark = pytest.mark.live
 
 NODES = {
     "shop": {"kind": "./shop.py:Shop"},
     "till": {"kind": "./shop.py:Till"},
-    "api": gateway("shop.*", "till.Add", origins="https://app.example"),
+    "desk": {"kind": "./traced.py:Desk"},
+    "safe": {"kind": "./traced.py:DurableDesk"},
+    "api": gateway("shop.*", "till.Add", "desk.*", "safe.Which", origins="https://app.example"),
 }
 
 
 @pytest.fixture(scope="module")
 def topology():
-    with served(NODES, processes={"both": {"nodes": ["shop", "till"]}}) as running:
+    with served(NODES, HERE / "traced.py", processes={"both": {"nodes": ["shop", "till", "desk", "safe"]}}) as running:
         yield running
 
 
@@ -164,6 +167,30 @@ def test_the_id_of_an_answer_leads_to_its_trace_and_its_traceparent(topology, ht
         (message_id, parent)
     ]
     assert "Greet" in eventually(lambda: topology.place.run(f"zactor trace {message_id}").out)
+
+
+@pytest.mark.parametrize("path", ["desk/Which", "safe/Which", "desk/Which?slow=path"])
+def test_a_handler_has_the_trace_context_of_its_request_and_of_no_earlier_one(http, path):
+    headers = {"traceparent": f"00-{'1' * 32}-{'2' * 16}-00", "tracestate": "a=1"}
+    context = "1" * 32 + "2" * 16 + "00" + b"a=1".hex()
+
+    found = [http.post(f"/v1/{path}", headers=each).json() for each in (headers, {}, headers)]
+
+    assert found == [context, "", context]
+
+
+def test_each_request_is_counted_once_by_its_route_and_its_status(topology, http):
+    for path in ("Accept", "Accept?slow=path"):
+        for refuses in (False, False, True, "wrong"):
+            http.post(f"/v1/desk/{path}", json={"refuses": refuses})
+    http.get("/v1/desk/Accept")
+    http.post("/v1/desk/Nonsense")
+
+    with Client(topology.place.folder / "served.yaml") as client:
+        counted = client.inspect("api", PATIENCE_S)["actors"][0]["measures"]["requests"]
+
+    assert counted["desk/Accept"] == {"204": 4, "409": 2, "422": 2, "405": 1}
+    assert "desk/Nonsense" not in counted
 
 
 def test_a_stream_is_events_in_which_text_stays_text(http):

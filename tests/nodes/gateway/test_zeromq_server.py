@@ -15,6 +15,7 @@ import pytest
 from nodes.gateway.errors import error_of
 from nodes.gateway.zeromq import server
 from nodes.gateway.zeromq.protocol import ENVELOPE_BYTES_MAX
+from zactor.errors import Refused
 from zactor.kernel.connections.rights import Rights
 from zactor.servers.http.tokens import hash_of_token
 from zactor.servers.replies import RouterClient
@@ -78,7 +79,7 @@ class Gateway:
         await asyncio.sleep(0)
 
     def known_route(self, _node: str, _name: str) -> Any:
-        return SimpleNamespace(decode_json=id, label="")
+        return SimpleNamespace(decode_json=id, label="shop/Add")
 
     def message_here(self, *_request: Any) -> Any:
         return SimpleNamespace(is_stream=False)
@@ -214,3 +215,49 @@ def test_a_request_that_is_read_after_a_reply_does_not_get_the_trace_of_that_rep
         of_the_reply.run(gateway.router.ask, gateway.router.connect(), b"next")
 
     assert serve(story).traces == [None]
+
+
+PARENT = f"00-{'1' * 32}-{'2' * 16}-01"
+TRACE = b"\x11" * 16 + b"\x22" * 8 + b"\x01"
+
+
+@pytest.mark.parametrize(
+    ("options", "trace"),
+    [
+        ({"traceparent": PARENT}, TRACE),
+        ({"traceparent": PARENT, "tracestate": "a=1", "idempotency_key": "k"}, TRACE + b"a=1"),
+        ({"traceparent": PARENT, "tracestate": 7}, TRACE),
+        ({"traceparent": "nonsense"}, None),
+        ({"traceparent": 7}, None),
+        ({"tracestate": "a=1"}, None),
+    ],
+)
+def test_a_trace_context_reaches_only_its_own_ask_and_a_malformed_one_refuses_nothing(
+    serve: Any, options: Any, trace: Any
+) -> None:
+    async def story(gateway: Gateway) -> None:
+        client = gateway.router.connect()
+        gateway.router.on_message(client, [b"traced", msgpack.packb(["shop", "Add", {}, options])])
+        gateway.router.ask(client, b"next")
+
+    assert serve(story).traces == [trace, None]
+
+
+def test_each_request_is_counted_once_by_its_route_and_its_status(serve: Any) -> None:
+    counted = []
+
+    async def story(gateway: Gateway) -> None:
+        gateway.count_request = lambda *request: counted.append(request)
+        router = gateway.router
+        client = router.connect()
+        for envelope in (b"refused", b"cancelled", b"left"):
+            router.ask(client, envelope)
+        router.on_message(client, [b"malformed", b"[]"])
+        gateway.asked[0][1].set_exception(Refused("sold out"))
+        await asyncio.sleep(0)
+        router.on_message(client, [b"cancelled", msgpack.packb("cancel")])
+        router.on_end(client)
+
+    serve(story)
+
+    assert counted == [("", 400), ("shop/Add", 409), ("shop/Add", 409), ("", 200), ("shop/Add", 499)]

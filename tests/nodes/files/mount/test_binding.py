@@ -16,7 +16,7 @@ from nodes.files.mount import mount_point
 from nodes.files.mount.binding import RENAME_NOREPLACE, UTIME_NOW, UTIME_OMIT, FuseCalls
 from nodes.files.mount.cli import local_folder
 from nodes.files.mount.mount_point import MountPoint, require_fuse
-from tests.nodes.files.mount.mounts import APPEND, Mounts, errno_of, with_mounts
+from tests.nodes.files.mount.mounts import APPEND, Mounts, errno_of, with_mounts, written
 from zactor.errors import UserError
 from zactor.home.keyfile import KeyFile, KeyHome
 from zactor.plugins import libraries
@@ -137,6 +137,41 @@ async def test_a_fault_is_printed_and_an_ended_mount_serves_nothing(m):
     await calls.stop()
 
     assert await errno_of(asyncio.to_thread(calls.getattr, "/")) == errno.ENOTCONN
+
+
+@with_mounts
+async def test_a_plain_write_has_its_offset_and_is_stored_by_fsync_or_by_the_release(m):
+    await m.files.put(b"old", "/other")
+    calls = calls_of(m)
+    info = SimpleNamespace(flags=os.O_WRONLY | os.O_CREAT)
+    await asyncio.to_thread(calls.create, "/f", stat.S_IFREG | 0o600, info)
+    await asyncio.to_thread(calls.write, None, b"xyz", 1, info)
+    await asyncio.to_thread(calls.truncate, None, 3, SimpleNamespace(contents=info))
+    assert await m.stored() == {"other": b"old"}
+    await asyncio.to_thread(calls.fsync, None, 0, info)
+    assert (await m.files.read("/f"), (await m.files.stat("/f")).mode) == (b"\0xy", 0o600)
+
+    await asyncio.to_thread(calls.write, None, b"w", 0, info)
+    await asyncio.to_thread(calls.release, None, info)
+    await asyncio.to_thread(calls.rename, b"/f", b"/other", 0)
+    await asyncio.to_thread(calls.truncate, b"/other", 2, None)
+
+    assert await m.stored() == {"other": b"wx"}
+
+
+@with_mounts
+async def test_the_end_of_a_mount_waits_for_a_store_in_progress(m):
+    calls = calls_of(m)
+    info = SimpleNamespace(fh=await written(m.a, "/f", b"whole"))
+    is_storing = asyncio.Event()
+    m.cluster.before = lambda _server, _message: is_storing.set()
+    closing = asyncio.create_task(asyncio.to_thread(calls.flush, None, info))
+    await is_storing.wait()
+
+    await calls.stop()
+
+    assert m.cluster.namespace.lifetimes.byte_count == 5
+    await closing
 
 
 def test_only_a_descriptor_for_writing_counts_as_still_open(tmp_path):
