@@ -59,9 +59,9 @@ used_before=$(used)
 df_before=$(df a)
 mkdir a/work plain
 
-git clone -q --no-local "$REPOSITORY" a/work/clone &
+git clone -q --depth 10 "file://$REPOSITORY" a/work/clone &
 cloning=$!
-soon test -e b/work/clone/README.md
+until [ -e b/work/clone/README.md ]; do kill -0 $cloning; sleep 0.5; done
 kill_some store/0
 kill -0 $cloning
 wait $cloning
