@@ -10,7 +10,7 @@ with a torn end waits in the same way, but for at most `TORN_PATIENCE_NS`.
 
 When a leader's process ends, or all processes have just started, waiting for an election timeout helps nobody. Then the
 copies stand in the order of the layout, again and again for a short time. A pre-vote disturbs no leader (Raft thesis
-9.6).
+9.6). On a busy computer two copies can still split the vote. Then the first of them stands again.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from __future__ import annotations
 from nodes.raft.messages import RequestVote, TimeoutNow
 from zactor.message import Message
 from zactor.replication.doubts import TORN_PATIENCE_NS
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.storage.length import EndDoubt
 
 from .census import Census
@@ -172,10 +173,14 @@ class Candidacy:
         self._term = raft.term
         if self._timer:
             copy.cancel(self._timer)
-        wanted = self._census.wanted[copy.shard] if self._census.wanted else ()
-        order = [number for number in map(number_of, raft.members.voters) if number not in self._census.down]
-        order.sort(key=lambda number: wanted.index(number) if number in wanted else len(wanted))
-        self._timer = copy.after(STAND_S * order.index(self._census.me), Stand())
+        self._timer = copy.after(STAND_S * self._order().index(self._census.me), Stand())
+
+    def _order(self) -> list[int]:
+        """Return the voters' processes that are not down, in the order of the layout."""
+        census = self._census
+        wanted = census.wanted[self._copy.shard] if census.wanted else ()
+        order = [number for number in map(number_of, self._copy.core.members.voters) if number not in census.down]
+        return sorted(order, key=lambda number: wanted.index(number) if number in wanted else len(wanted))
 
     def stand(self) -> None:
         """Ask who would vote for this copy, unless an election is in progress."""
@@ -191,5 +196,17 @@ class Candidacy:
         if now_ns >= self._term_ns and copy.may_stand and (raft.election is None or raft.election.is_pre):
             raft.now_ns = now_ns
             raft.campaign(because="nobody leads")
+        elif copy.may_stand and self._has_to_end_split():
+            raft.now_ns = now_ns
+            raft.campaign(because="the vote was split")
         if raft.members.voters != (raft.me,):
             self._timer = copy.after(STAND_S * (1 + copy.rng.random()), Stand())
+
+    def _has_to_end_split(self) -> bool:
+        """Return whether this copy is first in order, and all live voters have answered without electing it."""
+        raft = self._copy.core
+        election = raft.election
+        if election is None or election.is_pre or self._order()[:1] != [self._census.me]:
+            return False
+        live = [name for name in raft.members.voters if number_of(name) not in self._census.down]
+        return all(map(election.has_counted, live)) and not replays_rules_of_0_3(self._copy.disk)

@@ -72,6 +72,10 @@ class VoteTally:
             self._own_number = 0
             self._count(self._raft.me, is_granted=True)
 
+    def has_counted(self, voter: str) -> bool:
+        """Return whether a voter has granted or refused its vote."""
+        return voter in self._votes
+
     def _count(self, voter: str, *, is_granted: bool) -> None:
         """Record an answer, and end the attempt once a majority is reached or has become impossible."""
         raft = self._raft

@@ -13,7 +13,7 @@ from nodes.entities.census import Census
 from nodes.raft.core import HardState, Raft, RaftSettings
 from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
-from nodes.raft.messages import RequestVote
+from nodes.raft.messages import RequestVote, Vote
 from tests.nodes.entities import censuses
 from tests.nodes.entities.censuses import A, B, C, census_with, leading
 from tests.nodes.entities.test_recovery import VOTERS, census_of
@@ -215,3 +215,25 @@ def test_a_doubt_does_not_wait_for_the_entries_of_a_learner() -> None:
     candidacy.review()
 
     assert candidacy.is_free
+
+
+@pytest.mark.parametrize(
+    ("case", "stands"),
+    [("split", True), ("second", False), ("unanswered", False), ("a third is up", False), ("0.3.0", False)],
+)
+def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(case: str, stands: bool) -> None:
+    census = others(down=() if case == "a third is up" else (2,))
+    census.wanted = ((1, 0, 2) if case == "second" else (0, 1, 2),)
+    candidacy, copy = beside(census, EndDoubt.NONE)
+    copy.rng = Random(0)
+    copy.may_stand = True
+    copy.disk = SimpleNamespace(_replayed_version=lambda: case)
+    candidacy.hurry()
+    copy.core.campaign(because="it stands", is_transfer=True)
+    copy.core.election.on_persisted(copy.core.next_number)
+    if case != "unanswered":
+        copy.core.receive(B, Vote(term=copy.core.term, is_granted=False, is_pre=False), 1)
+
+    candidacy.stand()
+
+    assert copy.core.election.is_pre == stands

@@ -7,6 +7,7 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
+from nodes.entities.candidacy import Candidacy
 from nodes.entities.heartbeats import ANSWER_NS_MAX, BEAT_NS
 from nodes.raft.messages import AppendEntries
 from tests.nodes.entities.cluster import Cluster, TrialPlacement
@@ -120,6 +121,22 @@ def test_a_leader_that_is_lost_in_its_sleep_is_replaced_within_the_usual_time(cl
 
     assert seconds_to_a_leader(cluster, followers) < seconds_max
     assert cluster.logged("leader_lost_in_sleep")
+
+
+def test_a_split_vote_after_a_kill_waits_for_no_election_timeout(cluster, monkeypatch):
+    leader, followers = leader_and_followers(cluster)
+    term = cluster.copy(leader, 0).core.term
+    hurry = Candidacy.hurry
+
+    def stand_at_once(self):
+        hurry(self)
+        self._copy.core.campaign(because="it has stood at the same time as the other copy", is_transfer=True)
+
+    monkeypatch.setattr(Candidacy, "hurry", stand_at_once)
+    cluster.kill(leader)
+
+    assert seconds_to_a_leader(cluster, followers) < 0.3
+    assert {copy.core.term for copy in copies(cluster, followers, [0])} == {term + 2}
 
 
 def test_a_read_that_wakes_a_deposed_leader_gets_no_answer(cluster):
