@@ -54,13 +54,8 @@ class StagedClient:
         return {"actors": [{"name": process, "handled": self.stage.kernel(process).cells[process].handled}]}
 
     async def query(self, sql, timeout_s):
-        loop = asyncio.get_running_loop()
-        asyncio._set_running_loop(None)  # the client of a stage has a loop of its own
-        try:
-            result = self.stage.query(sql)
-            self.after_search()
-        finally:
-            asyncio._set_running_loop(loop)
+        result = self.stage.query(sql)
+        self.after_search()
         return result
 
     async def ask(self, address, message, timeout_s):
