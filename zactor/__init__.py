@@ -258,3 +258,5 @@ __all__ = [
     "renamed",
     "start_of",
 ]
+
+moved.drop_missing_names(__name__)

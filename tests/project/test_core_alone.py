@@ -65,7 +65,7 @@ GATEWAYS = """\
 
 PROGRAM = """
 from clock import Clock
-from zactor import Actor, UserError
+from zactor import *
 from zactor.testing.stage import in_virtual_time
 
 with in_virtual_time() as stage:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import importlib
 import sys
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import CodeType, ModuleType
 from typing import Any
 
@@ -23,6 +23,9 @@ from zactor.moved.modules import STORED_NAMES
 from zactor.moved.names import MOVED_NAMES, RENAMED
 
 _STORED_NAME_OF = {path: name for name, path in STORED_NAMES.items()}
+
+_lent: dict[str, dict[str, tuple[str, str]]] = {}
+"""For each module that lends names: the module of each name, and what the thing is called there."""
 
 
 def install() -> None:
@@ -42,6 +45,7 @@ def lend_names(name: str, homes: dict[str, str]) -> None:
         for module, several in homes.items()
         for each in several.split()
     }
+    _lent[name] = places
     earlier = names.get("__getattr__")
 
     def find(attribute: str) -> Any:
@@ -55,6 +59,17 @@ def lend_names(name: str, homes: dict[str, str]) -> None:
         return earlier(attribute)
 
     names["__getattr__"] = find
+
+
+def drop_missing_names(name: str) -> None:
+    """Take the names of a missing platform out of a module's `__all__`, so that `import *` works without it."""
+    from zactor.seams.shipped import PLUGINS
+
+    folders = sys.modules["zactor"].__path__
+    missing = tuple(f"{each}." for each in PLUGINS if PathFinder.find_spec(each, folders) is None)
+    if missing:
+        public = sys.modules[name].__all__
+        public[:] = [each for each in public if not _lent[name][each][0].startswith(missing)]
 
 
 def _imported(module: str, wanted: str) -> ModuleType:
