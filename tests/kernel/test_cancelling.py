@@ -73,6 +73,25 @@ def test_a_batch_is_cancelled_when_its_last_caller_has_gone(pool: Pool) -> None:
     assert pool.actor().cancelled == [3, 4]
 
 
+@pytest.mark.parametrize("way", ["cancel", "timeout", "kill"])
+def test_a_batch_with_a_tell_goes_on_when_its_last_caller_has_gone(way: str) -> None:
+    pool = Pool()
+    pool.start(Slow(n=1))
+    pool.run()
+    asks = pool.start(Slow(n=2), timeout_s=1.5 if way == "timeout" else 1000.0)
+    pool.caller.say("worker", Slow(n=3))
+    pool.run(1.1)
+    assert pool.actor().batches == [[1], [2, 3]]
+
+    if way == "cancel":
+        pool.cancel(*asks)
+    elif way == "kill":
+        pool.virtual.kill("caller")
+
+    pool.end()
+    assert pool.actor().cancelled == []
+
+
 @pytest.mark.parametrize("place", ["far", "relayed"])
 def test_a_caller_that_has_gone_cancels_handlers_with_concurrency(place: str) -> None:
     pool = Pool(place)

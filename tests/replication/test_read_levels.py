@@ -60,3 +60,43 @@ def test_a_follower_that_lacks_one_change_answers_only_the_reads_that_may_miss_i
             assert items_of(virtual.ask(follower, message)) == (b"old",)
 
     assert {items_of(answer.result()) for answer in waiting.values()} == {(b"old", b"new")}
+
+
+@pytest.mark.parametrize("kind", [Peers, PaxosPeers], ids=["raft", "paxos"])
+def test_a_late_answer_of_the_leader_is_as_old_as_its_question(
+    virtual: Stage, monkeypatch: pytest.MonkeyPatch, kind: type[Peers]
+) -> None:
+    for module in ("raft", "paxos"):
+        monkeypatch.setattr(f"nodes.{module}.actor.machine", lambda name: Ledger)
+    peers = kind(virtual)
+    peers.do(b"old")
+    peers.until_equal()
+    follower = next(name for name in peers.names if name != peers.leader())
+    peer = peers.peer(follower)
+    ask = type(peer).ask
+    held: list[int] = []
+
+    async def late(answer: Any) -> int:
+        index = await answer
+        held.append(index)
+        await peer.sleep(2 * BOUND_NS / 1e9)
+        return index
+
+    def ask_with_delay(self: Any, *arguments: Any, **options: Any) -> Any:
+        answer = ask(self, *arguments, **options)
+        return late(answer) if self is peer else answer
+
+    bounded = Query(body=b"", level="bounded", bound_ns=BOUND_NS)
+    with monkeypatch.context() as losing:
+        lose_entries(losing, peer.core)
+        with monkeypatch.context() as delaying:
+            delaying.setattr(type(peer), "ask", ask_with_delay)
+            first = virtual.start_ask(follower, bounded)
+            virtual.until(lambda: bool(held))
+        peers.do(b"new")
+        meanwhile = virtual.start_ask(follower, Query(body=b""))
+        assert items_of(first.result()) == (b"old",)
+        afterwards = virtual.start_ask(follower, bounded)
+        virtual.run(0.02)
+
+    assert [items_of(answer.result()) for answer in (meanwhile, afterwards)] == [(b"old", b"new")] * 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 from typing import Any
 
@@ -148,3 +149,20 @@ def test_a_watched_file_keeps_its_last_good_value_and_a_replacement_of_the_same_
     with pytest.raises(ValueError, match="broken"):
         watched.refresh()
     assert (watched.refresh(), watched.value) == (False, 2)
+
+
+@pytest.mark.parametrize("name", ["certificate", "key"])
+def test_each_watched_file_is_read_after_a_copy_that_keeps_its_size_and_date(tmp_path: Path, name: str) -> None:
+    files = [tmp_path / "certificate", tmp_path / "key"]
+    for each in files:
+        each.write_text("old")
+    watched = WatchedFiles(lambda *paths: {path.name: path.read_text() for path in paths}, *files)
+    file = tmp_path / name
+    before = file.stat()
+
+    file.write_text("new")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))  # as `cp -p` does
+    while file.stat().st_ctime_ns == before.st_ctime_ns:  # until the next tick of the file system's clock
+        os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    assert (watched.refresh(), watched.value[name]) == (True, "new")

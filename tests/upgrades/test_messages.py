@@ -52,6 +52,15 @@ def test_a_node_that_takes_turns_restarts_after_its_receivers_and_before_its_sen
     ]
 
 
+def test_a_process_with_a_sender_and_a_bystander_restarts_whole_and_after_the_receiver():
+    topology = topology_of({"web": "carts", "mail": "", "carts": ""}, ("carts",))
+    web, mail, *carts = topology.processes
+    shared = replace(topology, processes=(replace(web, instances=web.instances + mail.instances), *carts))
+
+    assert waves_of(shared, ["web", "mail", "carts/0", "carts/1"]) == [["carts/0", "carts/1"], ["web", "mail"]]
+    assert waves_of(shared, ["mail", "carts/0", "carts/1"]) == [["mail"], ["carts/0", "carts/1"]]
+
+
 def test_the_workers_of_a_pool_restart_before_those_who_ask_its_balancer():
     topology = topology_of({"web": "pool", "pool": "worker", "worker": ""})
     topology.nodes["pool"] = replace(topology.nodes["pool"], only_drains=True)

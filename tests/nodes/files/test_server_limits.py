@@ -12,6 +12,7 @@ from nodes.files.chunkserver.inventory import ChunkLocation, Holdings
 from nodes.files.messages import (
     BUCKETS,
     FRAME_SIZE,
+    ChainBroken,
     CopyChunk,
     DropChunks,
     MissingChunk,
@@ -119,6 +120,36 @@ def test_a_successor_takes_frames_up_to_its_limit_and_any_frame_when_it_is_idle(
 
     assert [busy.has_capacity(size) for size in (5, 6)] == [True, False]
     assert Successor(Ref(B)).has_capacity(IN_FLIGHT_MAX + 1)
+
+
+def test_frames_wait_for_a_slow_successor_and_a_short_one_does_not_overtake(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nodes.files.chunkserver.chain.IN_FLIGHT_MAX", FRAME_SIZE + 100)
+    stage = Stage(2)
+    content = content_of(3 * FRAME_SIZE + 100)
+    stage.virtual.pause(B)
+    asks = [stage.begin(A, frame) for frame in stage.frames(content, [A, B])]
+    stage.run(0.1)
+
+    stage.virtual.resume(B)
+
+    for ask in asks:
+        stage.virtual.result(ask)
+    stage.seal(content, [A, B])
+    assert stage.read_all(B, len(content)) == content
+
+
+def test_frames_that_wait_for_a_successor_fail_when_it_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nodes.files.chunkserver.chain.IN_FLIGHT_MAX", FRAME_SIZE)
+    stage = Stage(2)
+    stage.virtual.pause(B)
+    asks = [stage.begin(A, frame) for frame in stage.frames(3 * FRAME, [A, B])]
+    stage.run(0.1)
+
+    stage.kill(B)
+
+    for ask in asks:
+        with pytest.raises(ChainBroken, match=B):
+            stage.virtual.result(ask)
 
 
 # --- chunks
