@@ -51,7 +51,10 @@ def test_without_its_token_a_launcher_says_only_that_it_lives(tmp_path, token):
 
 def test_a_pod_answers_its_two_probes_with_a_word_and_keeps_the_reason_to_itself():
     pod = SimpleNamespace(
-        _agent=SimpleNamespace(processes={}), _process=SimpleNamespace(name="a"), _waits_for=lambda: "a reason"
+        _agent=SimpleNamespace(processes={}),
+        _process=SimpleNamespace(name="a"),
+        _has_tried=False,
+        _waits_for=lambda: "a reason",
     )
 
     found = replies(Pod._probe.__get__(pod), *(f"GET {path} HTTP/1.1" for path in ("/health", "/ready", "/metrics")))
