@@ -25,6 +25,14 @@ class Item(Message[None]):
     number: int
 
 
+class LastItem(Message[None]):
+    """Follows all items of a source."""
+
+
+class AllHandled(Message[None]):
+    """Answers `LastItem`. It is no answer to an ask, since an ask does not wait for room."""
+
+
 class Hold(Message[None]):
     """Handle nothing until the gate opens."""
 
@@ -62,6 +70,11 @@ class Sink(Actor):
         self._came[envelope.sender.name] += 1
 
     @on
+    def last_item(self, message: LastItem, envelope: Envelope) -> None:
+        assert envelope.sender is not None
+        self.tell(envelope.sender, AllHandled())
+
+    @on
     def came(self, message: Came) -> tuple[dict[str, int], int]:
         return dict(self._came), self._wrong
 
@@ -69,7 +82,7 @@ class Sink(Actor):
 class Source(Actor):
     """Sends numbered items: the next one when the sink has taken the last."""
 
-    sink: Ref[Item]
+    sink: Ref[Item | LastItem]
 
     _taken: int = 0
     _heard: str = ""
@@ -86,6 +99,10 @@ class Source(Actor):
         for _ in range(SENT_AFTER):
             await self.send(self.sink, Item(number=self._taken), timeout_s=LONG_S)
             self._taken += 1
+        await self.send(self.sink, LastItem(), timeout_s=LONG_S)
+
+    @on
+    def all_handled(self, message: AllHandled) -> None:
         self._ended = True
 
     @on
@@ -118,13 +135,6 @@ async def play(stage: Stage) -> AsyncIterator[str]:
 
     counts = {source: (await taken(stage, source, ended=True))[0] for source in ("near", "far")}
     yield f"near: {counts['near']} taken in the end"
-
-    async def look() -> bool:
-        try:
-            came, wrong = await stage.ask("sink", Came())
-        except Overloaded:
-            return False
-        assert wrong == 0, f"{wrong} items came out of order, or twice"
-        return came == counts
-
-    yield f"the sink handled each item that was taken, in order and once: {await stage.until(look)}"
+    came, wrong = await stage.ask("sink", Came())
+    assert wrong == 0, f"{wrong} items came out of order, or twice"
+    yield f"the sink handled each item that was taken, in order and once: {came == counts}"
