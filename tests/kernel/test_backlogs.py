@@ -389,3 +389,99 @@ def test_a_durable_actor_and_an_entity_wait_for_their_reader_too(virtual, kind, 
     virtual.kernel("here").backlogs.pause(False)
 
     assert total.result() == 80 * SIZE
+
+
+def tell_notes(burst: Burst, numbers: range, client: int = 0) -> None:
+    cell = burst.clients[client]
+    worker = cell.kernel.ref("worker")  # with one ref, the tells share a letter
+    for number in numbers:
+        cell.actor.tell(worker, Note(number=number))
+
+
+def behind(kind: type[Actor] = Renderer, capacity: int = 0) -> tuple[Burst, list[Any]]:
+    """Return a burst whose worker has answered some of 40 asks, and defers the others."""
+    burst = Burst(kind=kind)
+    if capacity:
+        cell = burst.kernels["worker"].cells["worker"]
+        cell.capacity = cell.limit = capacity
+    burst.stall()
+    asks = [burst.ask(Plain(number=number)) for number in range(40)]
+    tell_notes(burst, range(40, 45))
+    burst.virtual.run(0.1)
+    assert len(burst.answered()) < 40
+    return burst, asks
+
+
+@pytest.mark.parametrize("kind", [Renderer, Serial])
+def test_tells_wait_behind_deferred_asks_and_those_of_others_do_not(kind):
+    burst, _ = behind(kind)
+
+    tell_notes(burst, range(45, 50))
+    tell_notes(burst, range(-3, 0), client=1)
+    burst.virtual.run(0.1)
+    assert burst.answered()[-3:] == [-3, -2, -1]
+
+    burst.stall(is_stalled=False)
+    burst.end()
+    assert [number for number in burst.answered() if number >= 0] == list(range(50))
+
+
+def test_deferred_messages_are_handled_when_their_reader_is_lost():
+    burst, _ = behind()
+    peers = burst.kernels["worker"].peers
+
+    peers.lose(peers.links["@client0"], "the cable broke")
+
+    burst.end()
+    assert burst.answered() == list(range(45))
+
+
+def test_deferred_asks_are_bounded_as_in_a_mailbox_and_tells_are_kept():
+    burst, asks = behind(capacity=50)
+    room = 50 - burst.kernels["worker"].cells["worker"].waiting_count()
+
+    asks = [burst.ask(Note(number=number)) for number in range(45, 45 + room + 2)]
+    tell_notes(burst, range(200, 203))
+    burst.virtual.run(0.1)
+    assert [type(each.error).__name__ for each in asks if each.done] == ["Overloaded"] * 2
+    assert "worker" in burst.clients[0].kernel.peers.links["worker"].paused
+
+    burst.stall(is_stalled=False)
+    burst.end()
+    assert burst.answered() == [*range(45 + room), 200, 201, 202]
+    assert burst.result(burst.ask(Note(number=7))) == 7
+
+
+def test_a_heavy_request_of_another_caller_of_a_gateway_waits_too():
+    burst, _ = behind()
+
+    burst.ask(Plain(number=-2), flags=INDEPENDENT)
+    burst.virtual.run(0.1)
+
+    assert -2 not in burst.answered()
+
+
+def test_the_bound_of_held_messages_has_the_deferred_ones():
+    burst = Burst(kind=Serial)
+    burst.kernels["worker"].hooks.can_be_killed = True
+    burst.stall()
+    for number in range(40):
+        burst.ask(Plain(number=number))
+    tell_notes(burst, range(40, 45))
+
+    burst.virtual.run(3)
+
+    assert burst.logged("messages_held")[-1]["at_most"] == 45 - len(burst.answered()) > 5
+
+
+def test_an_orderly_stop_waits_for_deferred_messages():
+    burst, _ = behind()
+    worker = burst.kernels["worker"]
+    answered = burst.answered()
+
+    worker.stopping.stop_node("worker", "stopped")
+    burst.virtual.run(0.2)
+    burst.stall(is_stalled=False)
+    burst.virtual.run(1)
+
+    assert (answered, "worker" in worker.cells) == (list(range(45)), False)

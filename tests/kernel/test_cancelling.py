@@ -276,3 +276,99 @@ def test_a_handler_is_cancelled_at_its_deadline_and_its_thread_keeps_the_place(m
     assert pool.outcomes(asks) == ["AskTimeout", 2]
     assert pool.actor().begun == [1, 3]
     pool.end()
+
+
+@pytest.mark.parametrize(("letter", "body"), [("$cancel", True), ("$cancel", None), ("$take_back", None)])
+@pytest.mark.parametrize("kind", [Serial, Limited, Slow])
+def test_only_the_process_of_its_asker_ends_an_ask(kind: Any, letter: str, body: object) -> None:
+    pool = Pool()
+    asks = pool.start(*[kind(n=n) for n in range(1, 7)])
+    pool.run()
+
+    for ask in asks:
+        pool.kernel("relay").mailroom.control("worker", letter, "relay", body, ask.id)
+
+    assert all(isinstance(each, int) for each in pool.outcomes(asks))
+    assert pool.actor().cancelled == []
+
+
+@pytest.mark.parametrize("kind", [Serial, Limited, Slow])
+def test_the_loss_of_another_caller_cancels_nothing(kind: Any) -> None:
+    pool = Pool()
+    other = pool.virtual.outside("relay")
+    pool.virtual.result(other.ask(other.to("worker"), Peek()))
+    asks = pool.start(*[kind(n=n) for n in range(1, 7)])
+    pool.run()
+
+    pool.virtual.kill("relay")
+
+    assert all(isinstance(each, int) for each in pool.outcomes(asks))
+
+
+@pytest.mark.parametrize("place", ["near", "far"])
+@pytest.mark.parametrize(
+    ("kind", "timeout_s", "is_handled"),
+    [(Peek, 1000, True), (Serial, 1000, True), (Serial, 1e10, False), (Limited, 1000, False), (Slow, 1000, False)],
+)
+def test_a_waiting_ask_of_a_stopped_actor_is_dropped_only_if_it_is_pooled_or_endless(
+    place: str, kind: Any, timeout_s: float, is_handled: bool
+) -> None:
+    pool = Pool(place)
+    pool.caller.say("worker", Serial(n=1))
+    pool.start(Peek() if kind is Peek else kind(n=2), timeout_s=timeout_s)
+    pool.run()
+
+    pool.kernel("caller").life.stop(pool.caller.ref.name)
+
+    pool.end()
+    assert dict(pool.kernel("worker").dead) == ({} if is_handled else {"taken back": 1})
+
+
+def test_an_endless_ask_of_a_killed_process_leaves_the_mailbox() -> None:
+    pool = Pool()
+    pool.caller.say("worker", Serial(n=1))
+    pool.start(Serial(n=2), timeout_s=1e10)
+    pool.start(Serial(n=3))
+    pool.run()
+
+    pool.virtual.kill("caller")
+
+    pool.end()
+    assert pool.actor().begun == [1, 3]
+
+
+def test_a_cancelled_ask_makes_room_for_a_sender_while_the_handler_still_waits() -> None:
+    pool = Pool("near", mailbox_size=1)
+    pool.start(Serial(n=1, seconds=10))
+    pool.run()
+    asks = pool.start(Serial(n=2))
+    sent = pool.caller.send(pool.target, Serial(n=3), 5)
+    pool.run()
+
+    pool.cancel(*asks)
+
+    assert pool.outcomes([sent]) == [None]
+    pool.end()
+    assert pool.actor().begun == [1, 3]
+
+
+@pytest.mark.parametrize(("way", "begun"), [("cancel", [1]), ("kill", [1, 2])])
+def test_a_handler_withdraws_its_own_ask_only_if_its_caller_has_withdrawn(way: str, begun: list[int]) -> None:
+    class Front(Actor):
+        @on
+        async def serial(self, message: Serial) -> int:
+            self.tell(Ref("behind"), Serial(n=1))
+            return await self.ask(Ref("behind"), message)
+
+    pool = Pool(kind=Front)
+    behind = pool.kernel("worker").life.spawn(Worker, "behind").cell
+    asks = pool.start(Serial(n=2))
+    pool.run()
+
+    if way == "cancel":
+        pool.cancel(*asks)
+    else:
+        pool.virtual.kill("caller")
+    pool.run(5.0)
+
+    assert behind.actor.begun == begun

@@ -138,3 +138,23 @@ def test_a_link_to_one_actor_follows_too():
     virtual.run()
 
     assert cell.actor.worker == Ref("w/0")
+
+
+def test_a_link_that_had_its_own_actor_keeps_it() -> None:
+    world = World(Quiet, name="w/1")
+
+    world.follow("w/1", "w/2")
+
+    assert [each.name for each in world.kernel.cells["w/1"].given["workers"]] == ["w/1", "w/2"]
+
+
+def test_two_changes_behind_a_waiting_handler_come_in_their_order() -> None:
+    world = World(Told)
+    world.ask(wait_s=1)
+    world.virtual.run(seconds=0.5)
+
+    world.follow("w/2")
+    world.follow("w/0", "w/1")
+
+    assert world.spread() == ("w/0", "w/1")
+    assert world.changes() == [(["w/2"], ["w/0", "w/1"]), (["w/0", "w/1"], ["w/2"])]

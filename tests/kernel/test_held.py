@@ -161,3 +161,26 @@ def test_the_messages_of_many_children_are_within_the_bound() -> None:
 
     office.rest()
     assert office.bounds()[-1] == 1000
+
+
+@pytest.mark.parametrize("order", [(Beat, Job, Beat), (Job, Beat, Beat), (Beat, Beat, Job)])
+def test_a_loss_among_repeated_messages_raises_the_bound_at_once(order: tuple[type[Message[None]], ...]) -> None:
+    office = Office(Peer)
+    office.tell(Beat(), 3)
+
+    for kind in order:
+        office.kernel.tell(office.kernel.cells["printer"], office.kernel.ref("printer"), kind())
+    office.tell(Beat(), 0)
+
+    assert office.bounds()[-1] >= 1
+
+
+def test_the_bound_comes_back_after_it_was_zero() -> None:
+    office = Office(Printer)
+    for _ in range(2):
+        office.tell(Job(seconds=3), 2)
+        office.rest()
+        assert office.bounds()[-1] == 2
+
+        office.virtual.run(seconds=7)
+        assert office.bounds()[-1] == 0

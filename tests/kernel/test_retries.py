@@ -6,7 +6,7 @@ import pytest
 
 from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, on
 from zactor.debug.replay import Replay
-from zactor.errors import ActorStopped, AskCancelled
+from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun
 from zactor.kernel.asking.retries import AskRetries
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
@@ -139,3 +139,60 @@ def test_the_caller_says_which_errors_are_repeated():
 
     assert AskRetries(None).failed(refused, 0) is refused
     assert AskRetries(None, lambda error: error is refused).failed(refused, 10**18) == 10_000_000
+
+
+class Collect(Message[list[int]], idempotent=True):
+    numbers: list[int]
+
+
+class Collector(Actor):
+    @on
+    def collect(self, message: Collect) -> list[int]:
+        return message.numbers
+
+
+def test_a_later_attempt_has_the_message_as_it_was_at_the_call() -> None:
+    virtual = Virtual()
+    kernel = virtual.add("p")
+    virtual.start()
+    outside, numbers = virtual.outside("p"), [1]
+    answer = outside.ask(Ref("late"), Collect(numbers=numbers), retry=True)
+    numbers.append(2)
+    virtual.run(0.1)
+
+    kernel.life.spawn(Collector, "late")
+
+    assert virtual.result(answer) == [1]
+
+
+@pytest.mark.parametrize(("cancel_s", "error"), [(0.1, NotBegun), (0.3, AskCancelled)])
+def test_a_cancel_ends_it_between_two_attempts_and_during_a_later_one(cancel_s: float, error: type[Failure]) -> None:
+    virtual = Virtual()
+    kernel = virtual.add("p")
+    virtual.start()
+    outside = virtual.outside("p")
+    answer = outside.ask(Ref("late"), Get(), retry=True)
+    virtual.run(0.09)
+    kernel.life.spawn(Store, "late")
+    virtual.run(cancel_s - 0.09)
+
+    outside.cancel(answer)
+
+    with pytest.raises(error):
+        virtual.result(answer)
+    virtual.run(5)
+    assert sum(event == "asked" for _, _, event, _ in virtual.logs) == (error is AskCancelled)
+
+
+def test_a_later_attempt_has_only_the_time_that_is_left() -> None:
+    virtual = Virtual()
+    kernel = virtual.add("p")
+    virtual.start()
+    outside, began_ns = virtual.outside("p"), virtual.now_ns
+    answer = outside.ask(Ref("late"), Get(), 0.6, retry=True)
+    virtual.run(0.2)
+    kernel.life.spawn(Store, "late")
+
+    with pytest.raises(AskTimeout):
+        virtual.result(answer)
+    assert virtual.now_ns - began_ns == pytest.approx(0.6e9, rel=0.01)

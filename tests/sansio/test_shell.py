@@ -8,6 +8,7 @@ from zactor.actor import Actor, on
 from zactor.message import Message, Ref
 from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.sansio.shell import Due, Shell
+from zactor.sim.virtual import Virtual
 from zactor.testing.faults import Simulated
 from zactor.testing.stage import Stage
 
@@ -32,6 +33,12 @@ class Count(Message[None]):
 
 class Saved(Message[int | None]):
     """What a scribe found when it started."""
+
+
+class Synced(Message[None]):
+    """Lets a scribe tell its shell of a sync."""
+
+    write_id: int
 
 
 READER = "reader"
@@ -165,3 +172,68 @@ def test_what_was_told_is_remembered_whenever_the_power_fails(seed: int) -> None
             stage.run(3.0)
             told = max(int(fields["what"].split("'")[1]) for fields in stage.logged("said", scribe))
             assert (stage.ask(scribe, Saved()) or 0) >= told > 0
+
+
+class ByHand(Scribe):
+    """Gives its shell neither syncs nor timers: the test does."""
+
+    async def on_start(self) -> None:
+        await super().on_start()
+        self.reported: list[int] = []
+        self.dues: list[Due] = []
+        self.shell = self._shell
+
+    def on_synced(self, write_id: int) -> None:
+        self.reported.append(write_id)
+
+    @on
+    def due(self, message: Due) -> None:
+        self.dues.append(message)
+
+    @on
+    def synced(self, message: Synced) -> None:
+        self.shell.on_synced(message.write_id)
+
+
+def test_a_sync_releases_only_what_stands_before_the_next_save(virtual: Stage) -> None:
+    scribe = virtual.add("scribe", ByHand, reader=virtual.probe(READER))
+    for _ in range(3):
+        virtual.tell(scribe, Count())
+    virtual.settle()
+    assert (virtual.actor(scribe).reported[-1], virtual.actor(scribe).shell.saved) == (3, None)
+
+    for write_id, said in ((1, 1), (2, 2), (3, 6)):
+        virtual.tell(scribe, Do(name="tell"))
+        virtual.ask(scribe, Synced(write_id=write_id))
+        assert (virtual.actor(scribe).shell.saved, len(virtual.logged("said", scribe))) == (write_id, said)
+
+    virtual.ask(scribe, Do(name="tell"))
+    assert len(virtual.logged("said", scribe)) == 7
+
+
+def test_a_timer_that_fired_before_it_was_set_anew_is_not_due_and_the_new_one_is_due_once(virtual: Stage) -> None:
+    scribe = virtual.add("scribe", ByHand, reader=virtual.probe(READER))
+    for _ in range(2):
+        virtual.tell(scribe, Do(name="wait again"))
+        virtual.run(4)
+    actor = virtual.actor(scribe)
+    old, new = actor.dues
+
+    assert [actor.shell.is_due(each) for each in (old, new, new)] == [False, True, False]
+
+
+def test_a_state_outlives_more_than_ten_starts_and_leaves_one_journal() -> None:
+    world = Virtual()
+    for start in range(12):
+        kernel = world.restart("p") if start else world.add("p")
+        kernel.life.add("scribe", Scribe, links={"reader": READER})
+        world.start()
+        outside = world.outside("p")
+
+        assert world.result(outside.ask(Ref("scribe"), Saved())) == ((start + 2) // 3 or None)
+        assert [file for _, file in world.disk.files] == [f"saved.{start + 1}"]
+
+        if start % 3 == 0:
+            outside.say("scribe", Count())
+        world.run(1)
+        world.kill("p")

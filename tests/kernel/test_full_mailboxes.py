@@ -1,0 +1,114 @@
+"""A mailbox at its bound: which asks of other processes it still takes, and what becomes of senders that wait."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.kernel.pools import Peek, Pool, Serial, Worker
+from zactor.actor import on
+from zactor.message import Message
+
+
+class Numbers(Message[None]):
+    numbers: list[int]
+
+
+class Lister(Worker):
+    @on
+    def numbers(self, message: Numbers) -> None:
+        self.begun += message.numbers
+
+
+def busy(place: str, mailbox: int) -> Pool:
+    """Return a pool whose worker has an empty mailbox, and is busy for a second."""
+    pool = Pool(place, Lister, mailbox_size=mailbox)
+    pool.caller.say("worker", Serial(n=0))
+    pool.run()
+    return pool
+
+
+@pytest.mark.parametrize("count", [3, 4, 5, 9])
+def test_of_the_asks_of_one_letter_exactly_those_beyond_the_bound_are_refused(count: int) -> None:
+    pool = busy("far", 4)
+
+    asks = pool.start(*[Serial(n=n) for n in range(count)])
+
+    assert pool.outcomes(asks) == [n if n < 4 else "Overloaded" for n in range(count)]
+    pool.end()
+
+
+@pytest.mark.parametrize(
+    ("tells", "is_own", "outcomes"),
+    [(3, True, [0, "Overloaded"]), (3, False, ["Overloaded"] * 2), (2, True, ["Overloaded"])],
+)
+def test_a_full_mailbox_takes_only_the_ask_behind_its_senders_own_surplus_tell(
+    tells: int, is_own: bool, outcomes: list[Any]
+) -> None:
+    pool = busy("far", 2)
+    teller = pool.caller if is_own else pool.virtual.outside("caller")
+
+    for _ in range(tells):
+        teller.say("worker", Serial(n=1))
+
+    assert pool.outcomes(pool.start(*[Peek() for _ in outcomes])) == outcomes
+    pool.end()
+
+
+def test_a_paused_process_is_resumed_when_the_mailbox_is_half_empty() -> None:
+    pool = busy("far", 4)
+    for n in range(1, 7):
+        pool.caller.say("worker", Serial(n=n))
+    pool.run(0.5)
+    link = pool.kernel("caller").peers.links["worker"]
+
+    seen = []
+    for _ in range(6):
+        seen.append((pool.waiting(), "worker" in link.paused))
+        pool.run(1)
+
+    assert seen == [(6, True), (5, True), (4, True), (3, True), (2, False), (1, False)]
+
+
+def full(place: str) -> Pool:
+    pool = busy(place, 1)
+    for _ in range(1 if place == "near" else 2):
+        pool.caller.say("worker", Peek())
+    pool.run()
+    return pool
+
+
+@pytest.mark.parametrize("place", ["near", "far"])
+def test_a_send_that_waits_has_its_message_as_it_was_at_the_call(place: str) -> None:
+    pool, numbers = full(place), [1]
+
+    sent = pool.caller.send(pool.target, Numbers(numbers=numbers), 5)
+    numbers.append(2)
+
+    assert not sent.done
+    pool.end()
+    assert pool.actor().begun == [0, 1]
+
+
+@pytest.mark.parametrize("place", ["near", "far"])
+@pytest.mark.parametrize("impatient", [1, 2, 3])
+def test_a_send_that_gives_up_leaves_the_others_in_their_order(place: str, impatient: int) -> None:
+    pool = full(place)
+
+    sends = [pool.caller.send(pool.target, Numbers(numbers=[n]), 0.1 if n == impatient else 5) for n in (1, 2, 3)]
+
+    assert pool.outcomes(sends) == ["Overloaded" if n == impatient else None for n in (1, 2, 3)]
+    pool.end()
+    assert pool.actor().begun == [n for n in range(4) if n != impatient]
+    assert dict(pool.kernel("caller").dead) == {"full": 1}
+
+
+def test_each_ask_of_one_letter_expires_in_the_mailbox_at_its_deadline() -> None:
+    pool = busy("far", 100)
+    pool.start(*[Serial(n=1, seconds=0) for _ in range(5)], timeout_s=0.9)
+    pool.start(*[Serial(n=2, seconds=0) for _ in range(5)], timeout_s=1.1)
+
+    pool.end()
+
+    assert (pool.actor().begun, dict(pool.kernel("worker").dead)) == ([0] + [2] * 5, {"expired": 5})
