@@ -15,7 +15,7 @@ from zactor.errors import DiskFailed, DiskFull
 from zactor.live.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
 from zactor.live.disk import INLINE_BYTES, OPEN_FILES, LiveFolder
 from zactor.live.diskwarnings import REMEMBERED_S, SLOW_COUNT, SLOW_S, STALLED_S, DiskWarnings
-from zactor.world import Append, Peek, Read, Sync, Write
+from zactor.world import Append, Peek, Read, Rename, Sync, Write
 
 LARGE = bytes(INLINE_BYTES + 1)
 
@@ -219,3 +219,59 @@ def test_a_disk_is_slow_only_after_several_slow_syncs_in_a_row_and_stalled_by_it
     warnings.begin(3, 100.0 + STALLED_S)
 
     assert [*warnings.found(100.0 + STALLED_S)] == ["disk_stalled"]
+
+
+def test_a_small_write_waits_during_a_pause_and_is_not_lost_at_a_stop(tmp_path: Path) -> None:
+    async def scenario(rig: Rig) -> None:
+        await rig.perform(Append("n", "file", b"a"))
+        rig.disk.hold(1)
+        for letter in (b"b", b"c", b"d"):
+            rig.begin(Append("n", "file", letter))
+        assert (tmp_path / "n" / "file").read_bytes() == b"a"
+
+    run(tmp_path, scenario)
+
+    assert (tmp_path / "n" / "file").read_bytes() == b"abcd"
+
+
+def test_a_folder_that_is_first_used_during_a_snapshot_keeps_its_old_bytes_for_it(tmp_path: Path) -> None:
+    (tmp_path / "n").mkdir()
+    (tmp_path / "n" / "file").write_bytes(b"old")
+
+    async def scenario(rig: Rig) -> None:
+        rig.disk.hold(1)
+        rig.disk.use_image(1)
+        await rig.perform(Write("n", "file", 0, b"new"))
+        assert {name: b"".join(pieces) for name, pieces in Image(tmp_path / "n", 1).files()} == {"file": b"old"}
+
+    run(tmp_path, scenario)
+
+
+def test_a_file_stays_open_until_its_sync_also_under_a_new_name(tmp_path: Path, monkeypatch, synced) -> None:
+    monkeypatch.setattr("zactor.live.disk.OPEN_FILES", 1)
+    monkeypatch.setattr("zactor.live.disk.UNSYNCED_FILES", 2)
+    folder = LiveFolder(tmp_path, lambda: None)
+    folder.perform(Append("n", "old", b"renamed"))
+    folder.perform(Rename("n", "old", "new"))
+    for name in "bc":
+        folder.perform(Append("n", name, b"other"))
+    folder.close()
+
+    assert synced == [b"renamed"]
+
+
+def test_no_write_is_called_durable_at_once_while_a_failed_sync_is_still_to_be_reported(tmp_path: Path) -> None:
+    folder = LiveFolder(tmp_path, lambda: None)
+
+    assert [folder.write_synced(Write("n", "file", 0, data)) for data in (b"a", b"!", b"b")] == [True, False, False]
+    with pytest.raises(OSError, match="the disk has failed"):
+        folder.perform(Sync("n", ("file",)))
+    folder.close()
+
+
+def test_a_write_that_follows_another_leaves_no_hole(tmp_path: Path) -> None:
+    async def scenario(rig: Rig) -> list[object]:
+        return [await rig.perform(Write("n", "file", offset, b"ab", follows=True)) for offset in (0, 3, 2)]
+
+    assert [isinstance(each, DiskFull) for each in run(tmp_path, scenario)] == [False, True, False]
+    assert (tmp_path / "n" / "file").read_bytes() == b"abab"

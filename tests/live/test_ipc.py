@@ -180,3 +180,20 @@ def test_a_first_frame_outlives_a_connection_that_was_closed_while_its_sender_wa
         assert not a.got
 
     run(address, story)
+
+
+def test_a_small_message_does_not_overtake_the_rest_of_a_large_one(address: str) -> None:
+    async def story(a: Side, b: Side) -> None:
+        b.bind(address)
+        a.send("b", MAIL, b"first", [])
+        await eventually_in_loop(lambda: b.got)
+        sent = [[b"first"], [PARTS[-1]]]
+        a.send("b", MAIL, PARTS[-1], [])
+        while len(b.got) < 2 and len(sent) < HIGH_WATER_FRAMES // 2:
+            sent.append([b"%d" % len(sent)])
+            assert a.send("b", MAIL, sent[-1][0], [])
+            await asyncio.sleep(0)
+        await eventually_in_loop(lambda: len(b.got) == len(sent))
+        assert b.got == sent
+
+    run(address, story)

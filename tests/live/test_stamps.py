@@ -7,11 +7,13 @@ import shutil
 import threading
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.launchers.story import instance
 from zactor.live.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, read_stamp
 from zactor.storage.setbacks import SETBACK, parse_setback
+from zactor.storage.statefolder import durable_folder
 
 FUTURE_NS = 1 << 62
 
@@ -109,3 +111,53 @@ def test_a_stamp_is_renewed_after_a_write_of_the_node_or_of_any_shard(
     stamps.close()
 
     assert (after > before) is is_renewed
+
+
+def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_stop(folder: Path) -> None:
+    reports: list[Stamped] = []
+    stamps = Stamps(folder.parent, "docs", "cluster", {}, reports.append)
+    stamps.admit(instance("docs"))
+    early = Path(shutil.copytree(folder, folder.parent / "early" / "docs"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("zactor.live.stamps.CLOSE_S", 600.0)
+        stamps.close()
+    late = Path(shutil.copytree(folder, folder.parent / "late" / "docs"))
+    expected = Expected("docs", reports[-1].stamp, reports[-1].inode)
+
+    assert run(late, expected)[0].setback == ""
+    with pytest.raises(StateMissing, match="is an older copy"):
+        run(early, expected)
+
+
+def test_each_folder_is_watched_although_one_look_visits_only_some(folder: Path, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.live.stamps.LOOKS_MAX", 2)
+    stamps = Stamps(folder.parent, "docs", "cluster", {}, lambda _report: None)
+    for name in "abc":
+        shutil.copytree(folder, folder.with_name(name))
+        stamps.admit(instance(name))
+    shutil.rmtree(folder.with_name("c"))
+
+    reasons = stamps.look() + stamps.look()
+    stamps.close()
+
+    assert "was removed or replaced" in reasons
+
+
+@pytest.mark.platform
+@pytest.mark.parametrize(("found", "says"), [(None, "is missing"), (99, "is an older copy"), (100, "is missing")])
+@pytest.mark.parametrize("known_by", ["its process", "itself"])
+def test_a_durable_actor_does_not_start_with_lost_or_older_journals(folder: Path, found, says, known_by) -> None:
+    journals = durable_folder("docs")
+    if found is not None:  # journals that do not list the actor
+        shutil.copytree(folder, folder.parent / journals)
+        (folder.parent / journals / STAMP).write_text(str(found))
+    expected = {journals if known_by == "its process" else "cart": Expected(journals, 100)}
+    stamps = Stamps(folder.parent, "docs", "cluster", expected, lambda _report: None)
+    cart = msgspec.structs.replace(instance("cart"), durable=1)
+
+    if (found, known_by) == (100, "its process"):  # a new actor
+        stamps.admit(cart)
+    else:
+        with pytest.raises(StateMissing, match=says):
+            stamps.admit(cart)
+    stamps.close()

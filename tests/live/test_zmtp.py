@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from itertools import pairwise
+from itertools import combinations, pairwise
 from random import Random
 
 import pytest
@@ -81,3 +81,28 @@ def test_parts_beyond_the_limit_are_not_kept() -> None:
 def test_what_breaks_the_protocol_is_named(data: bytes, says: str) -> None:
     with pytest.raises(Broken, match=says):
         decoder().feed(data)
+
+
+@pytest.mark.parametrize("parts", [[b"first", b"last"], [b"\0\x01x"], [b"a", b"\0\x01x", b""]])
+def test_bytes_within_a_message_are_not_taken_for_a_short_message(parts: list[bytes]) -> None:
+    data = b"".join(zmtp.message(parts))
+    for first, second in combinations(range(len(data) + 1), 2):
+        reader = decoder()
+        pieces = (OPENING, b"\0\x01a", data[:first], data[first:second], data[second:], b"\0\x01b\0\x01c")
+
+        assert [each for piece in pieces for each in reader.feed(piece)] == [[b"a"], parts, [b"b"], [b"c"]]
+
+
+def test_a_short_message_right_after_the_greeting_is_refused() -> None:
+    reader = decoder()
+    reader.feed(GREETING)
+
+    with pytest.raises(Broken, match="before its READY"):
+        reader.feed(b"\0\x01x")
+
+
+def test_the_held_bytes_are_those_of_all_parts_of_the_incomplete_message() -> None:
+    reader = decoder()
+    pieces = (OPENING, header(3, zmtp.MORE) + b"abc", header(5) + b"de", b"f", b"gh")
+
+    assert [(reader.feed(piece), reader.held_bytes)[1] for piece in pieces] == [0, 3, 5, 6, 0]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.topology.blanking import LINE_END, blank
+from zactor.topology.blanking import LINE_END, Blanking, WrittenValue, blank
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.read import read
 
@@ -82,3 +82,22 @@ def test_a_blanked_line_keeps_all_else_and_the_column_its_letter():
 
         assert shown.replace("***", "") == kept
         assert shown[caret - 1] == (line[column - 1] if line[column - 1] in kept else "*")
+
+
+@pytest.mark.parametrize(
+    ("path", "is_secret"),
+    [
+        ("env.URL", True),
+        ("processes.p.env.URL", True),
+        ("vars.word", False),
+        ("nodes.db.settings.db_pass", True),
+        ("nodes.db.settings.API-KEY", True),
+        ("nodes.db.settings.credentials.user", True),
+        ("nodes.db.settings.passengers", False),
+        ("nodes.tokens.replicas", False),
+    ],
+)
+def test_a_value_is_blanked_in_all_its_lines_if_its_key_sounds_secret(path, is_secret):
+    spans = Blanking().spans([WrittenValue(tuple(path.split(".")), (1, 9), (3, 5))])
+
+    assert spans == ({1: [(9, LINE_END)], 2: [(1, LINE_END)], 3: [(1, 5)]} if is_secret else {})

@@ -169,3 +169,32 @@ def test_each_node_names_its_own_secrets_that_are_written_out() -> None:
     written = [node.written_secrets or () for node in read.load(Path("t.yaml")).nodes.values()]
 
     assert written == [(("tokens", "x"),), (), (("password",),)]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "written", "expected"),
+    [
+        ("tuple[dict[str, str], Secret]", "[{env: PW}, {env: PW}]", [{"env": "PW"}, "swordfish"]),
+        ("Secret | list[Secret]", "[a, {env: PW}]", ["a", "swordfish"]),
+        ("Secret | list[Secret]", "{env: PW}", "swordfish"),
+        ("dict[str, list[Secret]] | None", "{a: [{env: PW}]}", {"a": ["swordfish"]}),
+    ],
+)
+def test_a_reference_is_found_in_tuples_and_unions(folder: Path, annotation: str, written: str, expected: Any) -> None:
+    (folder / "vault.py").write_text(f"from zactor import Actor, Secret\nclass Vault(Actor):\n    key: {annotation}\n")
+
+    assert settings_of(load(f"key: {written}")) == {"key": expected}
+
+
+def test_a_path_that_is_used_twice_by_an_alias_stays_relative_to_its_file(folder: Path) -> None:
+    (folder / "deploy").mkdir()
+    load("password: &shared {file: pw}, tokens: {a: *shared}")
+    (folder / "deploy/prod.yaml").write_text("include: ../t.yaml\n")
+
+    assert settings_of(read.load(Path("deploy/prod.yaml"))) == {"password": "hunter2 ", "tokens": {"a": "hunter2 "}}
+
+
+@pytest.mark.parametrize("reference", ["{env: PW, file: pw}", "{env: ''}", "{file: 7}", "{}"])
+def test_a_reference_names_exactly_one_source(reference: str) -> None:
+    with pytest.raises(TopologyError, match="expected a secret"):
+        load(f"password: {reference}")

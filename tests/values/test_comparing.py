@@ -13,7 +13,16 @@ import numpy as np
 import pytest
 
 from zactor.values.comparing import fits, same
-from zactor.values.secret import STEP_BYTES, Secret, blanked, has_secret, marked, texts_of_secrets
+from zactor.values.secret import (
+    STEP_BYTES,
+    Secret,
+    blanked,
+    has_secret,
+    hidden,
+    hidden_in_bytes,
+    marked,
+    texts_of_secrets,
+)
 
 
 class Point(msgspec.Struct):
@@ -67,3 +76,11 @@ def test_a_blanked_secret_tells_only_its_size_in_steps(size: int) -> None:
     assert (blanked(sent) == blanked(marked(Secret("other")).encode())) == (size < STEP_BYTES)
     assert (has_secret(sent), has_secret(blanked(sent * 2)), len(blanked(sent))) == (True, False, len(sent))
     assert texts_of_secrets(sent) == (["x" * size] if size >= 4 else [])
+
+
+def test_each_secret_is_hidden_from_people_also_as_a_key_or_when_it_is_cut_off() -> None:
+    text = marked(Secret("sesame"))
+
+    assert hidden({text: [{"a": f"{text} and {text}"}, 1]}) == {"***": [{"a": "*** and ***"}, 1]}
+    assert hidden_in_bytes(f"a {text} b {text[:-9]}".encode()) == b"a *** b ***"
+    assert Secret(text).reveal() == "sesame"
