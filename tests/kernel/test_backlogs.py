@@ -15,6 +15,7 @@ from tests.kernel.balance import assert_balanced
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, ConnectionLost, Message, Ref, Stream, on
 from zactor.debug.replay import Replay
+from zactor.kernel.cell import Mail
 from zactor.kernel.connections.progress import PATIENCE_NS, RATE_MIN, SECOND_NS, ReaderProgress
 from zactor.kernel.delivery import backlogs
 from zactor.kernel.formats.wire import BULK, INDEPENDENT
@@ -393,9 +394,10 @@ def test_a_durable_actor_and_an_entity_wait_for_their_reader_too(virtual, kind, 
 
 def tell_notes(burst: Burst, numbers: range, client: int = 0) -> None:
     cell = burst.clients[client]
-    worker = cell.kernel.ref("worker")  # with one ref, the tells share a letter
+    worker = cell.kernel.ref("worker")
+    cause = Mail(None, 1, 0, 1, 0, None)  # with one ref and one root, the tells share a letter
     for number in numbers:
-        cell.actor.tell(worker, Note(number=number))
+        cell.kernel.run_for(cause, cell.actor.tell, worker, Note(number=number))
 
 
 def behind(kind: type[Actor] = Renderer, capacity: int = 0) -> tuple[Burst, list[Any]]:

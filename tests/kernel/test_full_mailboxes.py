@@ -8,6 +8,7 @@ import pytest
 
 from tests.kernel.pools import Peek, Pool, Serial, Worker
 from zactor.actor import on
+from zactor.kernel.cell import Mail
 from zactor.message import Message
 
 
@@ -29,11 +30,17 @@ def busy(place: str, mailbox: int) -> Pool:
     return pool
 
 
-@pytest.mark.parametrize("count", [3, 4, 5, 9])
+def in_one_letter(pool: Pool, messages: list[Serial], timeout_s: float = 1000) -> list[Any]:
+    """Ask as one handler does: only messages with the same root share a letter."""
+    cause = Mail(None, 1, 0, 1, 0, None)
+    return pool.kernel("caller").run_for(cause, lambda: pool.start(*messages, timeout_s=timeout_s))
+
+
+@pytest.mark.parametrize("count", [3, 4, 5, 6, 9])
 def test_of_the_asks_of_one_letter_exactly_those_beyond_the_bound_are_refused(count: int) -> None:
     pool = busy("far", 4)
 
-    asks = pool.start(*[Serial(n=n) for n in range(count)])
+    asks = in_one_letter(pool, [Serial(n=n) for n in range(count)])
 
     assert pool.outcomes(asks) == [n if n < 4 else "Overloaded" for n in range(count)]
     pool.end()
@@ -106,8 +113,8 @@ def test_a_send_that_gives_up_leaves_the_others_in_their_order(place: str, impat
 
 def test_each_ask_of_one_letter_expires_in_the_mailbox_at_its_deadline() -> None:
     pool = busy("far", 100)
-    pool.start(*[Serial(n=1, seconds=0) for _ in range(5)], timeout_s=0.9)
-    pool.start(*[Serial(n=2, seconds=0) for _ in range(5)], timeout_s=1.1)
+    in_one_letter(pool, [Serial(n=1, seconds=0)] * 5, timeout_s=0.9)
+    in_one_letter(pool, [Serial(n=2, seconds=0)] * 5, timeout_s=1.1)
 
     pool.end()
 
