@@ -38,7 +38,8 @@ def in_one_letter(pool: Pool, messages: list[Serial], timeout_s: float = 1000) -
 
 @pytest.mark.parametrize("count", [3, 4, 5, 6, 9])
 def test_of_the_asks_of_one_letter_exactly_those_beyond_the_bound_are_refused(count: int) -> None:
-    pool = busy("far", 4)
+    pool = Pool(mailbox_size=4)  # a busy actor takes each ask alone
+    pool.ask(Serial(n=0))
 
     asks = in_one_letter(pool, [Serial(n=n) for n in range(count)])
 
@@ -112,7 +113,9 @@ def test_a_send_that_gives_up_leaves_the_others_in_their_order(place: str, impat
 
 
 def test_each_ask_of_one_letter_expires_in_the_mailbox_at_its_deadline() -> None:
-    pool = busy("far", 100)
+    pool = Pool()
+    pool.ask(Peek())
+    pool.caller.say("worker", Serial(n=0))
     in_one_letter(pool, [Serial(n=1, seconds=0)] * 5, timeout_s=0.9)
     in_one_letter(pool, [Serial(n=2, seconds=0)] * 5, timeout_s=1.1)
 
