@@ -8,7 +8,8 @@ from random import Random
 import pytest
 
 from nodes.balancer.core import Places
-from tests.nodes.balancer.test_core import World
+from nodes.balancer.workers import PoolWorker, Request
+from tests.nodes.balancer.test_core import MS_NS, World
 
 HASHING = pytest.mark.parametrize("policy", ["ring", "maglev"])
 
@@ -86,3 +87,48 @@ def test_a_hot_key_gives_its_worker_at_most_a_quarter_more_than_the_average(poli
     picks = Counter(pick(world, is_answered=False) for _ in range(40))
 
     assert sorted(picks.values()) == [15, 25]
+
+
+def test_random_picks_follow_the_weights_whichever_worker_joined_last() -> None:
+    world = world_of("weighted_random", 3, 1)
+
+    assert 130 < Counter(pick(world) for _ in range(200))["w0"] < 170
+
+
+def test_one_slow_answer_keeps_requests_from_its_worker_despite_fast_answers_before() -> None:
+    world = world_of("peak_ewma", 1, 1)
+
+    def answer_after(took_ns: int) -> str:
+        request = world.admit()
+        world.act(1)
+        world.now_ns += took_ns
+        world.answer(request)
+        return world.worker(request).name
+
+    assert {answer_after(10**6) for _ in range(6)} == {"w0", "w1"}
+    slow = answer_after(10**8)
+    assert slow not in {answer_after(10**6) for _ in range(10)}
+
+
+@pytest.mark.parametrize(("is_parallel", "expected_ms"), [(False, 10), (True, 15)])
+def test_only_a_serial_worker_is_not_charged_for_the_wait_behind_its_other_requests(
+    is_parallel: bool, expected_ms: int
+) -> None:
+    worker = PoolWorker("w", 1.0, 2)
+    worker.is_parallel = is_parallel
+
+    for answered_ms in (11, 21):
+        worker.observe(MS_NS, answered_ms * MS_NS)
+
+    assert worker.execution_ns == expected_ms * MS_NS
+
+
+def test_an_overdue_request_makes_its_worker_late_at_once_and_hardly_slow_afterwards() -> None:
+    worker = PoolWorker("w", 1.0, 2)
+    for sent_ms in range(100):
+        worker.observe(sent_ms * MS_NS, (sent_ms + 1) * MS_NS)
+    worker.held[1] = (Request(1, 0), 100 * MS_NS)
+
+    assert [worker.expected_ns(now_ms * MS_NS) / MS_NS for now_ms in (100, 101, 150)] == [2, 2, 51]
+    worker.observe(100 * MS_NS, 10_000 * MS_NS)
+    assert MS_NS < worker.execution_ns < 1.1 * MS_NS

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from nodes.balancer.queue import RequestQueue
+from nodes.balancer.queue import EXCUSED_NS_MAX, TRANSFER_NS_PER_BYTE, RequestQueue
 from nodes.balancer.workers import Request
 from zactor.errors import Overloaded
 
@@ -46,3 +46,29 @@ def test_a_queue_has_the_order_and_the_bounds_of_its_model(seed: int) -> None:
 
         assert [each.number for each in queue] == [each.number for each in model]
         assert (queue.count, queue.size) == (len(model), sum(each.size for each in model))
+
+
+# --- overload
+def test_a_request_is_shed_only_if_it_is_impatient_and_old_and_the_queue_stands() -> None:
+    queue = RequestQueue(COUNT_MAX, SIZE_MAX, target_ns=10, interval_ns=100)
+    patient, old, fresh = Request(1, 1_000, 0, 1), Request(2, 1_090, 0, 1), Request(3, 1_091, 0, 1)
+    urgent = Request(4, 1_100, 0, 1, priority=1)
+    patient.is_patient = True
+    for request in (patient, old, fresh, urgent):
+        queue.add(request)
+
+    assert [queue.is_overloaded(now_ns) for now_ns in (1_100, 1_101)] == [False, True]
+    assert [each for each in queue if queue.has_waited_too_long(each, 1_101)] == queue.too_old(1_101) == [old]
+    queue.look(1_101)
+    assert queue.has_waited_too_long(old, 1_101)
+    queue.look(1_101, is_served=False)
+    assert not queue.has_waited_too_long(old, 1_201)
+
+
+@pytest.mark.parametrize(("size", "excused_ns"), [(1_000, 1_000 * TRANSFER_NS_PER_BYTE), (10**12, EXCUSED_NS_MAX)])
+def test_large_answers_postpone_an_overload_by_their_transport_up_to_a_limit(size: int, excused_ns: int) -> None:
+    queue = RequestQueue(COUNT_MAX, SIZE_MAX, target_ns=10, interval_ns=100)
+
+    queue.excuse(size, 0)
+
+    assert [queue.is_overloaded(excused_ns + more) for more in (100, 101)] == [False, True]

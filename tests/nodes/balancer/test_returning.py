@@ -126,6 +126,35 @@ def test_the_drain_of_a_worker_outside_lasts_if_it_has_a_routing_id(outside):
     assert answer(outside, *outside.say(b"w", b"READY")) == [(b"c", b"tea")]
 
 
+def test_a_req_worker_that_was_stored_as_idle_is_not_expected_once_it_has_a_request(outside):
+    outside.say(b"w", b"", b"READY")
+    outside.hear(3 * IDLE_S)
+    outside.say(b"c", b"first")
+    outside.hear(3 * IDLE_S)
+
+    restart(outside)
+
+    assert workers(outside) == {}
+
+
+def test_a_client_with_the_routing_id_of_an_expected_worker_gets_no_request(outside):
+    outside.say(b"w", b"READY")
+    restart(outside)
+
+    assert outside.say(b"w", b"tea") == []
+    assert answer(outside, *outside.say(b"other", b"READY")) == [(b"w", b"tea")]
+
+
+def test_a_file_of_workers_that_has_become_shorter_is_read(outside):
+    for name in (b"one", b"two"):
+        outside.say(name, b"READY")
+    outside.say(b"two")
+
+    restart(outside)
+
+    assert workers(outside) == {"plain:one": ("expected", 1)}
+
+
 # --- keys
 @pytest.fixture
 def keyed(virtual):

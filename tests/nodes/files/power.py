@@ -46,6 +46,12 @@ class PowerDisk(MemoryDisk):
                 left = self.files[key] = self._names[key] = bytearray(content)
                 self._contents[id(left)] = (left, content)
 
+    def durable(self, folder: str) -> dict[str, bytes]:
+        """Return the files of one node's folder that a power failure would leave now."""
+        self._complete()
+        names = {key[1]: file for key, file in self._names.items() if key[0] == folder}
+        return {name: self._contents.get(id(file), (file, b""))[1] for name, file in names.items()}
+
     def _own(self, folder: str) -> dict[tuple[str, str], bytearray]:
         return {key: file for key, file in self.files.items() if key[0] == folder}
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from nodes.ntp.client import NtpClient
+from nodes.ntp.client import DRIFT, NtpClient
 from nodes.ntp.gateway import NtpGateway
 from nodes.ntp.messages import Measure, Skew
 from nodes.ntp.server import NtpServer
@@ -404,3 +404,59 @@ def test_a_datagram_from_a_server_gives_its_address_all_tries_back(stage: Simula
 
     source = stage.actor("client")._sources["time"]
     assert (bool(source.udp), source.udp_tries) == (True, 0)
+
+
+def test_the_stated_error_of_a_server_is_within_the_bounds_of_its_clients(simulated: Simulated) -> None:
+    simulated.add("time", NtpServer, offset=SECOND_NS // 5, dispersion=SECOND_NS // 4)
+    simulated.add("client", NtpClient, servers=["time"], steers=True)
+    simulated.add("second", NtpClient, servers=["client"], steers=True)
+    simulated.add("watcher", NtpClient, servers=["time"])
+    simulated.run(4.0)
+
+    assert [round(error_ns(simulated, name) / 1e8) for name in ("client", "second")] == [2, 2]
+    assert (status(simulated, "watcher").status, simulated.kernel("watcher").clock.steering) == ("synced", None)
+
+
+@pytest.mark.parametrize(("saved", "ppm"), [(b"20000   ", 20), (b"-20000", -20), (b"2\0", 0), (b"5000000", 0)])
+def test_the_drift_file_gives_the_first_frequency_unless_it_is_damaged(
+    simulated: Simulated, saved: bytes, ppm: int
+) -> None:
+    class Restarted(NtpClient):
+        async def on_start(self) -> None:
+            await self.disk.write(DRIFT, 0, saved)
+            await super().on_start()
+
+    simulated.add("time", NtpServer, listen="udp://127.0.0.1:123")
+    simulated.begin()
+    simulated.add("client", Restarted, hosts=["127.0.0.1"])  # a single exchange gives the time, and no frequency
+    simulated.until(lambda: bool(simulated.logged("clock_synced")), within=2.0)
+
+    assert status(simulated).frequency_ppb / 1e3 == pytest.approx(ppm, abs=5)
+
+
+def test_a_measured_frequency_is_saved_for_the_next_start(simulated: Simulated) -> None:
+    simulated.add("time", NtpServer, listen="udp://127.0.0.1:123")
+    simulated.begin()
+    simulated.add("client", NtpClient, hosts=["127.0.0.1"])
+    simulated.settle()
+    simulated.sim.clocks["client"].drift(simulated.now_ns, 20_000)
+    simulated.run(800.0)
+
+    simulated.kill("client")
+    simulated.until(lambda: len(simulated.logged("clock_synced")) > 1)
+
+    assert status(simulated).frequency_ppb == pytest.approx(-20_000, abs=2_000)
+
+
+def test_a_leap_second_that_is_no_longer_announced_is_not_applied(simulated: Simulated) -> None:
+    simulated.add("time", NtpServer, leap="insert")
+    simulated.settle()
+    until_midnight_ns = -(WALL_NS + simulated.now_ns) % (86_400 * SECOND_NS)
+    simulated.sim.clocks["time"].offset_ns = until_midnight_ns - 6 * SECOND_NS
+    simulated.add("client", NtpClient, servers=["time"], steers=True, poll_max=SECOND_NS)
+    simulated.run(2.0)
+
+    simulated.actor("time").leap = "none"
+    simulated.run(6.0)
+
+    assert (status(simulated).status, simulated.logged("leap_second")) == ("synced", [])

@@ -145,3 +145,23 @@ def test_a_new_grandmaster_does_not_go_on_with_a_frequency_that_no_quartz_has(si
     simulated.until(lambda: states(simulated, "b") == ["MASTER"], within=10.0)
 
     assert simulated.ask("b", Status()).frequency_ppb == DRIFT_PPM * 1000
+
+
+def test_a_clock_on_an_interface_keeps_its_identity_through_a_restart(simulated: Simulated) -> None:
+    simulated.add("a", PtpClock, interface="lan")
+    simulated.run(1.0)
+    identity = simulated.actor("a").grandmaster
+
+    simulated.kill("a")
+    simulated.run(2.0)
+
+    assert simulated.actor("a").grandmaster == identity
+
+
+def test_a_clock_that_does_not_steer_leaves_the_time_of_its_process_alone(simulated: Simulated) -> None:
+    simulated.add("a", PtpClock, peers=["b"], priority1=1)
+    simulated.add("b", PtpClock, peers=["a"])
+
+    simulated.until(lambda: states(simulated, "a", "b") == ["MASTER", "SLAVE"], within=30.0)
+
+    assert [simulated.kernel(name).clock.steering for name in "ab"] == [None, None]

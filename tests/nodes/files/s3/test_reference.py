@@ -500,6 +500,48 @@ def test_a_completion_checks_all_that_it_says_also_when_it_is_repeated(door: Doo
             s3.complete_multipart_upload(**begun | more)
 
 
+def test_the_conditions_of_a_write_hold_for_copies_and_completions_too(door: Door, s3: Any, bucket: str) -> None:
+    s3.put_object(Bucket=bucket, Key="source", Body=LAST)
+    begun = upload(door, bucket, LAST)
+    (part,) = begun["MultipartUpload"]["Parts"]
+    listed = f"<Part><PartNumber>1</PartNumber><ETag>{part['ETag']}</ETag></Part>"
+    document = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>"
+    copy = {"x_amz_copy_source": f"{bucket}/source"}
+
+    for condition in ({"if_none_match": "*"}, {"if_match": '"other"'}):
+        completed = door.ask("POST", f"/{bucket}/k?uploadId={begun['UploadId']}", document, **condition)
+        assert completed.code == door.ask("PUT", f"/{bucket}/k", **copy, **condition).code == "PreconditionFailed"
+    for condition in ({"x_amz_copy_source_if_none_match": part["ETag"]}, {"x_amz_copy_source_if_match": '"other"'}):
+        assert door.ask("PUT", f"/{bucket}/k", **copy, **condition).code == "PreconditionFailed"
+
+    assert door.files.read(f"/{bucket}/k") == OLD
+
+
+def test_the_completion_of_another_upload_with_the_same_parts_is_no_repetition(
+    door: Door, s3: Any, bucket: str
+) -> None:
+    aborted, completed = upload(door, bucket, LAST), upload(door, bucket, LAST)
+    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=aborted["UploadId"])
+    s3.complete_multipart_upload(**completed)
+
+    with refused("NoSuchUpload"):
+        s3.complete_multipart_upload(**aborted)
+
+
+def test_a_bucket_that_is_not_deleted_keeps_its_uploads(door: Door, s3: Any, bucket: str) -> None:
+    begun = upload(door, bucket, LAST)
+    with refused("BucketNotEmpty"):
+        s3.delete_bucket(Bucket=bucket)
+    s3.delete_object(Bucket=bucket, Key="k")
+    door.files.symlink(f"/{bucket}/link", "nowhere")  # no listing shows it
+    with refused("BucketNotEmpty"):
+        s3.delete_bucket(Bucket=bucket)
+
+    s3.complete_multipart_upload(**begun)
+
+    assert door.files.read(f"/{bucket}/k") == LAST
+
+
 # --- browsers
 def test_a_page_of_a_named_origin_may_ask_and_read_answers_and_errors(door: Door, bucket: str) -> None:
     page = {"origin": "http://localhost:3000", "sec_fetch_site": "cross-site"}
