@@ -1,0 +1,200 @@
+"""Reads of a sorted file that go wrong or come late, and the remedy for a block that is damaged."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
+from nodes.entities.damage import BlockDamage
+from nodes.entities.fetching import BlockFetcher
+from nodes.entities.patches import BlockPatch
+from nodes.entities.storage import READS, BlockReader, ShardStorage
+from nodes.entities.table import RowTable
+from tests.nodes.entities.test_table import MACHINE, Copy
+from tests.nodes.raft.disks import StepDisk, run
+from zactor.errors import Corrupt
+from zactor.replication.logfiles import TAKEN
+from zactor.stateful.entities.store import NotCached
+
+FILE = "snapshot.1"
+
+
+def sorted_file():
+    writer = BlockWriter(64)
+    writer.add([b"e1", b"t1"], [bytes(40)] * 2)
+    piece, index = writer.finish(b"")
+    return piece[-LOCATOR_SIZE:] + piece[LOCATOR_SIZE:], index
+
+
+CONTENT, INDEX = sorted_file()
+ENTITIES, VITAL = INDEX.blocks
+
+
+def flipped(offset: int) -> bytes:
+    return CONTENT[:offset] + bytes([CONTENT[offset] ^ 1]) + CONTENT[offset + 1 :]
+
+
+def reading(content: bytes):
+    async def read(offset: int, size: int) -> bytes:
+        return content[offset : offset + size]
+
+    return read
+
+
+def test_each_damaged_byte_of_a_locator_or_an_index_is_noticed_and_costs_nothing():
+    assert run(is_frame_whole(len(CONTENT), reading(CONTENT)))
+    for offset in [*range(LOCATOR_SIZE), *range(VITAL.twin + VITAL.size, len(CONTENT))]:
+        content = flipped(offset)
+
+        assert not run(is_frame_whole(len(content), reading(content))), offset
+        assert read_index(FILE, len(content), lambda at, size, content=content: content[at : at + size]) == INDEX
+
+
+@pytest.mark.parametrize(
+    ("wrong", "is_whole"),
+    [([b"x"] * READS, True), ([b"x"] * 2 * READS, False), ([b"x", b"x", b"y", b"y"] * 2 * READS, True)],
+    ids=["few", "alike", "changing"],
+)
+def test_a_block_is_damaged_only_if_it_reads_alike_many_times_in_a_row(wrong, is_whole):
+    left = iter(wrong)
+
+    async def read(offset: int, size: int) -> bytes:
+        return next(left, CONTENT[offset : offset + size])
+
+    assert ENTITIES.is_in(run(BlockReader(read, 0).read(ENTITIES))) is is_whole
+
+
+@pytest.mark.parametrize("damaged", [None, 0, -1])
+def test_a_received_file_is_refused_for_any_damaged_block_and_else_synced(damaged):
+    sender = Copy(StepDisk())
+    sender.keep({b"e%02d" % number: bytes(40) for number in range(9)})
+    sender.merge()
+    content = bytearray(sender.disk.content(sender.table.file))
+    if damaged is not None:
+        content[sender.table.blocks[damaged].offset + 3] ^= 1
+    disk = StepDisk()
+
+    async def receive():
+        await disk.append(TAKEN, bytes(content))
+        return await ShardStorage(disk, MACHINE).check_taken()
+
+    if damaged is None:
+        head, _ = run(receive())
+        assert (head.index, disk.content(TAKEN).durable) == (sender.index, content)
+    else:
+        with pytest.raises(Corrupt, match="is damaged"):
+            run(receive())
+
+
+class Host:
+    """A copy around the table of `CONTENT`. `meanwhile` runs during each wait. `done` has what the copy was told."""
+
+    shard = 0
+
+    def __init__(self, voters: str = "abc", *, may_repair: bool = True, content: bytes = CONTENT) -> None:
+        self.done, self.content, self.meanwhile = [], content, lambda: None
+        self.table = RowTable(lambda *_place: None)
+        self.table.replace(FILE, INDEX.blocks)
+        self.raft = SimpleNamespace(me="a", members=SimpleNamespace(voters=tuple(voters)))
+        self.repair = SimpleNamespace(begin=lambda: may_repair)
+        self.log = SimpleNamespace(error=lambda *_, **__: None)
+        self.condition = SimpleNamespace(flaw="")
+        self.candidacy = SimpleNamespace(hold_back=lambda: self.done.append("hold back"))
+        self.placement = SimpleNamespace(note_change=list)
+        self.storage = SimpleNamespace(reader=lambda _file, size: BlockReader(self._read, size))
+        self.store = SimpleNamespace(is_open=True)
+        self.block_damage = BlockDamage(self)
+
+    async def _read(self, offset: int, size: int) -> bytes:
+        self.meanwhile()
+        return self.content[offset : offset + size]
+
+    async def sleep(self, _seconds: float) -> None:
+        self.done.append("wait")
+        self.table.set_patch(ENTITIES, BlockPatch({b"e1": b"repaired"}, []))
+
+    def after(self, _seconds, _message) -> None:
+        pass
+
+    def step_down(self, _because: str) -> None:
+        self.done.append("step down")
+
+    def fetch(self) -> None:
+        fetcher = BlockFetcher(self)
+        fetcher.request(self.store, NotCached(FILE, [ENTITIES]), lambda: self.done.append("scan"))
+        run(fetcher.fetch_all())
+
+
+@pytest.mark.parametrize(
+    ("voters", "may_repair", "block", "done", "flaw"),
+    [
+        ("abc", True, ENTITIES, [], ""),
+        ("abc", True, VITAL, [], ""),
+        ("ab", False, ENTITIES, ["step down", "hold back"], "damaged"),
+        ("b", False, ENTITIES, ["step down", "hold back"], "damaged"),
+        ("a", True, ENTITIES, [], ""),
+        ("a", True, VITAL, ["step down"], ""),
+    ],
+)
+def test_a_damaged_block_gets_the_mildest_remedy_that_works(voters, may_repair, block, done, flaw):
+    copy = Host(voters, may_repair=may_repair)
+
+    assert copy.block_damage.on_found(block) is (voters != "a")
+
+    assert (copy.done, copy.condition.flaw) == (done, flaw)
+    assert copy.table.patches[block].is_awaited is (voters == "abc")
+
+
+def test_a_block_that_is_found_again_keeps_its_repaired_rows():
+    copy, patch = Host(), BlockPatch({b"e1": b"repaired"}, [])
+    copy.table.set_patch(ENTITIES, patch)
+
+    copy.block_damage.on_found(ENTITIES)
+
+    assert copy.table.patches == {ENTITIES: patch}
+
+
+@pytest.mark.parametrize("may_repair", [False, True])
+def test_a_merge_gives_up_rows_only_if_no_other_copy_may_have_them(may_repair):
+    Host("a").block_damage.on_found_by_merge(ENTITIES)
+
+    with pytest.raises(Corrupt):
+        Host(may_repair=may_repair).block_damage.on_found_by_merge(ENTITIES)
+
+
+@pytest.mark.parametrize(("block", "done"), [(ENTITIES, []), (VITAL, ["hold back", "step down"])])
+def test_a_copy_that_still_lacks_a_vital_block_after_a_repair_lets_others_lead(block, done):
+    copy = Host()
+    copy.table.set_patch(block, BlockPatch({}, [block.span], is_final=True))
+
+    copy.block_damage.on_changed()
+
+    assert copy.done == done
+
+
+def test_a_scan_of_a_damaged_block_waits_for_the_repair():
+    copy = Host(content=flipped(ENTITIES.offset + 3))
+
+    copy.fetch()
+
+    assert (copy.done, copy.table.scan(b"e", b"f", 9)) == (["wait", "scan"], [(b"e1", b"repaired")])
+
+
+def test_a_read_of_a_file_that_a_merge_has_removed_is_no_damage():
+    copy = Host(content=b"")
+    copy.meanwhile = lambda: copy.table.replace("snapshot.2", INDEX.blocks)
+
+    copy.fetch()
+
+    assert (copy.done, copy.table.patches, copy.table.fetched) == (["scan"], {}, {})
+
+
+def test_no_scan_goes_on_after_the_end_of_its_term():
+    copy = Host()
+    copy.meanwhile = lambda: setattr(copy.store, "is_open", False)
+
+    copy.fetch()
+
+    assert (copy.done, copy.table.fetched) == ([], {})
