@@ -248,3 +248,16 @@ def test_erasing_frees_a_disk_that_is_full_to_the_last_byte(simulated, copies):
     assert simulated.ask("people:bob", AddLetter(text="")) == 300_000
     reserves = [file for each in machines(simulated) for (_, name), file in each.files.items() if name == RESERVE_FILE]
     assert [len(each) > 1_300_000 for each in reserves] == [True] * copies
+
+
+def test_an_erasure_just_before_a_sweep_keeps_its_answers_for_a_while_and_gets_the_next_sweep(virtual):
+    registered(virtual, erase_within="40s")
+    virtual.ask("people:bob", Leave())
+    virtual.run(19)
+    assert once(virtual, "last") == ADDRESS
+
+    virtual.run(9)
+    assert (once(virtual, "other", "Elm Street", "people:bob"), once(virtual, "last")) == ("AnswerErased", ADDRESS)
+
+    virtual.run(3)
+    assert once(virtual, "last") == "AnswerErased"

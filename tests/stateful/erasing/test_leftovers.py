@@ -83,3 +83,11 @@ def test_the_recordings_of_a_node_go_from_all_runs_and_no_others(tmp_path: Path,
     assert removal.remove_recordings(tmp_path, "people", processes) == []
 
     assert {path.relative_to(tmp_path).as_posix() for path in tmp_path.glob("*/*")} == staying.keys()
+
+
+def test_the_told_message_of_another_entity_does_not_hold_up_a_purge(simulated):
+    with_customer(simulated)
+    simulated.kill("post", stay=True)
+    simulated.ask("people:bob", Leave(tells="post"))
+
+    assert simulated.erase(ADDRESS, purge=True).remaining == ()

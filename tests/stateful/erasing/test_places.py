@@ -296,3 +296,18 @@ def test_purged_keys_are_forgotten_after_the_retention_and_beyond_their_bound(vi
 
     virtual.ask("runs:b", Approve(text=""))
     assert virtual.keys("runs") == ["b", KEY]
+
+
+def test_each_purged_key_is_refused_for_the_retention_since_its_first_purge(virtual):
+    shop(virtual, retention="1m")
+    virtual.erase("runs:b", purge=True)
+    virtual.run(30)
+    virtual.erase("runs:a", "runs:b", purge=True)
+
+    virtual.run(31)
+    virtual.ask("runs:b", Approve(text=""))
+    with pytest.raises(RunEnded):
+        virtual.ask("runs:a", Approve(text=""))
+
+    virtual.run(30)
+    virtual.ask("runs:a", Approve(text=""))

@@ -119,3 +119,21 @@ def test_a_workflow_that_waits_for_an_erased_run_gets_an_error(runs):
     assert runs.stage.ask("runs:child", EraseRun()) is True
     assert runs.result("parent") == "runs:child was erased before its end"
     assert (runs.stage.ask("runs:child", EraseRun()), runs.stage.keys("runs")) == (False, ["parent"])
+
+
+def test_after_a_loss_in_company_suspects_run_alone_again():
+    suspects, running = SuspectSteps(), set("abcd")
+
+    def admit(key):
+        return suspects.after_loss(key, IN_COMPANY, QUIET_NS, lambda: key in running)
+
+    assert admit("a") == ALONE
+    suspects.has_ended("innocent")
+    assert admit("b") == HELD
+    suspects.has_ended("a")
+    assert [admit("b"), admit("c")] == [IN_COMPANY, IN_COMPANY]
+
+    running.remove("b")
+    assert admit("b") == HELD
+    running.remove("c")
+    assert [admit("d"), admit("c")] == [ALONE, HELD]

@@ -267,3 +267,26 @@ def test_an_erasure_cancels_the_steps_of_earlier_handlers_with_a_warning(virtual
     virtual.ask("till:1", Forget())
     virtual.run(20)
     assert (len(calls), virtual.logged("steps_cancelled")[0]["count"]) == (1, 1)
+
+
+def test_a_refusal_parks_the_step_of_an_erased_entity_at_once_and_for_good(virtual, shards):
+    virtual.add("till", Customers, shards=1)
+    kinds.failures[:] = [Declined("no")]
+    virtual.ask("till:1", Pay(how="erase"))
+    virtual.run(20)
+    shards.crash("till")
+    virtual.run(20)
+    assert (len(calls), len(virtual.ask("till#0", ListAside()))) == (1, 1)
+
+
+def test_the_step_of_an_erased_entity_keeps_its_pauses_and_its_count_through_new_terms(virtual, shards):
+    virtual.add("till", Customers, shards=1)
+    kinds.failures[:] = [OSError()] * 9
+    virtual.ask("till:1", Pay(how="erase"))
+    counts = []
+    for _ in range(12):
+        virtual.run(0.4)
+        shards.crash("till")
+        counts.append(len(calls))
+    assert counts[:2] + counts[-1:] == [1, 1, 3]
+    assert "has failed after the erasure" in virtual.ask("till#0", ListAside())[0].because

@@ -1,0 +1,73 @@
+"""What is left when the code of a run is over: steps that nobody awaits, groups of errors, and tasks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.stateful.workflows import kinds
+from tests.stateful.workflows.kinds import Declined, calls, charge
+
+
+def refuse(text: str) -> None:
+    raise Declined(text)
+
+
+def test_the_first_given_of_the_failed_steps_that_nobody_awaits_ends_the_run(runs):
+    async def script(self, go):
+        self.step(charge, 1, retries=1)
+        self.step(refuse, "the second")
+        return "done"
+
+    kinds.failures[:] = [OSError(), Declined("the first")]
+    runs.begin(script)
+
+    with pytest.raises(Declined, match="the first"):
+        runs.result(within=20)
+
+
+def test_a_group_with_a_bug_beside_a_refusal_parks_the_run(runs):
+    async def fail(error):
+        raise error
+
+    async def script(self, go):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail(Declined("no")))
+            group.create_task(fail(KeyError("a bug")))
+
+    runs.begin(script)
+
+    assert len(runs.parked()) == 1
+
+
+def test_the_end_cancels_a_task_before_the_tasks_that_it_has_made(runs):
+    async def script(self, go):
+        async def work(cents):
+            if cents == 1:
+                tasks.append(asyncio.create_task(work(2)))
+            try:
+                await self.sleep(1000)
+            finally:
+                await self.sleep(3 - cents)
+                await self.step(charge, cents)
+
+        tasks = [asyncio.create_task(work(1))]
+        await self.sleep(1)
+        return "done"
+
+    runs.begin(script)
+
+    assert runs.result(within=20) == "done"
+    assert [cents for _, cents, _ in calls] == [1, 2]
+
+
+def test_the_key_of_a_step_depends_on_its_function_its_arguments_and_its_run(runs):
+    async def script(self, go):
+        await asyncio.gather(self.step(charge, 1), self.step(charge, 1), self.step(charge, 2), self.step(kinds.fee, 1))
+
+    for key in "12":
+        runs.begin(script, key)
+
+    marks = [key[-12:-4] for _, _, key in calls]
+    assert (len({key for _, _, key in calls}), len(set(marks))) == (8, 6)
