@@ -82,6 +82,56 @@ def test_a_difference_ends_when_the_states_are_equal_again():
     assert judged("aXc", "abc", "abc", comparison=comparison).difference is None
 
 
+@pytest.mark.parametrize(
+    ("others", "at_once", "at_last"),
+    [
+        (["X"], None, (("p0",), True)),
+        (["X", "Y"], None, (("p0", "p1"), True)),
+        (["X", "X", "a"], None, (("p0", "p1"), True)),
+        (["X", "X", " "], None, (("p0", "p1"), False)),
+        (["X", "X", "X", "a"], (("p0", "p1", "p2"), False), (("p0", "p1", "p2"), False)),
+        (["X", "Y", "Z", "a"], None, None),
+        ([" ", " "], None, None),
+    ],
+)
+def test_only_a_majority_of_all_peers_gives_a_verdict_before_the_wait_is_over(others, at_once, at_last):
+    comparison = Comparison("me", 1)
+
+    for now_ns, verdict in ((5, at_once), (TIE_NS + 4, at_once), (TIE_NS + 5, at_last)):
+        judged("a", *others, now_ns=now_ns, comparison=comparison)
+        assert comparison.difference == (verdict and Difference(1, 10, *verdict))
+
+
+def test_a_difference_ends_neither_by_an_earlier_agreement_nor_by_one_of_a_minority():
+    comparison = judged("aX", "ab", "ab", "ab", "ab")
+    known = comparison.difference
+
+    assert judged("aX", "a", "a", "a", "a", comparison=comparison).difference == known
+    assert judged("aXc", "  c", "", "", "", comparison=comparison).difference == known
+    assert judged("aXc", "  c", "  c", "", "", comparison=comparison).difference is None
+
+
+def test_a_peer_does_not_count_its_own_report_or_those_of_former_peers():
+    comparison = judged("X", "a", "a")
+    comparison.hear([comparison.own])
+
+    comparison.judge(["me", "p0", "p1"], 0)
+    assert (sorted(comparison.others), comparison.difference.is_tie) == (["p0", "p1"], False)
+    comparison.judge(["me"], 0)
+    assert comparison.difference is None
+
+
+@pytest.mark.parametrize(("own", "other", "is_unstable"), [(7, 7, True), (7, 8, False), (None, None, False)])
+def test_only_equal_fingerprints_show_that_a_digest_is_unstable(own, other, is_unstable):
+    comparison = Comparison("me", 1)
+    comparison.add(StateDigest(1, 10, 1, own))
+    comparison.hear([DigestReport(node, 1, (StateDigest(1, 10, 2, other),)) for node in "ab"])
+
+    comparison.judge(["a", "b"], 0)
+
+    assert (comparison.is_unstable, comparison.difference is None) == (is_unstable, is_unstable)
+
+
 # --- groups
 @both
 @pytest.mark.parametrize("is_busy", [False, True], ids=["quiet", "busy"])

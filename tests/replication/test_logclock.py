@@ -49,3 +49,21 @@ def test_it_is_never_ahead_of_an_entry_that_was_long_on_its_way() -> None:
     clock.heard(102 * S, now_ns=7 * S)
 
     assert clock.read(now_ns=7 * S, wall_ns=0) == 102 * S
+
+
+def test_showing_the_time_does_not_move_the_clock() -> None:
+    clock = LogClock(5 * S)
+    assert clock.peek(9 * S) == 5 * S
+    clock.heard(100 * S, now_ns=S)
+
+    assert [clock.peek(17 * S), clock.peek(17 * S)] == [116 * S] * 2
+    assert clock.read(now_ns=17 * S, wall_ns=HOUR) == 116 * S + 16 * S // DRAWN
+
+
+def test_a_timer_for_a_time_of_the_log_is_not_late_when_the_clock_is_drawn_ahead() -> None:
+    clock = LogClock(100 * S)
+    assert clock.reaches_at(117 * S) == 0
+    clock.heard(100 * S, now_ns=3 * S)
+    expiry_ns = (101 + DRAWN) * S
+
+    assert clock.read(clock.reaches_at(expiry_ns), wall_ns=HOUR) == expiry_ns

@@ -7,7 +7,7 @@ from typing import Any
 from zactor.errors import AskTimeout, ConnectionLost
 from zactor.message import Ref
 from zactor.replication.messages import NotLeader
-from zactor.replication.route import SUSPECTED_TIMES, Route
+from zactor.replication.route import AVOIDED_NS, FIRST_ATTEMPT_S, SUSPECTED_TIMES, Route
 
 A, B, C = (Ref[Any](name) for name in "abc")
 
@@ -68,3 +68,48 @@ def test_of_one_alone_nothing_else_is_asked_and_an_attempt_may_take_long() -> No
 def test_what_every_replica_can_do_goes_to_each_in_turn() -> None:
     route = Route((A, B, C))
     assert {route.any().name for _ in range(3)} == {"a", "b", "c"}
+
+
+def test_a_leader_that_joined_later_is_followed_and_becomes_one_of_the_replicas() -> None:
+    route = Route((A,))
+    assert route.failed(A, not_leader("b"))
+    assert (route.current.name, len(route), route.first_attempt_s) == ("b", 2, FIRST_ATTEMPT_S)
+    assert not route.failed(route.current, AskTimeout())
+    assert route.current == A
+    assert not route.failed(A, not_leader())
+    assert route.current.name == "b", "of two replicas, the suspect is the only other one"
+
+
+def test_new_replicas_keep_the_leader_only_if_it_is_among_them() -> None:
+    route = Route((A,))
+    route.follow((A, B, C))
+    assert route.first_attempt_s == FIRST_ATTEMPT_S
+    route.failed(A, not_leader("c"))
+    route.follow((B, C))
+    assert route.current == C
+    route.follow((A, B))
+    assert not route.failed(C, AskTimeout()), "nobody has named the next target"
+    assert route.current == A
+
+
+def test_a_replica_gets_no_watch_for_a_while_after_one_has_failed() -> None:
+    route = Route((A, B, C))
+
+    def watched(now_ns: int) -> set[str]:
+        return {route.watched(now_ns).name for _ in range(3)}
+
+    route.avoid(B, 5)
+    assert (watched(AVOIDED_NS + 4), watched(AVOIDED_NS + 5)) == ({"a", "c"}, {"a", "b", "c"})
+    route.avoid(A, 6)
+    route.avoid(C, 7)
+    assert watched(8) == {"b"}
+
+
+def test_only_a_suspect_that_timed_out_counts_as_hung_until_another_leader_is_named() -> None:
+    for error, is_hung in ((ConnectionLost(), False), (AskTimeout(), True)):
+        route = Route((A, B, C))
+        route.failed(A, error)
+        assert (route.names_hung(not_leader("a")), route.names_hung(not_leader("c"))) == (is_hung, False)
+        route.failed(B, not_leader("c"))
+        assert not route.names_hung(not_leader("a"))
+        assert route.failed(C, not_leader("a"))

@@ -18,10 +18,12 @@ from zactor.replication.sessions import (
     Answer,
     Sessions,
     Standing,
+    count_commands,
     encode_change,
     encode_end,
     encode_open,
     encode_own,
+    encode_skip,
 )
 from zactor.replication.statemachine import Entry
 
@@ -349,3 +351,59 @@ def test_how_the_log_is_cut_into_batches_makes_no_difference(seed: int) -> None:
     ]
     assert cut.machine.seen == whole.machine.seen
     assert cut.sessions.digest() == whole.sessions.digest()
+
+
+def test_each_kind_of_record_takes_the_indices_that_are_counted_for_it(log: Log) -> None:
+    three = encode_change(Submit(session=1, sequence=1, acknowledged_below=1, bodies=(b"a", b"b", b"c")))
+    records = [encode_open(), three, three, encode_own(b"o"), encode_skip(10), encode_end(1), three, encode_end(1)]
+
+    for payload, count in zip(records, [1, 3, 3, 1, 11, 1, 3, 1], strict=True):
+        before = log.next
+        log.apply(payload)
+        assert log.next - before == count_commands([payload]) == count
+    assert count_commands(records) == log.next - 1
+
+
+def test_a_rewind_reaches_the_machine_between_the_changes_of_its_batch() -> None:
+    class Rewinding(Recorder):
+        def rewound(self, index: int) -> None:
+            self.seen.append((index, "rewound"))
+
+    machine = Rewinding()
+
+    Sessions(machine).apply(1, TIME_NS, [encode_own(b"a"), encode_skip(10), encode_own(b"b")])
+
+    assert [(row[0], row[-1]) for row in machine.seen] == [(1, b"a"), (12, "rewound"), (13, b"b")]
+
+
+def test_an_answer_that_is_acknowledged_within_its_batch_is_not_kept(log: Log) -> None:
+    session = log.open()
+
+    first, _, again = log.apply(record(session, 1), record(session, 2, acknowledged_below=2), record(session, 1))
+
+    assert (first, type(again)) == (b"1:x", OutOfWindow)
+    with pytest.raises(OutOfWindow):
+        log.sessions.check(change(session, 1))
+
+
+def test_a_snapshot_ends_the_sessions_that_it_lacks(log: Log) -> None:
+    parts = list(log.sessions.snapshot())
+    session = log.open()
+
+    log.sessions.restore(parts)
+
+    with pytest.raises(SessionExpired):
+        log.sessions.check(change(session, 1))
+
+
+def test_the_digest_has_the_sessions_their_answers_and_the_machine() -> None:
+    def digest(*payloads: bytes) -> int:
+        log = Log()
+        log.apply(*payloads)
+        return log.sessions.digest()
+
+    opened = encode_open()
+    changes = [record(1, 2), record(1, 2, b"y"), record(1, 3), record(1, 2, acknowledged_below=2), encode_own(b"o")]
+    digests = [digest(), digest(opened), *(digest(opened, each) for each in changes)]
+
+    assert len(set(digests)) == len(digests)

@@ -10,7 +10,7 @@ import pytest
 from nodes.kv import Election, KvClient, Lock
 from nodes.kv.client import HeldLease, LeaseLost
 from nodes.kv.lockkeys import ABANDONED_MAX, LockKeys
-from nodes.kv.locks import LOOK_S_MAX, holder, places
+from nodes.kv.locks import LOOK_S_MAX, holder, observe, places
 from nodes.kv.store import Store
 from tests.nodes.kv.cluster import Town
 from zactor.errors import UserError
@@ -217,3 +217,99 @@ async def test_a_waiter_whose_key_was_deleted_and_put_again_does_not_get_the_loc
     with pytest.raises(LeaseLost):
         await waiting
     assert second.token == 0
+
+
+@with_lease
+async def test_a_waiter_and_an_observer_watch_from_right_after_what_they_saw(lease: HeldLease) -> None:
+    first = Lock(b"till", lease)
+    await first.acquire(b"a")
+    seen = (await lease.client.put(b"other", b"")).revision
+    observed = observe(lease.client, b"till")
+    starts = []
+
+    async def changed(watch: Any, _wait_s: float) -> bool:
+        starts.append(watch.start - lease.client.door.store.revision)
+        await (first.change_value(b"b") if len(starts) == 1 else first.release())
+        return True
+
+    assert seen > first.token
+    lease.client.changed = changed
+
+    assert [(await anext(observed)).value for _ in range(2)] == [b"a", b"b"]
+    assert await Lock(b"till", lease).acquire()
+    assert starts == [1, 1]
+
+
+@with_lease
+async def test_a_leader_whose_key_is_gone_learns_it_and_queues_up_behind_the_next(lease: HeldLease) -> None:
+    for learns_by_proclaiming in (True, False):
+        former, following = Election(b"till", lease), Election(b"till", lease)
+        await former.campaign(b"a")
+        await lease.client.delete((await holder(lease.client, b"till")).key)
+        await following.campaign(b"b")
+
+        if learns_by_proclaiming:
+            with pytest.raises(LeaseLost):
+                await former.proclaim(b"c")
+        else:
+            assert not await former.campaign(b"c", wait_s=0.0)
+
+        assert (former.token, await queue_length(lease)) == (0, 1)
+        await former.resign()
+        assert (await holder(lease.client, b"till")).value == b"b"
+        await following.resign()
+
+
+@with_lease
+async def test_a_release_that_was_lost_guards_nothing_and_can_be_repeated(lease: HeldLease) -> None:
+    lock = Lock(b"till", lease)
+    await lock.acquire()
+    lease.client.door.loses_deletions = True
+    releasing = asyncio.create_task(lock.release())
+    await turns()
+    releasing.cancel()
+    await turns()
+    lease.client.door.loses_deletions = False
+
+    assert not (await lease.client.transaction((lock.condition,))).succeeded
+    assert await queue_length(lease) == 1
+    await lock.release()
+    assert await queue_length(lease) == 0
+
+
+@with_lease
+async def test_a_new_value_keeps_the_lock_on_its_lease_and_a_lost_lease_takes_the_token(lease: HeldLease) -> None:
+    lock = Lock(b"till", lease)
+    await lock.acquire(b"a")
+    await lock.change_value(b"b")
+
+    await lease.client.revoke(lease.id)
+
+    assert await queue_length(lease) == 0
+    with pytest.raises(LeaseLost):
+        await lock.acquire()
+    assert lock.token == 0
+
+
+@with_lease
+async def test_a_lease_counts_from_the_request_of_its_last_renewal_that_succeeded(lease: HeldLease) -> None:
+    session = lease.client.door
+    submit = session.submit
+
+    def slowly(body: bytes) -> asyncio.Future[bytes]:
+        session.now += 100 * 10**9
+        return submit(body)
+
+    whole_s = lease.left_s
+    session.submit = slowly
+    held = await lease.client.hold(3600.0)
+    assert held.left_s == whole_s - 100 < 3500.0
+    session.now += 500 * 10**9
+    await held.renew()
+    assert held.left_s == whole_s - 100
+
+    session.loses_deletions = True
+    renewing = asyncio.create_task(held.renew())
+    await turns()
+    renewing.cancel()
+    assert held.left_s == whole_s - 200
