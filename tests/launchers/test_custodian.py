@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from zactor.launchers.state.memory import FORMAT, MEMORY, NO_CONSENT, Consent, R
 from zactor.launchers.state.plan import StatePlan
 from zactor.live.cow_snapshot import IMAGES
 from zactor.live.stamps import Stamped
-from zactor.live.statenote import prepare_folder
+from zactor.live.statenote import prepare_folder, read_note
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.topology.model import Host, NodeSpec, Topology
 from zactor.topology.resizes import placed
@@ -385,3 +386,25 @@ async def test_the_state_of_a_topology_that_runs_is_not_erased(tmp_path: Path) -
         StateFiles(home).do(StateJob("erase"))
 
     assert texts(home.state) == {"docs": "text"}
+
+
+@pytest.mark.parametrize("moves", range(6))
+@virtual
+async def test_a_rename_beside_replicas_that_is_cut_off_after_any_file_is_finished(tmp_path: Path, moves: int) -> None:
+    home = home_in(tmp_path)
+    for name in ("docs", "docs/1", "texts/1"):
+        write(home, name, name)
+    (home.state / "docs" / "sub").mkdir()
+    (home.state / "docs" / "sub" / "file").write_text("sub")
+    job = StateJob("rename", ("docs",), note_for("texts", KIND, CLUSTER))
+    move, left = shutil.move, [None] * moves
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(shutil, "move", lambda *given: (move(*given), left.pop()))
+        with pytest.raises(IndexError):
+            StateFiles(home).do(job)
+
+    StateFiles(home).do(job)
+
+    assert texts(home.state) == {"texts": "docs", "texts/sub": "sub", "docs/1": "docs/1", "texts/1": "texts/1"}
+    assert (read_note(home.state / "texts").node, (home.folder / ASIDE).exists()) == ("texts", False)
+    assert not list(home.state.glob(f"{MOVING}*"))

@@ -189,8 +189,10 @@ class StateFiles:
         part = self._state / f"{MOVING}.{note.node.replace('/', '.')}"
         if old != note.node:
             self._take(old, part)
-            if part.exists():
-                self._give(part, note)
+            if part.exists() and not os.listdir(part):  # an interrupted rename has given all files already
+                part.rmdir()
+            elif part.exists():
+                self._give(part, note, has_begun=_is_partly_given(part, self._state / note.node, note.node))
         elif has_content(self._state / old):
             write_whole(self._state / old / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
 
@@ -298,10 +300,13 @@ class StateFiles:
         sync(folder.parent)
         sync(self._state)
 
-    def _give(self, part: Path, note: StateNote) -> None:
-        """Move the files of the temporary folder `part` to the node in `note`. A state in the way goes aside."""
+    def _give(self, part: Path, note: StateNote, *, has_begun: bool = False) -> None:
+        """Move the files of the temporary folder `part` to the node in `note`. A state in the way goes aside.
+
+        With `has_begun`, the files that the node has are the first files of `part`, and stay.
+        """
         folder = self._state / note.node
-        if has_content(folder):
+        if has_content(folder) and not has_begun:
             self._take(note.node, self._aside(note.node))
         write_whole(part / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
         if folder.exists():
@@ -331,6 +336,15 @@ def _is_a_replica(path: Path) -> bool:
     if not (path.name.isdecimal() and path.is_dir()):
         return False
     return (path / STATE_NOTE).exists() or (path / STAMP).exists() or not has_content(path.parent)
+
+
+def _is_partly_given(part: Path, folder: Path, node: str) -> bool:
+    """Return whether a rename was interrupted while it moved the files of `part` into the folder of their new node.
+
+    The note in `part` gets the new name when nothing is in the way any more, and the note moves last.
+    """
+    note = read_note(part)
+    return note is not None and note.node == node and not (folder / STATE_NOTE).exists()
 
 
 def _has_only_clocks(folder: Path) -> bool:
