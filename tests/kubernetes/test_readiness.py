@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 
 from tests.launchers.story import life
 from tests.launchers.test_hosts import assigned
-from tests.launchers.virtual_runs import built, node, virtual
+from tests.launchers.virtual_runs import built, node, now_s, virtual
 from zactor.home.folders import AgentHome
 from zactor.kubernetes import pod as pod_module
 from zactor.kubernetes.inside import Inside, Keys
@@ -95,3 +96,23 @@ async def test_a_pod_runs_its_own_settings_and_its_successor_knows_its_incarnati
     later = new_pod()._agent.state
     assert (later.processes["shared"].incarnation, later.processes["shared"].runs) == (4, False)
     assert later.memory.stamps == {"w w": 7}
+
+
+@virtual
+async def test_each_incarnation_with_shards_is_ready_only_after_a_look_at_its_copies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pod_module, "TunnelCaller", lambda *_given, **_named: SimpleNamespace(answer=b""))
+    monkeypatch.setattr(pod_module, "time", SimpleNamespace(monotonic=now_s, time_ns=lambda: 1))
+    topology = in_pods(built(node("s", 1, copies=1)), "space")
+    given = Inside("t-s-0", "127.0.0.1", "127.0.0.1", tmp_path, Keys("", "", "r"), topology)
+    pod = Pod(given, AgentHome(tmp_path, "t"), SimpleNamespace())
+
+    for incarnation in (1, 2):
+        pod._agent.state.began("s/0", "r", incarnation)
+        pod._agent.state.say(AgentEvent("s/0", report=life("s/0", "ready")))
+        answers = []
+        for _ in range(3):
+            answers.append((await pod._probe("/ready", ""))[0])
+            await asyncio.sleep(0.6 * pod_module.COPIES_S)
+        assert answers == [503, 503, 200]

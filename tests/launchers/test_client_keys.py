@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.launchers.virtual_runs import built, node
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.client_keys import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
@@ -67,3 +68,22 @@ def test_the_hosts_take_turns_in_the_addresses_of_a_key_file() -> None:
         "tcp://10.0.0.1:4",
     )
     assert len(found) == ADDRESSES_MAX
+
+
+def test_a_revocation_hits_the_valid_key_of_a_name_and_no_other() -> None:
+    known = {"old": Rights("ann", ()), "new": Rights("ann", ("ask",)), "other": Rights("anna", ("ask",))}
+
+    after = revoked(known, "ann")
+
+    assert [public for public, rights in after.items() if rights.granted] == ["other"]
+    assert after.keys() == known.keys()
+    with pytest.raises(UserError, match="there is no key 'ann'"):
+        revoked(after, "ann")
+
+
+def test_a_key_file_of_a_stopped_topology_has_the_ports_that_its_processes_will_get() -> None:
+    hosts = {"a": Host("127.0.0.1", ports=(5000, 5009)), "b": Host("127.0.0.2", ports=(6000, 6009))}
+
+    found = addresses_of(built(node("n", 3, hosts=("a", "b")), hosts=hosts), None)
+
+    assert found == ("tcp://127.0.0.1:5000", "tcp://127.0.0.2:6000", "tcp://127.0.0.1:5002")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -261,3 +262,43 @@ def test_the_patience_of_a_client_is_only_for_the_first_book(homes: Homes) -> No
     launcher.note("2", "shop.yaml")
 
     assert books.look()[1] is None
+
+
+def test_a_second_launcher_that_is_refused_leaves_all_files_of_the_first(homes: Homes) -> None:
+    first, second = homes(), homes()
+    first.acquire("run", "shop.yaml")
+    (first.sockets / "control").touch()
+    first.partly_restored.mkdir()
+
+    with pytest.raises(AlreadyRunning):
+        second.acquire("next", "shop.yaml")
+    second.release()
+
+    assert (first.sockets / "control").exists()
+    assert first.partly_restored.exists()
+    assert find_running("shop", None, "-t", needs_files=False)[1].run == "run"
+
+
+def test_an_agent_and_a_launcher_of_one_home_do_not_remove_each_other_s_sockets(homes: Homes) -> None:
+    launcher, agent = homes(), homes(kind=AgentHome)
+    launcher.acquire("run", "shop.yaml")
+    (launcher.sockets / "control").touch()
+    agent.acquire("run", "shop.yaml")
+    assert not find_running("shop", None, "-t", needs_files=False)[1].is_hand
+
+    agent.release()
+
+    assert (launcher.sockets / "control").exists()
+    assert find_running("shop", None, "-t", needs_files=False)[1].run == "run"
+
+
+def test_a_client_reads_a_new_book_that_has_the_date_of_the_last_one(homes: Homes) -> None:
+    launcher = homes()
+    launcher.acquire("1", "shop.yaml")
+    path = launcher.run_folder("1") / BOOK
+    books = BookFile(homes())
+
+    for version in (1, 2):
+        book = write_book(launcher, "1", version)
+        os.utime(path, ns=(1, 1))
+        assert books.look()[1] == book

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -88,3 +89,41 @@ def test_what_needs_the_topology_s_folder_is_refused_by_name(home: KeyHome) -> N
     for get in (lambda: home.state, lambda: home.run_folder("r"), lambda: home.sockets, lambda: home.read_run("r")):
         with pytest.raises(UserError, match=r"report\.key: a key lets clients ask, tell and watch nodes"):
             get()
+
+
+@pytest.mark.parametrize(
+    ("has_answered", "refusal", "silent_s", "says"),
+    [
+        (False, "", 4, ""),
+        (False, "", 6, "nobody of t answers"),
+        (False, "revoked", 0.5, ""),
+        (False, "revoked", 2, "does not let report in"),
+        (True, "", 600, ""),
+        (True, "revoked", 4, ""),
+        (True, "revoked", 6, "does not let report in"),
+    ],
+)
+def test_a_client_gives_up_only_after_a_lasting_refusal_or_if_nobody_has_ever_answered(
+    home: KeyHome, monkeypatch: pytest.MonkeyPatch, has_answered: bool, refusal: str, silent_s: float, says: str
+) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 1000.0)
+    monkeypatch.setattr("zactor.home.keyfile.time", clock)
+    told, answers = answered(home, *[book(1, "r", 5000)] * has_answered)
+    told.look()
+    answers.heard_s = 2000.0 if has_answered else 0.0
+    clock.monotonic = lambda: (answers.heard_s or 1000.0) + silent_s
+    monkeypatch.setattr(answers, "refused", lambda: refusal)
+
+    if says:
+        with pytest.raises(UserError, match=says):
+            told.look()
+        answers._books = iter([book(1, "r", 5000)])
+        assert told.look()[1] is not None
+    else:
+        assert told.look()[1] is None
+
+
+def test_the_same_book_from_another_process_is_no_news(home: KeyHome) -> None:
+    told, _ = answered(home, book(0, "r", 5000), book(0, "r", 5000))
+
+    assert [told.look()[1] is None for _ in range(2)] == [False, True]

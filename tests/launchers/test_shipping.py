@@ -179,3 +179,37 @@ def test_an_older_hand_is_not_given_what_it_would_ignore(tmp_path: Path, monkeyp
 
     with pytest.raises(UserError, match="host x has zactor 0, which takes no `env`"):
         asyncio.run(main())
+
+
+def test_any_difference_of_sources_gives_them_another_name(project: Project) -> None:
+    project.put("app/bot.py", "")
+    names = []
+    for name, content, mode in [("a", "bc", 0o644), ("a", "bd", 0o644), ("a", "bc", 0o755), ("ab", "c", 0o644)] * 2:
+        project.put(f"app/{name}", content, mode)
+        names.append(shipment(project, "./bot.py:Bot", name).sources().name)
+
+    assert (len(set(names)), names[:4]) == (4, names[4:])
+
+
+def test_a_folder_of_data_is_shipped_without_hidden_files_caches_and_environments(project: Project) -> None:
+    hidden = (".env", ".git/config", "__pycache__/a", "node_modules/a", "venv/pyvenv.cfg")
+    for name in ("bot.py", "data/a", "data/deep/b", *(f"data/{each}" for each in hidden)):
+        project.put(f"app/{name}", "")
+    absolute = str(project.folder / "app/data/.env")
+
+    found = shipment(project, "./bot.py:Bot", "data", absolute, "none*")
+
+    assert sorted(found.sources().files) == ["bot.py", "data/a", "data/deep/b"]
+    assert found.unmatched == [absolute, "none*"]
+
+
+def test_code_outside_the_folder_is_shipped_only_if_some_import_leads_there(project: Project) -> None:
+    project.put("app/empty.py", "")
+    project.put("src/bot.py", "def f():\n  from common import first")
+    project.put("common/first.py", "from . import second")
+    for name in ("common/second.py", "common/unused.py"):
+        project.put(name, "")
+
+    sources = shipment(project, "../src/bot.py:Bot").sources()
+
+    assert sorted(sources.files) == ["app/empty.py", "common/first.py", "common/second.py", "src/bot.py"]

@@ -100,3 +100,39 @@ def test_a_new_message_between_the_processes_of_one_node_meets_old_code():
 
     assert unknown_messages(topology, running, new) == []
     assert unknown_in_turns(topology, running, new) == [UnknownMessage("accounts", "accounts", "B")]
+
+
+def test_a_message_must_be_known_to_each_target_and_to_the_code_of_each_replica():
+    topology = topology_of({"web": "mail carts", "mail": "", "carts": ""}, ("carts",))
+    running = code(topology, web=("", "A"), mail=("AB", ""), carts=("AB", ""))
+
+    for old in ("carts/0", "carts/1"):
+        mixed = running | {old: KindInterface(("A",), {})}
+        assert unknown_messages(topology, mixed, code(topology, web=("", "AB"))) == [
+            UnknownMessage("web", "carts", "B")
+        ]
+
+
+def test_a_new_link_must_lead_to_a_handler_even_if_no_code_changes():
+    former, wanted = (topology_of({"web": target, "carts": "", "mail": ""}) for target in ("carts", "mail"))
+    running = code(former, web=("", "A"), carts=("A", ""), mail=("B", ""))
+
+    assert unknown_messages(wanted, running, {}, former) == [UnknownMessage("web", "mail", "A")]
+
+
+def test_a_message_is_followed_only_through_nodes_that_forward_it_and_a_ring_ends():
+    topology = topology_of({"web": "one", "one": "two", "two": "one end", "end": ""})
+    forwards = (ANY_MESSAGE, ANY_MESSAGE)
+    running = code(topology, web=("", ""), one=forwards, two=forwards, end=("", ""))
+    new = code(topology, web=("", "A"))
+
+    assert unknown_messages(topology, running, new) == [UnknownMessage("web", "end", "A")]
+    assert unknown_messages(topology, running | code(topology, two=(ANY_MESSAGE, "")), new) == []
+    assert unknown_messages(topology, running | code(topology, two=(("A", ANY_MESSAGE), ANY_MESSAGE)), new) == []
+
+
+def test_workers_take_no_turns_if_their_balancer_restarts_too():
+    topology = topology_of({"web": "pool", "pool": "worker", "worker": ""})
+    topology.nodes["pool"] = replace(topology.nodes["pool"], only_drains=True)
+
+    assert waves_of(topology, ["web", "pool", "worker"]) == [["web", "pool", "worker"]]
