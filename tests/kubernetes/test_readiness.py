@@ -20,6 +20,7 @@ from zactor.kubernetes.layout import in_pods
 from zactor.kubernetes.pod import Pod
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.protocol import AgentEvent
+from zactor.live.book import Book
 
 
 @pytest.fixture
@@ -116,3 +117,32 @@ async def test_each_incarnation_with_shards_is_ready_only_after_a_look_at_its_co
             answers.append((await pod._probe("/ready", ""))[0])
             await asyncio.sleep(0.6 * pod_module.COPIES_S)
         assert answers == [503, 503, 200]
+
+
+@pytest.mark.parametrize(("is_gateway", "fails"), [(False, False), (True, False), (False, True)])
+@virtual
+async def test_a_pod_leaves_its_service_and_is_drained_before_its_process_stops(
+    new_pod: Any, monkeypatch: pytest.MonkeyPatch, is_gateway: bool, fails: bool
+) -> None:
+    steps = []
+
+    async def drain(*_given: object) -> str:
+        steps.append(("drain", now_s()))
+        await asyncio.sleep(1)
+        if fails:
+            raise OSError("no socket")
+        return ""
+
+    pod = new_pod()
+    monkeypatch.setattr(pod_module, "drain", drain)
+    monkeypatch.setattr(pod_module, "gateways_of", lambda *_given: [SimpleNamespace(is_open=is_gateway)])
+    pod._agent.leave = lambda _because: steps.append(("stop", now_s()))
+    pod._agent.state.began("shared", "r", 1)
+    pod._agent.state.book = Book(1, "r", {}, {})
+    terminated = asyncio.Event()
+    terminated.set()
+
+    await asyncio.gather(pod._leave(terminated), return_exceptions=True)
+
+    began_s = pod_module.SERVICE_S * is_gateway
+    assert steps == [("drain", pytest.approx(began_s)), ("stop", pytest.approx(began_s + 1))]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ from tests.launchers.virtual_runs import EVENTS, HOSTS, SCRIPT, VirtualRun, buil
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.launchers.resizer import STOPPED, Resizer
 from zactor.launchers.rolling import to_empty, turns_of
-from zactor.replication.resizing import MayGo, ResizeVerdict
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict
 from zactor.topology.model import Host, Topology
 from zactor.topology.resizes import Resize
 
@@ -238,3 +239,57 @@ async def test_a_node_that_cannot_be_asked_has_not_agreed(because: str, seconds:
         await resizer(because=because).may_go({"kv": Resize(("kv/1",), ())}, "up")
 
     assert (EVENTS, round(now_s())) == ([], seconds)
+
+
+# --- changes that fail midway
+@pytest.mark.parametrize("how", ["restart", "up"])
+@virtual
+async def test_a_worker_that_does_not_come_back_is_undrained_and_the_next_one_goes_on(tmp_path: Path, how: str) -> None:
+    async with VirtualRun(tmp_path, POOL) as story:
+        story.engine.failing = {"w/0"}
+
+        if how == "restart":
+            outcome = await story.run.restart_nodes(["w/0", "w/1"], "again", 5)
+        else:
+            outcome = await story.run.change(built(POOL.nodes["pool"], node("w", 2, settings={"new": 1})), unseen, 5)
+
+        assert (set(outcome.failed), EVENTS[0], EVENTS[-1]) == ({"w/0", "w/1"}, "LetGo pool w/0", "Welcome pool w/0")
+        assert not story["w/1"].stopped
+
+
+@virtual
+async def test_a_restart_that_is_cancelled_gives_the_worker_back_to_its_balancer() -> None:
+    async def restart() -> None:
+        async with resizer().drained({"pool": ("w/0",)}, 60):
+            EVENTS.append("restarted")
+
+    SCRIPT["LetGo pool"] = [WAIT]
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(restart(), 1)
+
+    assert EVENTS == ["LetGo pool w/0", "Welcome pool w/0"]
+
+
+@virtual
+async def test_a_drain_waits_for_the_slowest_balancer_and_names_only_those_with_work_left() -> None:
+    SCRIPT.update({"LetGo quick": [WAIT, YES], "LetGo slow": [WAIT]})
+
+    left = await resizer().drain(dict.fromkeys(("quick", "slow", "idle"), LetGo(going=("w",))), 3)
+
+    assert (left, round(now_s())) == ({"slow": "wait"}, 3)
+
+
+@virtual
+async def test_all_nodes_take_their_actors_back_if_one_does_not_let_go(tmp_path: Path) -> None:
+    def groups(replicas: int) -> Topology:
+        return built(*(node(name, replicas, to=name, asked=True, follows=("to",)) for name in "ab"))
+
+    async with VirtualRun(tmp_path, groups(2)) as story:
+        SCRIPT["LetGo b/0"] = [NO]
+
+        outcome = await story.run.change(groups(1), unseen, 5)
+
+        assert set(outcome.failed) == {"a/1", "b/1"}
+        assert {"LetGo a/0 a/1", "Welcome a/0 a/1", "Welcome b/0 b/1"} <= set(EVENTS)
+        assert all(each.state == "ready" for each in story.run.nodes.values())

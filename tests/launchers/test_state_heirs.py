@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,7 +12,7 @@ import pytest
 from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.errors import UserError
 from zactor.home.folders import Home
-from zactor.launchers.backup import transfer
+from zactor.launchers.backup import restoring, transfer
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
@@ -243,3 +245,18 @@ def test_an_export_does_not_give_copies_to_a_durable_node(export: Any) -> None:
 
     with pytest.raises(UserError, match="bring it into copies"):
         export(node("n", copies=1))
+
+
+@pytest.mark.parametrize(
+    ("name", "version", "fits"),
+    [("Cart", 2, True), ("Cart", 1, False), ("Bag", 2, False), ("Bag", 3, True), ("Cart", None, False)],
+)
+def test_a_saved_durable_state_goes_only_to_its_class_or_to_a_later_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, version: int | None, fits: bool
+) -> None:
+    monkeypatch.setattr(restoring, "homes_in", lambda _state: {"n": None})
+    monkeypatch.setattr(restoring, "durable_states", lambda: SimpleNamespace(stored_class=lambda *_given: ("Cart", 2)))
+    wanted = built(node("first"), node("n", kind=f"./b.py:{name}", durable=version))
+
+    with nullcontext() if fits else pytest.raises(UserError, match="version=3 takes that state"):
+        check_kinds(head({"n": "./a.py:Cart"}), tmp_path, wanted)
