@@ -30,7 +30,7 @@ BEAT_NS, TRANSFER_NS, CHECK_NS, LATE_NS = 1, 2, 3, 10**12
 
 DICE = Random(0)
 SAME: dict[str, Any] = {"settings": SETTINGS, "rng": DICE}
-SILENT: dict[str, Any] = {"roles": [], "_because": ""}
+SILENT: dict[str, Any] = {"roles": [], "votes": [], "_because": ""}
 CLOCKS = {
     "now_ns": 0,
     "heard_ns": 0,
@@ -94,7 +94,8 @@ def thaw(frozen: Frozen, core: Raft | None = None) -> Any:
 
 _LEFT_OUT_OF: dict[str, list[tuple[str, Any]]] = {
     "Raft": [
-        (name, (SAME | SILENT | CLOCKS)[name]) for name in (*SAME, "roles", "now_ns", "leader_heard_ns", "_election_ns")
+        (name, (SAME | SILENT | CLOCKS)[name])
+        for name in (*SAME, "roles", "votes", "now_ns", "leader_heard_ns", "_election_ns")
     ],
     "VoteTally": [("_because", "")],
     "RaftLeadership": [(name, CLOCKS[name]) for name in ("_heartbeat_ns", "_transfer_ns", "_check_ns")],

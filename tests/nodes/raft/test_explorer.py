@@ -34,7 +34,7 @@ def test_one_term_with_a_kill_is_right_in_every_state() -> None:
     assert explorer.count > 5_000
 
 
-@pytest.mark.extra
+@pytest.mark.extra(but_every=3)
 @pytest.mark.parametrize("each", SCOPES, ids=lambda each: each.name)
 def test_the_first_states_of_each_scope_are_right(each: Scope) -> None:
     Explorer(each).run(1_000)
