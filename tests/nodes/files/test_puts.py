@@ -584,6 +584,18 @@ def test_a_server_that_left_the_chain_has_no_say_in_the_commit(machine: Machine)
         machine.do(op.Commit(begun.inodes[0], "/a", 5, 0, (op.SealedChunk(5, 7, place.version, (first, second)),)))
 
 
+def test_a_seal_from_before_a_change_of_the_chain_commits_nothing(machine: Machine) -> None:
+    begun = machine.do(op.Begin((5,)))
+    inode, before = begun.inodes[0], begun.places[0]
+    after = machine.do(op.Rechain(inode, 0, before.version, before.servers, add=1))
+
+    with pytest.raises(BadCommit, match="is at version 2, not 1"):
+        machine.do(op.Commit(inode, "/a", 5, 0, (seal(before, 5),)))
+
+    assert machine.names() == []
+    machine.do(op.Commit(inode, "/a", 5, 0, (seal(after, 5),)))
+
+
 def test_what_joined_a_chain_is_live_while_the_put_is_open_and_free_after_it(machine: Machine) -> None:
     begun = machine.do(op.Begin((5,)))
     inode, (first, second) = begun.inodes[0], begun.places[0].servers
