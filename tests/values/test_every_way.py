@@ -272,6 +272,16 @@ def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: 
         keep(made)
 
 
+@pytest.mark.parametrize("spellings", [["int | str"], ["typing.Union[int, str]"], ["int | str", "str | int"]])
+def test_a_generic_model_comes_back_as_its_own_class_however_its_union_is_written(spellings: list[str]) -> None:
+    pages = ", ".join(f"Page[{each}](item=1)" for each in spellings)
+    made = module(
+        f"import typing\nT = TypeVar('T')\nclass Page(BaseModel, Generic[T]):\n    item: T\npages = [{pages}]\n"
+    )
+
+    assert [type(stored.loads(stored.dumps(page))) for page in made.pages] == list(map(type, made.pages))
+
+
 def test_the_picture_of_a_value_shows_what_equality_overlooks() -> None:
     made = module("pairs = (1, True), (Decimal('1.0'), Decimal('1')), (Email('a'), 'a'), ([(1,)], [(1.0,)])")
 

@@ -589,7 +589,21 @@ def _type_of(plain: Any, find: Find) -> Any:
         if "." in name and name.rpartition(".")[2].islower():
             hint = f'give the renamed method `wire="{name}"`; if it has a `wire` already, {hint}'
         raise LookupError(f"there is no class {name} in {module} any more: {hint}")
-    return kind[_types_of(arguments, find)] if arguments and hasattr(kind, "__class_getitem__") else kind
+    return (
+        _with_arguments(kind, _types_of(arguments, find)) if arguments and hasattr(kind, "__class_getitem__") else kind
+    )
+
+
+def _with_arguments(kind: Any, arguments: tuple[Any, ...]) -> Any:
+    """Return `kind[arguments]`, and for a pydantic model the class that the program has already.
+
+    pydantic makes one class for `Page[A | B]` and another for `Page[Union[A, B]]`, which are stored alike.
+    """
+    for each in kind.__subclasses__() if is_model(kind) else ():
+        own = each.__pydantic_generic_metadata__["args"]
+        if own == arguments and list(map(typing.get_args, own)) == list(map(typing.get_args, arguments)):  # in order
+            return each
+    return kind[arguments]
 
 
 def _types_of(plain: list[Any], find: Find) -> tuple[Any, ...]:
