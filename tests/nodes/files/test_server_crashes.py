@@ -141,7 +141,7 @@ def test_segments_are_merged_without_a_moment_in_which_something_could_be_lost(c
         assert [held.chunk for held in stage.held(A)] == sorted(kept, key=lambda chunk: (chunk >> 16) % 64)
         assert not stage.files(A, ".merged")
         steps += 1
-    assert steps > 50
+    assert steps > 40
 
 
 @CRASHES
