@@ -45,7 +45,7 @@ class Parent(Actor):
 
 def said(place, line):
     done = place.shell(line)
-    assert done.code == 0, done
+    assert done.code == 0, (done.out, done.err)
     return done.out.strip()
 
 
