@@ -195,8 +195,10 @@ def test_the_files_of_the_finder_disturb_nothing(mac):
 def test_the_self_test_passes_and_leaves_nothing(place_on, platform):
     place = place_on(platform)
 
-    findings = [json.loads(line) for line in said(place, "zactor doctor --self-test --json").splitlines()]
+    findings = [json.loads(line) for line in place.shell("zactor doctor --self-test --json").out.splitlines()]
 
+    # `left behind` looks at the whole computer, where other tests kill their launchers.
+    assert [each for each in findings if each["state"] == "wrong" and each["check"] != "left behind"] == []
     assert {*ASSUMPTIONS, "http", "restore"} <= {each["check"] for each in findings if each["state"] == "ok"}
     assert not list(place.folder.glob(".self-test*"))
 
