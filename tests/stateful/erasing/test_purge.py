@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
+import zipfile
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,9 +47,17 @@ def client(shop: Served) -> Iterator[Client]:
 
 
 def grep(shop: Served, word: str) -> list[str]:
-    """Return all files that have a word, except logs, crash reports and the files of the post."""
+    """Return all files that have a word, except logs, crash reports, the files of the post, and kept tests."""
     found = shop.place.run(f"grep -rlaF {word} . -D skip --exclude='*.jsonl' --exclude='*.txt'").out.split()
-    return [path for path in found if "post" not in path]
+    return [path for path in found if "post" not in path and not _has_it_in_code(shop.place.folder / path, word)]
+
+
+def _has_it_in_code(file: Path, word: str) -> bool:
+    """Return whether a file is the kept code of a release, and has the word only in Python files such as this one."""
+    if file.suffix != ".zip":
+        return False
+    with zipfile.ZipFile(file) as code:
+        return all(name.endswith(".py") for name in code.namelist() if word.encode() in code.read(name))
 
 
 def register(client: Client, name: str) -> str:
