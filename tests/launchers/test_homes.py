@@ -16,6 +16,7 @@ from zactor.home.discovery import find_running
 from zactor.home.folders import (
     CLUSTER,
     FIRST_FOLDER,
+    RUNS_KEPT,
     UNFINISHED,
     AgentHome,
     AlreadyRunning,
@@ -302,3 +303,14 @@ def test_a_client_reads_a_new_book_that_has_the_date_of_the_last_one(homes: Home
         book = write_book(launcher, "1", version)
         os.utime(path, ns=(1, 1))
         assert books.look()[1] == book
+
+
+def test_a_new_run_keeps_its_folder_if_the_clock_was_set_back_before_all_other_runs(tmp_path):
+    home = Home(tmp_path / "shop", "shop")
+    later = [f"2030-{number:02}" for number in range(RUNS_KEPT)]
+    for run in later:
+        home.make_run(run)
+
+    home.make_run("2020-00")
+
+    assert home.runs() == ["2020-00", *later[1:]]

@@ -356,7 +356,8 @@ class Home:
         """Create the folder of a run if it is missing, and remove the oldest runs beyond `RUNS_KEPT`."""
         folder = self.run_folder(run)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for old in self.runs()[:-RUNS_KEPT]:
+        others = [each for each in self.runs() if each != run]  # after a clock was set back, this run seems the oldest
+        for old in others[: max(0, len(others) - (RUNS_KEPT - 1))]:
             shutil.rmtree(self.run_folder(old), ignore_errors=True)
 
     def runs(self) -> list[str]:
