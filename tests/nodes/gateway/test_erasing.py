@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import uuid
+
 import pytest
 
 from tests.live.running import eventually
@@ -9,7 +11,8 @@ from tests.nodes.gateway.serving import HERE, gateway, served
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
-TEXT = "Quokkaweg"
+TEXT = f"Quokkaweg-{uuid.uuid4().hex}"
+"""It stands in no source file, since a release keeps this one with the code of the nodes."""
 
 NODES = {
     "api": gateway("pool.Announce", tokens=False),
