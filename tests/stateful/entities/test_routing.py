@@ -133,3 +133,16 @@ def test_the_pages_of_a_query_have_each_entity_once_with_all_rows_wherever_they_
                 starts.append((slot, page.start))
 
         assert sorted(found) == list(ROWS_BY_KEY.items())
+
+
+@pytest.mark.parametrize("gap_s", [0.012, 0.022, 0.042, 0.082, 0.125])
+def test_a_router_finds_a_new_leader_within_a_quarter_of_the_time_without_one(virtual, carts, gap_s):
+    virtual.ask("carts:ada", Items())
+    end_term(virtual, carts.store("ada"))
+    answer = virtual.start_ask("carts:ada", Items())
+    virtual.run(gap_s)
+
+    carts.new_terms()
+    virtual.run(max(0.005, gap_s / 4) + 0.001)
+
+    assert answer.done

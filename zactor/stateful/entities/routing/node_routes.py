@@ -196,8 +196,7 @@ class NodeRoutes:
             lost_ns = self._lost_ns or now_ns
             self._lost_ns = lost_ns
             self._ask_all()
-            missing_ns = max(1, now_ns - lost_ns)  # as a pause, it doubles with each look
-            self.look_within(min(missing_ns, LOOK_NS_SOON) if missing_ns < SOON_NS else LOOK_NS_MAX)
+            self.look_within(search_pause_ns(now_ns - lost_ns))
             return
         self._lost_ns = 0
         if any(now_ns - route.heard_ns >= SILENT_NS for route in busy):
@@ -276,3 +275,13 @@ class NodeRoutes:
             if not routed.is_over:
                 routed.number = 0
                 self._routes[shard_of(routed.slot, shards)].add(routed)
+
+
+def search_pause_ns(missing_ns: int) -> int:
+    """Return the pause before the next search for a leader that has been missing for so long.
+
+    A new leader waits unseen for up to one pause. So the pause is only a quarter of the time that has passed.
+    """
+    if missing_ns >= SOON_NS:
+        return LOOK_NS_MAX
+    return min(max(LOOK_NS_MIN, missing_ns // 4), LOOK_NS_SOON)
