@@ -414,7 +414,7 @@ class Actor:
         # The rest is `Kernel.tell`, `Mailroom.deliver` and `push`, written out: 1 Python call instead of 5. `limit` is
         # 0 whenever a check is needed: before the first message, while senders wait, and after a stop.
         mailbox = cell.mailbox
-        if len(mailbox) >= cell.limit or message._may_change or message.__class__ not in kernel.trusted_messages:
+        if len(mailbox) >= cell.limit or type(message) not in kernel.plain_messages:
             kernel.tell(sender, target, message)
             return
         number = kernel.sequence + 1

@@ -149,6 +149,7 @@ class Kernel:
         "now_ns",
         "peers",
         "pending",
+        "plain_messages",
         "process",
         "publishing",
         "queue",
@@ -255,6 +256,7 @@ class Kernel:
         self.message_checks = TypeChecks(self, of_answers=False)
         self.answer_checks = TypeChecks(self, of_answers=True)
         self.trusted_messages = self.message_checks.trusted  # here, since the fast paths look at them
+        self.plain_messages = self.message_checks.plain
         self.trusted_answers = self.answer_checks.trusted
         self.fills = Dispatcher.fills  # a replay replaces this test, since recorded batches must not wait to fill
         if self.hooks.on_local_mail is not None:
@@ -539,7 +541,7 @@ class Kernel:
         """Handle up to `budget` messages as `_take_one` would, until a handler waits or the turn's time is over.
 
         This loop stays flat. A local message costs two Python calls, `Actor.tell` and the handler, and a function for
-        the body of the loop would add a third.
+        the body of the loop would add a third. Python has a faster instruction for `type(x)` than for `x.__class__`.
         """
         mailbox = cell.mailbox
         actor = cell.actor
@@ -555,6 +557,7 @@ class Kernel:
         freed = 0
         stride = 1 if cell in self.slow.watched else STRIDE
         next_clock_check = 1
+        end_ns = self.now_ns + (cell.turn_ns or TURN_NS)
         has_spans = cell.spans is not None
         is_sized = cell.bytes > 0  # else all messages come from within the process
         for taken in range(1, budget + 1):
@@ -565,9 +568,9 @@ class Kernel:
             message = mail.message
             ask = mail.ask
             try:
-                if message.__class__ is not kind:  # most messages of a turn are of one kind
-                    handler = cell.handlers[message.__class__]
-                    kind = message.__class__
+                if type(message) is not kind:  # most messages of a turn are of one kind
+                    handler = cell.handlers[type(message)]
+                    kind = type(message)
                     is_sync = handler.mode == SYNC
                     function = handler.function
                     # A `@method` is called without the function that passes the fields on, unless that was wrapped.
@@ -584,7 +587,7 @@ class Kernel:
                         result = variables.run(function, actor, message)
                     else:
                         result = variables.run(method, actor, *astuple(message))
-                    if result is not None and result.__class__ in NO_ANSWERS:
+                    if result is not None and type(result) in NO_ANSWERS:
                         no_answer(self, cell, mail, result, variables)
                         variables = cell.variables.copy()  # a coroutine keeps the other one
                     elif ask is not None:
@@ -596,7 +599,7 @@ class Kernel:
             if cell.held or cell.must_defer:
                 break
             if taken == next_clock_check:
-                if self.world.now_ns() > self.now_ns + (cell.turn_ns or TURN_NS):
+                if self.world.now_ns() > end_ns:
                     break
                 next_clock_check += stride - next_clock_check % stride
         self._last = mail

@@ -21,7 +21,7 @@ from zactor.errors import TooLarge
 from zactor.kernel.cell import Cell
 from zactor.kernel.formats.wire import split, split_answer, unsplit
 from zactor.kernel.versions import read_answer
-from zactor.message import Message, Opaque
+from zactor.message import Message, Opaque, may_change
 from zactor.values.codec import decoder, encoded, read
 
 if TYPE_CHECKING:
@@ -32,12 +32,16 @@ CHECKED_COUNT = 100
 
 
 class TypeChecks:
-    """Checks either the messages or the answers within one kernel. `trusted` has the classes that need no check."""
+    """Checks either the messages or the answers within one kernel.
+
+    `trusted` has the classes that need no check. `plain` has those of them that need no copy either.
+    """
 
     def __init__(self, kernel: Kernel, *, of_answers: bool) -> None:
         self._kernel = kernel
         self._of_answers = of_answers
         self.trusted: set[type] = {Opaque}  # the receiver of an `Opaque` decodes it
+        self.plain: set[type] = {Opaque}
         self._counts: Counter[type] = Counter()
         self._suspects: set[type] = set()
 
@@ -52,8 +56,13 @@ class TypeChecks:
         problem = self._problem(kind, value, sender, receiver) if is_checked else ""
         self._counts[kind] += 1
         if self._counts[kind] >= CHECKED_COUNT and kind not in self._suspects:
-            self.trusted.add(kind)
+            self._trust(kind)
         return problem
+
+    def _trust(self, kind: Any) -> None:
+        self.trusted.add(kind)
+        if issubclass(kind, Message) and not may_change(kind):
+            self.plain.add(kind)
 
     def _problem(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> str:
         """Encode and decode a value as two processes do. Warn of the first wrong value of each class."""
@@ -64,7 +73,7 @@ class TypeChecks:
             return ""
         except Exception as problem:
             self._warn("value_cannot_travel", kind, sender, receiver, problem)
-            self.trusted.add(kind)
+            self._trust(kind)
             return ""
         try:
             if self._of_answers:

@@ -130,8 +130,8 @@ def ask(
     if (
         receiver is not None
         and len(receiver.mailbox) < receiver.limit
-        and not (receiver.held or message._may_change or depth > CHAIN_LENGTH_MAX)
-        and message.__class__ in kernel.trusted_messages
+        and not (receiver.held or depth > CHAIN_LENGTH_MAX)
+        and type(message) in kernel.plain_messages
     ):
         receiver.mailbox.append(mail)
         if not receiver.queued:
