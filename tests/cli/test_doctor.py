@@ -37,6 +37,12 @@ def own_runtime_folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
+@pytest.fixture
+def no_orphans(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Orphans are looked for on the whole computer, where other tests kill their launchers."""
+    monkeypatch.setattr(doctor, "_orphans", list)
+
+
 def only(check: Check, folder: Path) -> Finding:
     (finding,) = check(folder)
     return finding
@@ -46,6 +52,7 @@ def refuse(*_: Any, **__: Any) -> NoReturn:
     raise OSError(95, "Operation not supported")
 
 
+@pytest.mark.usefixtures("no_orphans")
 @pytest.mark.parametrize("check", doctor.CHECKS)
 def test_this_computer_is_well(check: Check, tmp_path: Path) -> None:
     for finding in check(tmp_path):
@@ -224,6 +231,7 @@ def test_clocks_that_go_back_or_were_never_set_or_are_slow(tmp_path: Path, monke
 # --- what others left behind
 @pytest.mark.extra
 @pytest.mark.live
+@pytest.mark.usefixtures("no_orphans")
 def test_sockets_of_a_launcher_that_was_killed(place: Place) -> None:
     up = place.start("exec zactor up hello.yaml")
     lines_until(up, lambda lines: lines[-1].startswith("ready: "))
