@@ -80,7 +80,7 @@ def run_rows(mailbox: deque[Mail], start: int, end: int) -> list[_Row] | None:
         first = mailbox[start]
         cause = first.cause
         sender = first.sender
-        kind = first.message.__class__
+        kind = type(first.message)
         stop = end
         if mailbox[end - 1].cause is not cause:  # bisect for the first message with another cause
             low = start + 1
@@ -97,7 +97,7 @@ def run_rows(mailbox: deque[Mail], start: int, end: int) -> list[_Row] | None:
         messages = [
             mail.message
             for mail in islice(mailbox, start, stop)
-            if mail.cause is cause and mail.sender is sender and mail.ask is None and mail.message.__class__ is kind
+            if mail.cause is cause and mail.sender is sender and mail.ask is None and type(mail.message) is kind
         ]
         if len(messages) != stop - start:
             return None
