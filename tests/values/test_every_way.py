@@ -282,6 +282,22 @@ def test_a_generic_model_comes_back_as_its_own_class_however_its_union_is_writte
     assert [type(stored.loads(stored.dumps(page))) for page in made.pages] == list(map(type, made.pages))
 
 
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("deque[int]", "deque([1], maxlen=3)"),
+        ("defaultdict[str, int]", "defaultdict(float, a=1)"),
+        ("defaultdict[str, int]", "defaultdict(None, a=1)"),
+    ],
+)
+def test_a_collection_in_a_model_keeps_its_maxlen_and_its_factory(kind: str, value: str, tmp_path: Path) -> None:
+    source = (
+        f"class Model(BaseModel):\n    items: {kind}\ndef make():\n    return Model.model_construct(items={value})\n"
+    )
+
+    travel(module(source + ACTORS.format(type="Model")), tmp_path, "q")
+
+
 def test_the_picture_of_a_value_shows_what_equality_overlooks() -> None:
     made = module("pairs = (1, True), (Decimal('1.0'), Decimal('1')), (Email('a'), 'a'), ([(1,)], [(1.0,)])")
 

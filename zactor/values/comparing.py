@@ -7,7 +7,7 @@ import datetime
 import decimal
 import enum
 import typing
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -32,7 +32,7 @@ COLLECTIONS = (list, tuple, set, frozenset)
 def same(one: Any, other: Any) -> bool:
     """Return whether two values are equal and of the same class, in all their parts. NaN is the same as NaN.
 
-    This is stricter than `==`: 1 differs from 1.0, and the order of a dict's keys and the zone of a time count.
+    This is stricter than `==`: 1 differs from 1.0, and the order of keys, a zone and a `maxlen` count.
     """
     kind = one.__class__
     if one is other or kind is not other.__class__:
@@ -45,6 +45,10 @@ def same(one: Any, other: Any) -> bool:
         return one.isoformat() == other.isoformat() and (one.fold, zone_of(one)) == (other.fold, zone_of(other))
     if field_names(kind) is not None and not isinstance(one, enum.Enum):
         return _same_by_name(fields_in(one), fields_in(other)) and _same_attributes(one, other)
+    if isinstance(one, deque) and one.maxlen != other.maxlen:
+        return False
+    if isinstance(one, defaultdict) and _are_other_classes(one.default_factory, other.default_factory):
+        return False
     if isinstance(one, dict):
         return same([*one.items()], [*other.items()])
     if isinstance(one, list | tuple | deque):
@@ -60,6 +64,11 @@ def same(one: Any, other: Any) -> bool:
             return bool(equal.all() and one.shape == other.shape)
         return bool(equal)
     return False
+
+
+def _are_other_classes(one: Any, other: Any) -> bool:
+    """Return whether two factories are known to differ. Functions are not, since two of them may do the same."""
+    return one is not other and all(isinstance(each, type | None) for each in (one, other))
 
 
 def _same_by_name(one: dict[str, Any], other: dict[str, Any]) -> bool:
