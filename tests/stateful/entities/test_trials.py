@@ -39,8 +39,8 @@ def test_a_seed_counts_and_finds_nothing_wrong(name: str) -> None:
 @pytest.mark.extra
 @pytest.mark.parametrize("seed", [2])
 def test_one_damaged_disk_costs_three_copies_nothing(seed: int) -> None:
-    # A seed counts only if a fault meets a call in flight. So each burst of damage is spread over 20 moments.
-    moments_ms = [first_ms + 37 * number for first_ms in (4000, 9000, 14000) for number in range(20)]
+    # A seed counts only if a fault meets a call in flight. Clients rest for seconds, so the damage is spread widely.
+    moments_ms = [3000 + 257 * number for number in range(60)]
     faults = [f"{{at: {at_ms}ms, do: rot, host: b}}" for at_ms in moments_ms]
     faults += ["{at: 10s, do: kill, host: b}", "{at: 17s, do: power, host: a}"]
     faults += ["{at: 2s, do: slow, host: c, for: 16s, by: 20ms}"]  # so that calls are long in flight
