@@ -25,7 +25,7 @@ from zactor.replication.messages import (
     Unavailable,
     Watch,
 )
-from zactor.replication.route import FIRST_ATTEMPT_S
+from zactor.replication.route import FIRST_ATTEMPT_S, SUSPECTED_TIMES
 
 REPLICAS = [Ref[Any](name) for name in "abc"]
 
@@ -258,3 +258,39 @@ def test_progress_gives_back_the_shortest_pause_and_all_of_the_time() -> None:
         assert (budget.left_s, await pause_s()) == (1.0, PAUSE_S)
 
     asyncio.run(work())
+
+
+class LateLeader(Replicas):
+    """`a` leads, and the others say so."""
+
+    def ask(self, target: Ref[Any], message: Message[Any], timeout_s: float = 5.0) -> Awaitable[Any]:
+        if target.name == "a":
+            return super().ask(target, message, timeout_s)
+        self.attempts.append((target.name, timeout_s))
+        return asyncio.ensure_future(self._name_leader())
+
+    async def _name_leader(self) -> None:
+        raise NotLeader("it follows", "a")
+
+
+@pytest.mark.parametrize("request_of", [SessionClient.submit, SessionClient.query])
+def test_requests_that_have_timed_out_together_search_for_the_leader_once(request_of: Any) -> None:
+    host = LateLeader()
+
+    async def work(_: SessionClient) -> None:
+        client = SessionClient(host, REPLICAS)
+        await client.open()
+        host.hung = "a"
+        begun = []
+        for _ in range(10):
+            begun.append(request_of(client, b"x"))
+            await asyncio.sleep(0)  # each change is a request of its own
+        await asyncio.sleep(0)
+        host.hung = ""
+        for each in begun:
+            await each
+
+    run(host, work)
+
+    targets = [name for name, _ in host.attempts]
+    assert (targets.count("a"), len(targets)) == (21, 21 + SUSPECTED_TIMES)

@@ -249,17 +249,23 @@ class SessionClient:
         """
         backoff = self._new_backoff()
         number = 0
+        has_failed = False
         while True:
             target = target or self._route.current
             try:
                 answer = first or self._door.ask(target, message, attempt_s or self._route.attempt_s(number))
                 first = None
-                return await answer
+                value = await answer
             except RETRIED as error:
+                has_failed = True
                 if self._doubles_timeout(error):
                     number += 1
                 await self._failed(target, error, backoff)
-            target = None
+                target = None
+            else:
+                if has_failed:
+                    self._route.recoveries += 1
+                return value
 
     async def open(self) -> None:
         """Open the session now, rather than with the first change."""
@@ -323,8 +329,17 @@ class SessionClient:
         Followers name a leader that hangs many times, and at once. If each answer doubled the timeout, the next attempt
         at that leader would last long after the election.
         """
-        if not self._route.names_hung(error):
-            return True
+        return not self._route.names_hung(error) or self._replays_0_3()
+
+    def _has_recovered_since(self, recoveries: int) -> bool:
+        """Return whether another request has found the leader since a first attempt that noted `recoveries`.
+
+        A caller may begin many requests, and await them one by one. If all time out together, each later failure would
+        make the leader a suspect again, although that leader has answered meanwhile.
+        """
+        return self._route.recoveries != recoveries and not self._replays_0_3()
+
+    def _replays_0_3(self) -> bool:
         cell = getattr(self._door, "_cell", None)  # only an actor is replayed
         return cell is not None and replays_rules_of_0_3(Disk(cell))
 
@@ -357,10 +372,11 @@ class SessionClient:
 class _Attempt:
     """One sending of a submit, at the end of the turn. All changes of the submit await the same `answer`."""
 
-    __slots__ = ("answer", "target")
+    __slots__ = ("answer", "recoveries", "target")
 
     def __init__(self, submit: _Submit, timeout_s: float) -> None:
         self.target = submit.route.current
+        self.recoveries = submit.route.recoveries
         self.answer: Awaitable[tuple[bytes, ...]] = submit.door.ask_soon(lambda: submit.make(self), timeout_s)
 
 
@@ -479,6 +495,8 @@ class _Change:
                 try:
                     answers = yield from attempt.answer.__await__()
                     client._heard()
+                    if backoff is not None:
+                        client._route.recoveries += 1
                     return self._own(answers)
                 except SessionExpired as error:
                     client._forget(submit.session)
@@ -487,9 +505,11 @@ class _Change:
                     self._let_go()  # the change was surely not made, so it may go into a new session
                 except RETRIED as error:
                     outcome = submit.failed(error)
+                    is_outdated = backoff is None and client._has_recovered_since(attempt.recoveries)
                     backoff = backoff or client._new_backoff()
                     is_longer = client._doubles_timeout(error)
-                    yield from client._failed(attempt.target, error, backoff, outcome).__await__()
+                    if not is_outdated:
+                        yield from client._failed(attempt.target, error, backoff, outcome).__await__()
                     submit.again(attempt, is_longer=is_longer)
                 except TooLarge as error:
                     if "its answer cannot be sent" not in str(error):  # the request was too large
@@ -541,14 +561,17 @@ class _Question:
         self._message = message
         route = client._route
         self._target = route.current if message.level == "linearizable" else route.any()
+        self._recoveries = route.recoveries
         self._first = client._door.ask(self._target, message, route.first_attempt_s)
 
     def __await__(self) -> Generator[object, None, bytes]:
         try:
             return (yield from self._first.__await__())
         except RETRIED:
-            # `ask` awaits the failed attempt again, and so learns where to go next.
-            insisting = self._client.ask(self._message, self._target, 0.0, self._first)
+            if self._client._has_recovered_since(self._recoveries):
+                insisting = self._client.ask(self._message)
+            else:  # `ask` awaits the failed attempt again, and so learns where to go next
+                insisting = self._client.ask(self._message, self._target, 0.0, self._first)
         return (yield from insisting.__await__())
 
 

@@ -38,6 +38,9 @@ class Route:
 
     _hangs = False  # the suspect's attempt has timed out; checkpoints of 0.3.0 lack this attribute
 
+    recoveries = 0
+    """The number of requests that were answered after a failed attempt."""
+
     def __init__(self, targets: Sequence[Ref[Any]]) -> None:
         assert targets, "there must be a replica to ask"
         self._targets = tuple(targets)
