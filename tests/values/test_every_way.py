@@ -298,6 +298,25 @@ def test_a_collection_in_a_model_keeps_its_maxlen_and_its_factory(kind: str, val
     travel(module(source + ACTORS.format(type="Model")), tmp_path, "q")
 
 
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("date", "datetime(2026, 3, 2, 1)"),
+        ("date | None", "datetime(2026, 3, 2, 1)"),
+        ("tuple[date, ...]", "(datetime(2026, 3, 2, 1),)"),
+        ("tuple[int, ...]", "(True,)"),
+        ("tuple[dict[int, str], ...]", "(OrderedDict({1: 'a'}),)"),
+        ("Sequence[int]", "(1, 2)"),
+        ("Sequence[int] | None", "(1, 2)"),
+    ],
+)
+def test_an_object_of_a_subclass_keeps_its_class_in_a_generic_field(kind: str, value: str, tmp_path: Path) -> None:
+    source = "T = TypeVar('T')\n@dataclasses.dataclass\nclass Page(Generic[T]):\n    item: T\n"
+    source += f"def make():\n    return Page({value})\n"
+
+    travel(module(source + ACTORS.format(type=f"Page[{kind}]")), tmp_path, "q")
+
+
 def test_the_picture_of_a_value_shows_what_equality_overlooks() -> None:
     made = module("pairs = (1, True), (Decimal('1.0'), Decimal('1')), (Email('a'), 'a'), ([(1,)], [(1.0,)])")
 

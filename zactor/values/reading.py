@@ -228,9 +228,7 @@ class ValueReader:
         if first not in _ARRAYS and first not in _MAPS:
             value = self.in_c(Any)(body)  # type: ignore[misc]
             if first in _EXTENSIONS and getattr(msgspec.msgpack.decode(body), "code", None) not in OBJECTS:
-                if decode is None:
-                    return value
-                return msgspec.convert(value, annotation, builtin_types=(bytes,), dec_hook=value_of)
+                return value if decode is None else _converted(value, annotation)
             if fits(kind, value):
                 return value
             raise problem
@@ -276,6 +274,25 @@ class ValueReader:
         if hasattr(value, "__post_init__"):  # as the decoder in C does
             value.__post_init__()
         return value
+
+
+def _converted(value: Any, annotation: Any) -> Any:
+    """Check the value of an extension against the limits of its declared type, and convert it if it has another type.
+
+    msgspec knows no subclasses: it refuses a `datetime` for a `date`, and makes a list of each `Sequence`.
+    """
+    try:
+        converted = msgspec.convert(value, annotation, builtin_types=(bytes,), dec_hook=value_of)
+    except ValidationError as problem:
+        if ", got `" in str(problem) and fits(annotation, value):  # no limit has refused it
+            return value
+        raise
+    return value if _is_instance(value, resolved(annotation)) and fits(annotation, value) else converted
+
+
+def _is_instance(value: Any, kind: Any) -> bool:
+    classes_of_arms = (class_of(resolved(arm)) for arm in arms_of(kind))
+    return any(concrete(own) is not None and isinstance(value, own) for own in classes_of_arms)
 
 
 def is_beyond_c(problem: ValidationError) -> bool:
