@@ -22,6 +22,7 @@ from hypothesis.internal.conjecture import providers
 
 from tests.support import core_alone, systems, user_modules
 from tests.support.choosing import KUBERNETES, Part, quick_among, read_part
+from zactor.live import masking
 from zactor.live.process import COLLECT_AFTER, calm_collector
 from zactor.system.support import IS_LINUX
 
@@ -170,6 +171,15 @@ def pytest_collection_finish() -> None:
 def user_modules_of_this_file_only() -> Iterator[None]:
     """Each test file may have its own `shop.py`, whichever tests ran before it in this process."""
     with user_modules.forgotten_afterwards():
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def secrets_of_this_file_only() -> Iterator[None]:
+    """A process masks each secret that it has seen. So a secret of one test file would change the logs of the next."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("_of_settings", "_revealed", "_forms"):
+            patch.setattr(masking, name, getattr(masking, name).copy())
         yield
 
 
