@@ -60,6 +60,14 @@ def test_this_computer_is_well(check: Check, tmp_path: Path) -> None:
         assert bool(finding.mend) == (finding.state != "ok")
 
 
+@pytest.mark.usefixtures("no_orphans")
+def test_the_command_says_that_all_is_well(place: Place) -> None:
+    table, lines = place.command("zactor doctor"), place.command("zactor doctor --json")
+
+    assert (table.code, table.out.splitlines()[-1]) == (0, "all is well")
+    assert (lines.code, '"state":"ok"' in lines.out, "wrong" in lines.out) == (0, True, False)
+
+
 def test_sockets_are_tried_where_they_will_be(place: Place) -> None:
     done = place.command("zactor doctor --json")
 
