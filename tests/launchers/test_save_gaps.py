@@ -14,7 +14,7 @@ import typer
 
 from tests.launchers.test_saves import OLD, home_with, kept
 from tests.launchers.virtual_runs import built, node
-from zactor.cli.backups import hosts, restoring, saving
+from zactor.cli.backups import hosts, losses, restoring, saving
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER
 from zactor.launchers.backup import places
@@ -22,6 +22,7 @@ from zactor.launchers.backup.ages import note_save, save_age_s
 from zactor.launchers.backup.archive import STATE, read_save
 from zactor.launchers.backup.restoring import check_kinds
 from zactor.launchers.remote.engine import HostSurvey
+from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, note_for
 
@@ -197,6 +198,7 @@ def test_a_restore_asks_first_and_makes_no_host_usable_before_all_have_committed
     write_memory(home, StateMemory(records={"old": Record(StatePlace(), "old", "")}))
     steps = []
     monkeypatch.setattr(restoring, "free_hosts", lambda *_given: steps.append(("free", True)))
+    monkeypatch.setattr(losses, "files_at", lambda _place, home: StateFiles(home))
     monkeypatch.setattr(restoring, "targets", lambda *_: {name: nullcontext(Host(name, home, steps)) for name in "abc"})
 
     with pytest.raises(UserError, match="needs --yes"):

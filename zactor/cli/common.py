@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
 from zactor.cli import meant, terminal
@@ -21,7 +22,7 @@ from zactor.cli.invocation import CURRENT
 from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.home import discovery
-from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
+from zactor.home.folders import AlreadyRunning, Home, LockFile, chosen_folder, command_name, home_of
 from zactor.storage.atomic import write_output
 from zactor.topology.model import RECORDS, Topology, file_and_class
 from zactor.units import format_duration, format_size, parse_duration
@@ -187,7 +188,18 @@ def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None 
     present = present_path(file)
     if present != file:
         say(notice_of_move(file))
-    return GivenTopology.of(present, overrides, http_port)
+    given = GivenTopology.of(present, overrides, http_port)
+    return msgspec.structs.replace(given, is_rehearsal=_is_for_rehearsal(given))
+
+
+def _is_for_rehearsal(given: GivenTopology) -> bool:
+    """Return whether `--dir` has a rehearsal of a topology."""
+    written = CURRENT.get().value("--dir")
+    folder = chosen_folder(Path(written) if written else None)
+    if folder is None or not any(Home(each, each.name).is_rehearsal for each in folder.glob("*/")):
+        return False
+    named = given.only_named()
+    return named is not None and home_of(named, folder).is_rehearsal
 
 
 def with_notices_said(topology: Topology) -> Topology:

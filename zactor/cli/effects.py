@@ -102,7 +102,7 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
         ),
     ),
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
-    "restore": (IdleFlags("--yes --purges", beside="--check"),),
+    "restore": (IdleFlags("--yes --discard-state --rehearsal", beside="--check"),),
     "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml what=*.py")),
     "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
     "state query": (IdleFlags("-t", beside="--save"),),

@@ -147,6 +147,8 @@ def run_up(
         announce(f"{topology.name}: run {run}")
         announce(f"  state  {shown(home.state)}")
         announce(f"  logs   {shown(home.run_folder(run))}")
+        if home.is_rehearsal:
+            announce("  a rehearsal: on this computer, with free ports, and found only by its --dir")
         if topology.metrics is not None:
             announce(f"  metrics  http://{LOOPBACK}:{topology.metrics}{PATH}")
         if topology.hosts and apart is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from zactor.home.folders import (
     KEY_SUFFIX,
     LOCK,
     NOTE,
+    NOTE_OF_A_REHEARSAL,
     FolderRemoved,
     Home,
     LockFile,
@@ -39,7 +41,7 @@ def find_running(
 
     Args:
         topology: A name, a topology's file, or a client's key file. None means the only running topology.
-        folder: The folder in which the home must be, if that matters.
+        folder: The folder in which the home must be, if that matters. A rehearsal is found only by its folder.
         hint: How to choose a topology, for the error when several match.
         needs_files: Whether the caller reads the files of the run.
 
@@ -66,11 +68,10 @@ def find_running(
         found = [(home, lock) for home, lock in found if Path(lock.file) == Path(topology).resolve()]
     elif topology is not None:
         found = [(home, lock) for home, lock in found if home.name == topology]
+    if chosen is None:
+        found = [(home, lock) for home, lock in found if not lock.is_rehearsal]
     if not found:
-        if topology is None:
-            raise NotRunning(f"no topology is running; start one with: {command_name()} up FILE")
-        others = ", ".join(home.name for home, _ in everything) or "none"
-        raise NotRunning(f"{topology!r} is not running; running are: {others}")
+        raise _not_running(topology, everything)
     if len(found) > 1:
         names = "".join(f"\n  {home.name}  {lock.file}" for home, lock in found)
         raise UserError(f"several topologies are running; say which with {hint}:{names}")
@@ -78,6 +79,19 @@ def find_running(
     if needs_files:
         require_files(home, lock)
     return home, lock
+
+
+def _not_running(topology: str | None, everything: list[tuple[Home, LockFile]]) -> NotRunning:
+    rehearsals = "".join(f"; {where_rehearsal_is(home)}" for home, lock in everything if lock.is_rehearsal)
+    if topology is None:
+        return NotRunning(f"no topology is running; start one with: {command_name()} up FILE{rehearsals}")
+    others = ", ".join(home.name for home, lock in everything if not lock.is_rehearsal) or "none"
+    return NotRunning(f"{topology!r} is not running; running are: {others}{rehearsals}")
+
+
+def where_rehearsal_is(home: Home) -> str:
+    """Return a sentence that says how to reach a rehearsal."""
+    return f"a rehearsal of {home.name} is found only by --dir {shlex.quote(str(home.folder.parent))}"
 
 
 def require_files(home: Home, lock: LockFile) -> None:
@@ -132,7 +146,7 @@ def _name_and_file(found: tuple[Home, LockFile]) -> tuple[str, str]:
 def _noted() -> Iterator[Path]:
     """Yield the homes that launchers have noted in the user's runtime folders. Remove the notes of removed homes."""
     for place in _runtime_folders():
-        for note in sorted(place.glob(f"*/{NOTE}")):
+        for note in sorted([*place.glob(f"*/{NOTE}"), *place.glob(f"*/{NOTE_OF_A_REHEARSAL}")]):
             try:
                 folder = Path(note.read_text())
             except FileNotFoundError:  # the topology has just stopped

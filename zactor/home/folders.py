@@ -36,7 +36,7 @@ from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.statenote import cluster_of, prepare_folder, read_note
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
-from zactor.storage.statefolder import STATE_FORMAT
+from zactor.storage.statefolder import REHEARSAL, STATE_FORMAT
 from zactor.system.files import allocate
 from zactor.topology.model import Instance, Topology
 
@@ -52,6 +52,7 @@ SOCKETS = "sockets"
 LOCK = "lock"
 HAND_LOCK = "hand.lock"  # of an agent
 NOTE = "home"
+NOTE_OF_A_REHEARSAL = "rehearsal"  # another name, so that the clients of 0.4.0 do not find a rehearsal either
 
 CLUSTER = "@cluster"
 """The file in the state that has the topology's id."""
@@ -94,6 +95,7 @@ class LockFile(msgspec.Struct, frozen=True):
     doing: str = ""
     inode: int = 0
     """Only in the second lock: the inode of the first lock, by which a removed home is noticed."""
+    is_rehearsal: bool = False
 
 
 class AlreadyRunning(UserError):
@@ -149,6 +151,7 @@ class Home:
         self._lock: FileLock | None = None
         self._second_lock: FileLock | None = None  # beside the note
         self._is_program = False
+        self._runs_rehearsal = False
         self._sockets = ""
         self._notes: set[Path] = set()
 
@@ -166,6 +169,11 @@ class Home:
     def restored(self) -> Path:
         """The folder in which a complete restored state waits, until `settle` moves it to `state`."""
         return self.folder / "restored"
+
+    @property
+    def is_rehearsal(self) -> bool:
+        """Whether `restore --rehearsal` has made the state."""
+        return ((self.restored if self.restored.exists() else self.state) / REHEARSAL).exists()
 
     @property
     def sockets(self) -> Path:
@@ -249,6 +257,7 @@ class Home:
         self._lock = self._take_lock(self._lock_name)
         self._release_second()
         self._is_program = is_program
+        self._runs_rehearsal = self.is_rehearsal
         self._sockets = self._make_sockets()
         self.note(run, file)
         self.announce()
@@ -311,7 +320,8 @@ class Home:
         place = self.note_folder
         place.mkdir(mode=0o700, exist_ok=True)
         self._notes.add(place)
-        write_whole(place / NOTE, str(self.folder).encode(), durable=False)
+        name = NOTE_OF_A_REHEARSAL if self._runs_rehearsal else NOTE
+        write_whole(place / name, str(self.folder).encode(), durable=False)
 
     def note(self, run: str, file: str, launcher: str = "") -> None:
         """Write the run and the topology's file into the lock that this process holds. An agent adds its `launcher`."""
@@ -325,6 +335,7 @@ class Home:
             sockets=self._sockets,
             is_hand=self._lock_name == HAND_LOCK,
             launcher=launcher,
+            is_rehearsal=self._runs_rehearsal,
         )
         self._lock.write(msgspec.json.encode(content))
         if self._second_lock is not None:

@@ -37,6 +37,7 @@ from zactor.moved.main_names import MAIN, present_module
 from zactor.plugins import main_file
 from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
+from zactor.topology.hosts import off_hosts
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
 
@@ -91,7 +92,8 @@ def launch(
         main_file.check_guard()
         if warning := main_file.warning_of_arguments():
             _log.warning("%s", warning)
-    return Launched(checked, home_of(checked, None if folder is None else Path(folder)), to_seconds(timeout_s))
+    home = home_of(checked, None if folder is None else Path(folder))
+    return Launched(off_hosts(checked) if home.is_rehearsal else checked, home, to_seconds(timeout_s))
 
 
 class Launched:

@@ -82,6 +82,8 @@ class Launcher:
         self._hosts: Hosts | None = None
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
+            if home.is_rehearsal:
+                raise UserError(f"a rehearsal runs on none of the hosts of {home.name}; start it from its file")
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
         self._custodian = StateCustodian(home)
         self.run = Run(topology, home, run, engine, tell, self._custodian)

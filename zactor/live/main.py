@@ -22,7 +22,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.kernel.queries.inspection import activity
-from zactor.live import stdout
+from zactor.live import rehearsal, stdout
 from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
 from zactor.live.collector import Collector
 from zactor.live.exit import NodeEnding
@@ -224,7 +224,8 @@ def main() -> NoReturn:
     ending = NodeEnding()
     loop = NodeLoop()
     asyncio.set_event_loop(loop)
-    ending.end(*loop.run_until_complete(_run(pipes, assignment, loop, ending)))
+    with rehearsal.own_process(assignment.state):
+        ending.end(*loop.run_until_complete(_run(pipes, assignment, loop, ending)))
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+import msgspec
 import zmq
 
 from zactor.errors import Refused, UserError
@@ -33,6 +34,7 @@ from zactor.live.port_connections import PortConnections
 from zactor.live.port_keys import PortAdmission, why_handshake_failed
 from zactor.live.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
 from zactor.live.port_sockets import SocketFile, host_of, shut_down, tcp_listener
+from zactor.live.rehearsal import free_address
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.units import parse_address
 from zactor.world import (
@@ -96,6 +98,8 @@ class Ports:
     `is_paced(token)` says whether the actor of a `Listen` wants to be told of slow readers, instead of losing messages.
     """
 
+    is_rehearsal = False
+
     def __init__(self, complete: Complete, is_paced: Callable[[int], bool] = lambda _token: False) -> None:
         self._is_paced = is_paced
         self._complete = complete
@@ -148,6 +152,8 @@ class Ports:
             self._complete(token, port.address, None)
 
     def _opened(self, token: int, operation: Listen) -> _Port | LiveUdpPort:
+        if self.is_rehearsal:
+            operation = msgspec.structs.replace(operation, address=free_address(operation.address))
         if operation.address.startswith("udp://"):
             return LiveUdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
         if isinstance(operation, ListenWithKeys):

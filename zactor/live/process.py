@@ -35,6 +35,7 @@ from zactor.live.faults import ProcessFault
 from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
 from zactor.live.recordings import ProcessRecording
+from zactor.live.rehearsal import is_rehearsal
 from zactor.live.sharded_state import check_sharding
 from zactor.live.stamps import Expected, StateMissing
 from zactor.live.state_folders import StateFolders
@@ -105,6 +106,7 @@ class NodeProcess:
         assert self.world.disk is not None, "a process has one"
         self._folders.stamps.forget = self.world.disk.forget
         self.world.listeners = assignment.listeners
+        self.world.is_rehearsal = is_rehearsal(assignment.state)
         self.world.kernel.is_on_hold = assignment.is_on_hold
         self._health = HealthCheck(self.world.kernel, self._folders.root, self.world.disk.warnings)
         self._recording = ProcessRecording(self.world, assignment, self._instances)

@@ -88,6 +88,7 @@ class LiveWorld:
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.book: Book | None = None
+        self.is_rehearsal = False
         self.listeners = ""  # this, `folder` and `book_readers` are for `zactor.servers.sidecar`
         self.folder = Path()
         self.recordings: Recordings | None = None
@@ -193,6 +194,7 @@ class LiveWorld:
             from zactor.live.ports import Ports
 
             self._ports = Ports(self._port_done, self._waits_for_readers)
+            self._ports.is_rehearsal = self.is_rehearsal
             self._give_keys_to_ports()
         return self._ports
 

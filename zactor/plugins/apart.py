@@ -161,7 +161,7 @@ def quietly() -> Iterator[None]:
 
     This is for the imports of commands that run the code themselves, such as `sim` and `replay`.
     """
-    with open(os.devnull, "wb") as nothing, _printing_into(nothing.fileno()), _free_ports():
+    with open(os.devnull, "wb") as nothing, _printing_into(nothing.fileno()), free_ports():
         yield
 
 
@@ -187,7 +187,7 @@ def _flush() -> None:
 
 
 @contextlib.contextmanager
-def _free_ports() -> Iterator[None]:
+def free_ports() -> Iterator[None]:
     """Make sockets bind a free local port in place of a fixed port, which the node may hold or need in a moment."""
     bind = socket.socket.bind
 
@@ -304,7 +304,7 @@ def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *,
         if is_offline:
             leave_the_network()
         threading.Thread(target=_end_with_parent, args=(alive,), daemon=True).start()
-        with _free_ports(), open(outcome, "wb") as pipe:
+        with free_ports(), open(outcome, "wb") as pipe:
             pipe.write(msgspec.json.encode(_outcome_of(work)) + b"\n")
     except BaseException:
         traceback.print_exc()

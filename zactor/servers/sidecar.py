@@ -29,7 +29,7 @@ from zactor.kernel.formats.layouts import Layout as Layout
 from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, INDEPENDENT, JOB, PATIENT, SHIELDED
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.capacity import Capacity, GetCapacity
-from zactor.live import speakers, stdout
+from zactor.live import rehearsal, speakers, stdout
 from zactor.live.book import Book
 from zactor.live.listeners import BACKLOG as BACKLOG
 from zactor.live.listeners import borrowed
@@ -107,6 +107,8 @@ def server_key() -> str:
 def listening(host: str, port: int) -> AbstractAsyncContextManager[socket.socket]:
     """Return a listening TCP socket, for `async with`. The socket outlives restarts of the process. Raises OSError."""
     world, node = _caller()
+    if world.is_rehearsal:
+        return borrowed(world.listeners, rehearsal.LOOPBACK, 0, node)
     return borrowed(world.listeners, host, port, node)
 
 

@@ -31,6 +31,9 @@ PLAIN_FORMAT = 1
 
 STATE_NOTE = "@node.json"
 
+REHEARSAL = "@rehearsal"
+"""A marker file in the state that `restore --rehearsal` has made: see `zactor.live.rehearsal`."""
+
 DURABLE = "@durable"
 """The state folder with the journals of durable actors. Each process has a folder in it."""
 

@@ -15,6 +15,7 @@ from zactor.errors import UserError
 from zactor.plugins.apart import apart, quietly
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
 from zactor.topology.diagnostics import Diagnostic, Diagnostics, TopologyError
+from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology, file_and_class
 from zactor.topology.python_file import topology_name
 from zactor.topology.read import composed, read, read_python
@@ -38,6 +39,8 @@ class GivenTopology(msgspec.Struct, frozen=True):
     chosen: str = ""
     """The class in `counter.py:Counter`. For a Python file, `text` has only the name: the rest needs an import."""
     http_port: int | None = None
+    is_rehearsal: bool = False
+    """Whether all processes are to run on this computer, whatever hosts the file has."""
 
     @classmethod
     def of(cls, path: Path, words: Sequence[str] = (), http_port: int | None = None) -> GivenTopology:
@@ -87,7 +90,8 @@ class GivenTopology(msgspec.Struct, frozen=True):
             return read_python(
                 self.path, self.chosen, self.http_port, inline=inline, overrides=self.overrides, piped=self.piped
             )
-        return read(self.text, self.path, inline=inline, overrides=self.overrides, piped=self.piped)
+        topology = read(self.text, self.path, inline=inline, overrides=self.overrides, piped=self.piped)
+        return off_hosts(topology) if self.is_rehearsal else topology
 
 
 @functools.lru_cache(maxsize=1)

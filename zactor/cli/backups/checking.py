@@ -7,9 +7,12 @@ from pathlib import Path
 
 import typer
 
+from zactor.cli.backups.losses import doubt_of_older_save, say_origin
+from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
+from zactor.launchers.backup.coverage import uncovered, with_known_state
 from zactor.launchers.backup.forms import given_save, has_shards, sharded_saves
 from zactor.launchers.backup.restoring import check_kinds
 from zactor.launchers.changes import listing
@@ -18,30 +21,35 @@ from zactor.topology.model import Topology
 from zactor.upgrades.state_checks import SaveVerdict, state_checks
 
 
-def check_save(folder: Path, wanted: Topology | None) -> None:
+def check_save(folder: Path, wanted: Topology | None, later_save: str | None = None) -> None:
     """Check the checksums of a save, and that the code of `wanted` opens its state. Exit with 1 if that code does not.
 
-    Raises `UserError` for a save that is damaged or unfinished.
+    The same goes for a save that has failed. Raises `UserError` for a save that is damaged or unfinished, and for a
+    `later_save` that `--purges` would refuse.
     """
     head, files = read_save(folder)
     for file in files:
         deque(content_of(folder, file), 0)
     saved = states_in(folder / STATE)
-    damaged: list[str] = []
-    if has_shards(saved):
-        damaged += sharded_saves().damaged_shards(folder / STATE, saved)
-        absent = [name for name in head.nodes if name not in saved.plain]
-        damaged += () if damaged else sharded_saves().shards_without_majority(folder / STATE, saved, absent)
-    for damage in damaged:
-        say(f"the state was damaged before it was saved: {damage}")
-    if damaged:
+    faults = [f"this save has failed: {each}" for each in head.faults or ()]
+    faults = faults or [f"the state was damaged before it was saved: {each}" for each in _damage(folder, head, saved)]
+    for fault in faults:
+        say(fault)
+    if faults:
         raise typer.Exit(FAILED)
-    typer.echo(
-        f"{head.topology}: the save of {head.time} is whole: {counted(len(files), sum(each.size for each in files))}"
-    )
+    if later_save is not None:
+        purges_in_later_save(later_save, head, None)
+    doubt = doubt_of_older_save(head, saved, wanted)
+    size = counted(len(files), sum(each.size for each in files))
+    typer.echo(f"{head.topology}: the save of {head.time} is {'undamaged' if doubt else 'whole'}: {size}")
+    if doubt:
+        say(doubt)
     if wanted is None:
         say(f"no code was tried, since there is no {DEFAULT_FILE}; name the topology with -t FILE")
         return
+    say_origin(head, wanted.name, "")
+    if empty := uncovered(with_known_state(wanted), saved, wanted):
+        say(f"the save has nothing of {listing(empty)}, which would be empty")
     verdict = _try_code(folder, head, files, saved, wanted)
     for text in (*verdict.warnings, *verdict.objections):
         say(text)
@@ -55,6 +63,15 @@ def check_save(folder: Path, wanted: Topology | None) -> None:
         typer.echo(f"only a start opens the files of {listing(plain)}")
     if idle := sorted(others - wanted.nodes.keys()):
         say(f"{wanted.file} has no {listing(idle)}: no code was tried on their state")
+
+
+def _damage(folder: Path, head: SaveHead, saved: StateSurvey) -> list[str]:
+    """Describe the shards that have only damaged copies, or else those without a majority."""
+    if not has_shards(saved):
+        return []
+    absent = [name for name in head.nodes if name not in saved.plain]
+    damaged = list(sharded_saves().damaged_shards(folder / STATE, saved))
+    return damaged or list(sharded_saves().shards_without_majority(folder / STATE, saved, absent))
 
 
 def _try_code(

@@ -10,6 +10,7 @@ from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
+from zactor.launchers.backup.coverage import are_unrelated
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in
@@ -20,7 +21,7 @@ _FROM_A_SAVE = "name the newest save with --purges SAVE"
 _BEGAN_ANEW = "has begun empty, and does not go on from the restored save"
 
 
-def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLists:
+def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> PurgeLists:
     """Return the lists in the save that `--purges` names. `head` is that of the restored save. Raises `UserError`."""
     with places.as_folder(source, scratch) as folder:
         later, files = read_save(folder)
@@ -28,7 +29,9 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path) -> PurgeLis
             raise UserError(f"--purges names a save of {later.time}, which is older than that of {head.time}")
         if later.topology != head.topology and later.cluster != head.cluster:
             raise UserError(f"--purges names a save of {later.topology}, and the restored one is of {head.topology}")
-        if _are_unrelated(later.cluster, head.cluster):
+        for fault in later.faults or ():
+            say(f"the save of --purges has failed, so its list may lack purges: {fault}")
+        if are_unrelated(later.cluster, head.cluster):
             say(f"the save of --purges {_BEGAN_ANEW}, so its list may lack purges")
         for file in files:
             deque(content_of(folder, file), 0)
@@ -64,7 +67,7 @@ def all_purges(
         lists = {}
     if not lists and of_later_save is None:
         say(f"no state has a list of purges, so what was purged since the save comes back; {_FROM_A_SAVE}")
-    elif of_later_save is None and _are_unrelated(home.known_cluster(), head.cluster):
+    elif of_later_save is None and are_unrelated(home.known_cluster(), head.cluster):
         say(f"the present state {_BEGAN_ANEW}, so what was purged since the save comes back; {_FROM_A_SAVE}")
     for node, listed in (of_later_save or {}).items():
         lists.setdefault(node, {}).update(listed)
@@ -74,8 +77,3 @@ def all_purges(
     if dropped := sorted(node for node, listed in lists.items() if listed and node not in restored):
         say(f"the save has no {listing(dropped)}, so that list of purges ends; at a later restore, {_FROM_A_SAVE}")
     return lists
-
-
-def _are_unrelated(cluster: str, other: str) -> bool:
-    """Return whether two ids of a topology are known, and differ. A start without any state makes a new id."""
-    return bool(cluster and other) and cluster != other

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections import deque
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import msgspec
 import typer
 
 from zactor.cli.backups.hosts import free_hosts
+from zactor.cli.backups.losses import check_losses
 from zactor.cli.backups.purges import all_purges, purges_in_later_save
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say, shown
@@ -21,18 +23,29 @@ from zactor.launchers.backup.forms import GivenSave, given_save
 from zactor.launchers.backup.hold import can_be_held, is_held
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
+from zactor.launchers.releases.store import FAILED, ReleaseStore, is_same, release_before
 from zactor.launchers.state.memory import forget, write_memory
 from zactor.storage.atomic import write_whole
 from zactor.storage.setbacks import SETBACK, Setback
-from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.storage.statefolder import DURABLE, REHEARSAL, STATE_NOTE
 from zactor.topology.model import Topology
-from zactor.units import format_duration
+
+_UNITS = (("day", 86_400), ("hour", 3600), ("minute", 60))
 
 
-def restore_state(folder: Path, wanted: Topology, home: Home, later_save: str | None, *, yes: bool) -> None:
+def restore_state(
+    folder: Path,
+    wanted: Topology,
+    home: Home,
+    later_save: str | None,
+    *,
+    yes: bool,
+    discard: Sequence[str] = (),
+    is_rehearsal: bool = False,
+) -> None:
     """Replace the state of a stopped topology by the save in a folder. Raises `UserError` before any change.
 
-    The purges that the replaced state or `later_save` lists are repeated.
+    The purges that the replaced state or `later_save` lists are repeated. `discard` is `--discard-state`.
     """
     head, files = read_save(folder)
     for file in files:  # before they are parsed
@@ -43,6 +56,7 @@ def restore_state(folder: Path, wanted: Topology, home: Home, later_save: str | 
     listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder)
     say(f"the save is {_age_of(head)}, and goes to {_places_of(wanted, home)}")
     free_hosts(wanted, home)
+    check_losses(head, given.saved, wanted, home, discard)
     if purges := all_purges(wanted, home, head, given.saved, listed):
         given = given_save(folder, head, files, wanted, purges)
     with ExitStack() as opened:
@@ -50,13 +64,15 @@ def restore_state(folder: Path, wanted: Topology, home: Home, later_save: str | 
         if any(place.has_state for place in places.values()):
             confirm_removal(home, yes=yes)
         opened.enter_context(given.dealt(home))
+        if is_rehearsal:
+            places[""].add(REHEARSAL, [])
         _replace(places, given, wanted, home)
     typer.echo(f"{home.name}: restored {counted(len(files), sum(each.size for each in files))}, saved at {head.time}")
     for note in given.notes:
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"{wanted.file} has no {', '.join(idle)}: their state was restored, too")
-    _say_next_start(wanted, home)
+    _say_next_start(head, wanted, home)
 
 
 def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topology, home: Home) -> None:
@@ -87,7 +103,9 @@ def _age_of(head: SaveHead) -> str:
     with suppress(ValueError):
         age_s = int(time.time() - moment_of(head).timestamp())
         if age_s >= 0:
-            return f"{format_duration(max(age_s, 1) * 10**9)} old"
+            unit, unit_s = next((each for each in _UNITS if age_s >= 2 * each[1]), ("second", 1))
+            count = max(1, round(age_s / unit_s))
+            return f"{count} {unit}{'' if count == 1 else 's'} old"
     return f"of {head.time}"  # a clock is wrong
 
 
@@ -98,11 +116,31 @@ def _places_of(wanted: Topology, home: Home) -> str:
     return f"the {'hosts' if len(wanted.hosts) > 1 else 'host'} {hosts}"
 
 
-def _say_next_start(wanted: Topology, home: Home) -> None:
+def _flag_for_code(head: SaveHead, home: Home) -> str:
+    """Return the flag by which `up` starts the code that has written a save, or "". Name a later release."""
+    releases = ReleaseStore(home, say).releases() if head.topology == home.name else []
+    ran = None
+    with suppress(ValueError):
+        saved_ns = head.began_ns or moment_of(head).timestamp() * 1e9
+        ran = next((each for each in reversed(releases) if each.began_ns <= saved_ns and each.outcome != FAILED), None)
+    if ran is None:
+        return ""
+    latest = releases[-1]
+    if is_same(ran.topology, latest.topology):
+        return " --accepted" if latest.has_returned else ""
+    since = f"release {ran.number} has written the save, and `up` would load your present files"
+    if any(each.number == release_before(releases) and is_same(each.topology, ran.topology) for each in releases):
+        say(f"{since}; `up --back` starts that release")
+        return " --back"
+    say(f"{since}; see: {command_name()} runs --releases")
+    return ""
+
+
+def _say_next_start(head: SaveHead, wanted: Topology, home: Home) -> None:
     file = "" if wanted.file == str(DEFAULT_FILE) else f" {wanted.file}"
     # Without the folder of a rehearsal, the command would start the real state.
     folder = "" if home.folder == home_of(wanted, None).folder else f" --dir {shlex.quote(shown(home.folder.parent))}"
-    held_start = f"{command_name()} up -d --hold{file}{folder}"
+    held_start = f"{command_name()} up -d --hold{_flag_for_code(head, home)}{file}{folder}"
     is_durable = any(node.durable or node.sharding for node in wanted.nodes.values())
     if is_durable:
         say("the timers, schedules, steps and messages since the save will happen again")

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import typer
 
@@ -35,8 +36,16 @@ LOST_S = 1.0
 """Seconds to wait, after a file of the image is missing, for the launcher to report that the image is lost."""
 
 
+class _SaveGaps(NamedTuple):
+    """The `faults` that fail a save, the nodes whose states it is `missing`, and `notes` on harmless gaps."""
+
+    faults: list[str]
+    missing: list[str]
+    notes: list[str]
+
+
 def save_state(target: str, topology: Topology, home: Home, *, is_running: bool) -> None:
-    """Save a topology to a new folder, to `-` or to a URL. Exit with 1 if the save lacks an answered change."""
+    """Save a topology to a new folder, to `-` or to a URL. If it lacks an answered change, mark it and exit with 1."""
     started_s = time.monotonic()
     moment_s = time.time()
     target = places.named(target, home.name)
@@ -44,60 +53,66 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
     head = head_of(topology, home)
     known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
     left_out: dict[str, str] = {}
-    with ExitStack() as kept:
-        state = Path(kept.enter_context(tempfile.TemporaryDirectory())) if is_stream else Path(target, STATE)
-        with ExitStack() as opened:
-            writer: SaveWriter | TarSaveWriter
-            if is_stream:
-                writer = TarSaveWriter(opened.enter_context(places.writing(target)), head, outline=state)
-            else:
-                writer = opened.enter_context(new_save(Path(target), head))
-            copy = partial(_copy, topology, home, head, writer, opened, left_out)
+    with ExitStack() as opened:
+        writer: SaveWriter | TarSaveWriter
+        if is_stream:
+            state = Path(opened.enter_context(tempfile.TemporaryDirectory()))
+            writer = TarSaveWriter(opened.enter_context(places.writing(target)), head, outline=state)
+        else:
+            state = Path(target, STATE)
+            writer = opened.enter_context(new_save(Path(target), head))
+        with ExitStack() as reading:
+            copy = partial(_copy, topology, home, head, writer, reading, left_out)
             if is_running:
                 with_image(home, copy, left_out)
             else:
                 left_out |= free_hosts(topology, home, with_state=known)
                 copy(0, lambda _wait_s: True)
-            end = writer.finish()
-        where = f", to {masked(target)}" if is_url(target) else ""
-        summary = f"{home.name}: saved {counted(end.files, end.bytes)} in {time.monotonic() - started_s:.2f} s{where}"
-        typer.echo(summary, err=target == places.STANDARD)
-        if is_url(target):
-            say("the save is not encrypted, and has all data and secrets of the nodes: let nobody else read it")
-        for process, because in left_out.items():
-            say(f"{process} was left out, since {because}")
-        _check_saved(state, topology, known, has_rows=not is_stream)
+        gaps = _gaps_of(state, topology, known, has_rows=not is_stream)
+        if gaps.faults:
+            writer.mark(gaps.faults, gaps.missing)
+        end = writer.finish()
+    where = f", to {masked(target)}" if is_url(target) else ""
+    summary = f"{home.name}: saved {counted(end.files, end.bytes)} in {time.monotonic() - started_s:.2f} s{where}"
+    typer.echo(summary, err=target == places.STANDARD)
+    if is_url(target):
+        say("the save is not encrypted, and has all data and secrets of the nodes: let nobody else read it")
+    for process, because in left_out.items():
+        say(f"{process} was left out, since {because}")
+    for text in (*gaps.notes, *gaps.faults):
+        say(text)
+    if gaps.faults:
+        raise typer.Exit(FAILED)
     try:
         note_save(home, moment_s)
     except OSError as problem:
         say(f"the save is whole, but the metric of its age stays as it was: {problem}")
 
 
-def _check_saved(state: Path, topology: Topology, known: list[str], *, has_rows: bool) -> None:
-    """Report which of the `known` states a save lacks. Exit with 1 unless the save has every answered change.
+def _gaps_of(state: Path, topology: Topology, known: list[str], *, has_rows: bool) -> _SaveGaps:
+    """Find out which of the `known` states a save lacks, and whether it has every answered change.
 
     Without `has_rows`, `state` is only the outline of a stream, so the rows of shards cannot be read.
     """
     saved = states_in(state)
     reads_rows = has_rows and has_shards(saved)
-    damaged = list(sharded_saves().damaged_shards(state, saved)) if reads_rows else []
-    for damage in damaged:
-        say(f"the state was damaged before it was saved, so keep an earlier save: {damage}")
+    damaged = sharded_saves().damaged_shards(state, saved) if reads_rows else ()
+    faults = [f"the state was damaged before it was saved, so keep an earlier save: {each}" for each in damaged]
     absent = [name for name in known if name not in saved.plain and name not in saved.durable]
     missing = needed(topology, absent)
     spared = [name for name in absent if name not in missing]
-    lacks = sharded_saves().shards_without_majority(state, saved, spared) if reads_rows else ()
-    for lack in lacks:
-        say(f"the save may lack answered changes, so keep an earlier save: {lack}")
+    for lack in sharded_saves().shards_without_majority(state, saved, spared) if reads_rows else ():
+        faults.append(f"the save may lack answered changes, so keep an earlier save: {lack}")
         missing = absent
-    if spared and not missing:
-        say(f"the save is whole without {listing(spared)}: the other copies are a majority")
-        if has_shards(saved) and not has_rows:
-            say(f"no row of a stream is read; to be sure of each shard: {command_name()} restore --check")
+    notes = []
     if missing:
-        say(f"the save lacks the state of {listing(missing)}: it is missing, or on a host that the file has no more")
-    if missing or damaged:
-        raise typer.Exit(FAILED)
+        because = "it is missing, or on a host that the file has no more"
+        faults.append(f"the save lacks the state of {listing(missing)}: {because}")
+    elif spared:
+        notes.append(f"the save is whole without {listing(spared)}: the other copies are a majority")
+        if has_shards(saved) and not has_rows:
+            notes.append(f"no row of a stream is read; to be sure of each shard: {command_name()} restore --check")
+    return _SaveGaps(faults, missing, notes)
 
 
 def _copy(

@@ -16,13 +16,18 @@ from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.restoring import restore_state
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.topology import stopped_topology
-from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for
+from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say, shown
+from zactor.cli.invocation import CURRENT
 from zactor.errors import UserError
-from zactor.home.folders import AlreadyRunning, NotRunning
+from zactor.home.folders import AlreadyRunning, Home, NotRunning
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import has_state, read_save
+from zactor.launchers.releases.store import ReleaseStore
+from zactor.launchers.state.memory import MEMORY
 from zactor.live.commandline import hide_secrets_of_urls
+from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology
+from zactor.topology.values import is_name
 from zactor.values.urls import is_misspelled_url, is_url
 
 app = typer.Typer()
@@ -39,7 +44,9 @@ def save(
     """Save the state of all nodes, as of one moment.
 
     The save has every change that was answered before it. A running topology keeps running. For a stopped topology,
-    name its file: -t FILE.
+    name its file, or its name and its folder: -t NAME --dir .zactor.
+
+    A save that lacks a needed state is marked as failed, and the command exits with 1.
 
     A URL and standard output get one tar. After a URL that ends with /, the tar is named by topology and time.
     """
@@ -48,7 +55,7 @@ def save(
     try:
         home, lock = find_running(topology, home_folder)
     except NotRunning:
-        stopped = stopped_topology(topology)
+        stopped = stopped_topology(topology) or _last_accepted(topology, home_folder)
         if stopped is None:
             raise
         home = home_for(stopped, home_folder)
@@ -78,10 +85,23 @@ def restore(
     purges: Annotated[
         str | None, typer.Option("--purges", metavar="DIR|URL", help="A later save, whose listed purges are repeated.")
     ] = None,
+    rehearsal: Annotated[
+        bool, typer.Option("--rehearsal", help="With --dir: a trial, which takes no real clients, hosts or ports.")
+    ] = False,
+    discard_state: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NODE", help="Let a save of another topology remove this node's state; repeatable."),
+    ] = None,
 ) -> None:
     """Restore a save as the state of a stopped topology.
 
     The whole save is checked before anything is replaced. `up --hold` then starts the topology without its due work.
+
+    The command names a save that has failed or is of another topology, and each node that will be empty.
+
+    A rehearsal is found only by its `--dir`. It runs on this computer whatever hosts the file has, and gets a free port
+    of 127.0.0.1 for each fixed address. Only a library in C that opens a port itself is not covered. What your code
+    calls outside of zactor is still real, so start a rehearsal with `--hold`, and never release it.
     """
     hide_secrets_of_urls()
     source = _place(folder)
@@ -91,7 +111,7 @@ def restore(
     if check:
         wanted = _topology_to_restore(topology) if topology else stopped_topology(None)
         with _interruptible(), places.as_folder(source, None) as unpacked:
-            check_save(unpacked, wanted)
+            check_save(unpacked, wanted, later)
         return
     if source != places.STANDARD and not is_url(source) and (Path(source).is_dir() or not Path(source).exists()):
         read_save(Path(source))  # fails before the slow import of the topology's code
@@ -99,8 +119,42 @@ def restore(
     home = home_for(wanted, home_folder)
     if (lock := home.running()) is not None:
         raise AlreadyRunning(home.name, lock)
+    if rehearsal:
+        _check_place_of_rehearsal(wanted, home, home_folder)
+        wanted = off_hosts(wanted)
+    else:
+        _check_real_place(wanted, home)
     with _interruptible(), places.as_folder(source, home.folder) as unpacked:
-        restore_state(unpacked, wanted, home, later, yes=yes)
+        restore_state(unpacked, wanted, home, later, yes=yes, discard=discard_state or (), is_rehearsal=rehearsal)
+
+
+def _usual_home(topology: Topology) -> Home:
+    return home_for(topology, Path(topology.folder, ".zactor"))
+
+
+def _check_place_of_rehearsal(wanted: Topology, home: Home, folder: Path | None) -> None:
+    """Raise `UserError` unless a home is new, or that of an earlier rehearsal."""
+    fix = "name a new folder, such as --dir drill"
+    if folder is None or home.folder == _usual_home(wanted).folder:
+        raise UserError(f"nothing was restored: a rehearsal needs a folder of its own; {fix}")
+    if not home.is_rehearsal and (has_state(home) or (home.folder / MEMORY).exists()):
+        raise UserError(f"nothing was restored: {shown(home.folder)} has a {home.name} that is no rehearsal; {fix}")
+
+
+def _check_real_place(wanted: Topology, home: Home) -> None:
+    """Raise `UserError` for the home of a rehearsal. Warn if the user may have meant a rehearsal."""
+    if home.is_rehearsal:
+        raise UserError(f"nothing was restored: {shown(home.folder)} is a rehearsal; add --rehearsal, or remove it")
+    usual = _usual_home(wanted).folder
+    if home.folder != usual and (CURRENT.get().value("--dir") or usual.exists()):
+        say(f"this {home.name} will take the clients, hosts and ports of that name; for a trial, add --rehearsal")
+
+
+def _last_accepted(name: str | None, folder: Path | None) -> Topology | None:
+    """Return the topology that has last run under a name in a folder, or None. No file and no secret is read."""
+    if name is None or folder is None or not is_name(name):
+        return None
+    return ReleaseStore(Home(folder / name, name), say).accepted()
 
 
 @contextmanager

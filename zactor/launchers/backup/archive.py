@@ -12,7 +12,7 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
@@ -42,7 +42,11 @@ _TIME = "%Y-%m-%d %H:%M:%S UTC"
 
 
 class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
-    """The first line of a save. `zactor` is the version that wrote the save; `nodes` has the kind of each node."""
+    """The first line of a save. `zactor` is the version that wrote the save; `nodes` has the kind of each node.
+
+    `faults` says why `save` has exited with 1, and `lacks` names the states that it has missed. Saves up to 0.4.0 tell
+    neither: their `faults` are None. `began_ns` is `time` exactly, or 0.
+    """
 
     format: int = PLAIN_FORMAT
     zactor: str
@@ -51,6 +55,10 @@ class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str
     time: str
     nodes: dict[str, str]
+    began_ns: int = 0
+    is_rehearsal: bool = False
+    faults: tuple[str, ...] | None = None
+    lacks: tuple[str, ...] = ()
 
 
 class SavedFile(msgspec.Struct, frozen=True, array_like=True):
@@ -71,13 +79,17 @@ class SaveTrailer(msgspec.Struct, frozen=True):
 
 def head_of(topology: Topology, home: Home) -> SaveHead:
     """Return the head of a save that begins now."""
+    now_ns = time.time_ns()
     return SaveHead(
         zactor=VERSION,
         topology=topology.name,
         file=topology.file,
         cluster=home.known_cluster(),
-        time=time.strftime(_TIME, time.gmtime()),
+        time=time.strftime(_TIME, time.gmtime(now_ns // 10**9)),
         nodes=kinds_of(topology),
+        began_ns=now_ns,
+        is_rehearsal=home.is_rehearsal,
+        faults=(),
     )
 
 
@@ -87,6 +99,11 @@ def head_for(head: SaveHead, saved: Path) -> SaveHead:
     if note is not None and note.format > head.format:
         return msgspec.structs.replace(head, format=note.format)
     return head
+
+
+def marked(head: SaveHead, faults: Sequence[str], lacks: Sequence[str]) -> SaveHead:
+    """Return the head of a save that has failed."""
+    return msgspec.structs.replace(head, faults=tuple(faults), lacks=tuple(lacks))
 
 
 def moment_of(head: SaveHead) -> datetime:
@@ -122,6 +139,13 @@ class SaveWriter:
         if (head := head_for(self._head, self._folder / STATE / path)) is not self._head:
             self._head = head
             os.pwrite(self._about.fileno(), line_of(head), 0)  # the first line keeps its length
+
+    def mark(self, faults: Sequence[str], lacks: Sequence[str]) -> None:
+        """Write into the head that the save has failed."""
+        self._head = marked(self._head, faults, lacks)
+        _, _, files = (self._folder / ABOUT).read_bytes().partition(b"\n")
+        self._about.seek(0)
+        write_all(self._about, line_of(self._head) + files)  # the head has only grown
 
     def finish(self) -> SaveTrailer:
         """Sync all saved files, then write and return the trailer, the last line, which marks the save as complete."""

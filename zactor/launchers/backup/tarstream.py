@@ -13,7 +13,7 @@ import io
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, cast
@@ -28,6 +28,7 @@ from zactor.launchers.backup.archive import (
     head_for,
     leads_outside,
     line_of,
+    marked,
     write_all,
 )
 from zactor.live.cow_snapshot import PIECE_SIZE, SizedPieces
@@ -102,6 +103,10 @@ class TarSaveWriter:
         assert size == pieces.size, "the file of a snapshot keeps its size"
         self._write(bytes(-size % tarfile.BLOCKSIZE))
         return checksum
+
+    def mark(self, faults: Sequence[str], lacks: Sequence[str]) -> None:
+        """Write into the head that the save has failed."""
+        self._head = marked(self._head, faults, lacks)
 
     def finish(self) -> SaveTrailer:
         """Write the list of files and the end of the tar, and return the list's last line."""

@@ -33,7 +33,7 @@ from zactor.launchers.state.memory import StatePlace
 from zactor.live.cow_snapshot import Image, SizedPieces, forget_all_images
 from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
-from zactor.storage.statefolder import DURABLE, durable_folder
+from zactor.storage.statefolder import DURABLE, REHEARSAL, durable_folder
 from zactor.topology.model import Topology
 
 HAND_S = 5.0
@@ -140,7 +140,7 @@ class LocalState:
         """Yield the files of the state, without those that describe only this place, such as stamps."""
         for path, pieces in Image(self._home.state, self._image).files():
             folder, _, name = path.rpartition("/")
-            is_of_this_place = name in (STAMP, SETBACK) or folder == FIRST_FOLDER
+            is_of_this_place = name in (STAMP, SETBACK) or path == REHEARSAL or folder == FIRST_FOLDER
             if not is_of_this_place:
                 yield path, pieces
 

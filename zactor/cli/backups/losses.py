@@ -1,0 +1,86 @@
+"""Says what a save is and what its restore would lose, before `restore` replaces anything."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+
+from zactor.cli.common import is_like, say
+from zactor.errors import Corrupt, UserError
+from zactor.home.folders import Home
+from zactor.launchers.backup.archive import SaveHead
+from zactor.launchers.backup.coverage import foreign_origin, uncovered, with_known_state
+from zactor.launchers.backup.minorities import needed
+from zactor.launchers.backup.transfer import files_at
+from zactor.launchers.changes import listing
+from zactor.launchers.state.files import StateJob, StateSurvey
+from zactor.launchers.state.memory import StatePlace, read_memory
+from zactor.topology.model import Topology
+
+
+def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Home, discard: Sequence[str]) -> None:
+    """Name the faults of a save, and each node that would be empty.
+
+    Raises `UserError` if the save is of another topology, and has nothing of a state that `discard` does not name.
+    """
+    present, cluster = _present_state(wanted, home)
+    is_foreign = say_origin(head, home.name, cluster)
+    for fault in head.faults or ():
+        say(f"this save has failed: {fault}")
+    if doubt := doubt_of_older_save(head, saved, wanted):
+        say(doubt)
+    lost = uncovered(present, saved, wanted)
+    if is_foreign and (kept := [name for name in lost if not any(is_like(name, each) for each in discard)]):
+        consent = shlex.join(word for name in kept for word in ("--discard-state", name))
+        raise UserError(
+            f"nothing was restored: the save has nothing of {listing(kept)}, whose state would be lost; "
+            f"name a save of this topology, or give that state up with: {consent}"
+        )
+    if lost:
+        say(f"the save has nothing of {', '.join(lost)}, whose present state is removed")
+    if empty := [
+        each for each in uncovered([*head.lacks, *with_known_state(wanted)], saved, wanted) if each not in lost
+    ]:
+        say(f"the save has nothing of {', '.join(empty)}, which will be empty")
+
+
+def say_origin(head: SaveHead, name: str, cluster: str) -> bool:
+    """Say so if a save is of a rehearsal, or not of the topology with this name and id. Return whether it is not."""
+    if head.is_rehearsal:
+        say(f"the save is of a rehearsal of {head.topology}")
+    if origin := foreign_origin(head, name, cluster):
+        say(f"the save is of {origin}")
+    return bool(origin)
+
+
+def doubt_of_older_save(head: SaveHead, saved: StateSurvey, wanted: Topology | None) -> str:
+    """Return a warning if a save up to 0.4.0 may have failed, and else "". Such a save only lists its nodes."""
+    absent = [name for name in head.nodes if name not in saved.plain and name not in saved.durable]
+    absent = absent if wanted is None else needed(wanted, absent)
+    if head.faults is not None or not absent:
+        return ""
+    return (
+        f"a save of zactor {head.zactor} does not tell whether it has failed; it has no state of {listing(absent)}, "
+        "which is right only for nodes that had stored nothing"
+    )
+
+
+def _present_state(wanted: Topology, home: Home) -> tuple[list[str], str]:
+    """Return the instances that have state now, and the topology's id. A restore also mends a state that is damaged."""
+    names: list[str] = []
+    cluster = ""
+    released: set[str] = set()
+    with suppress(UserError):
+        if (memory := read_memory(home)) is not None:
+            released = {name for name, record in memory.records.items() if record.is_released}
+    for place in [StatePlace(*each) for each in wanted.hosts.items()] or [StatePlace()]:
+        try:
+            found = files_at(place, home).do(StateJob("survey")).survey
+        except (UserError, Corrupt) as problem:
+            say(f"the present state in {place} cannot be read, and is replaced whatever it has: {problem}")
+            continue
+        assert found is not None, "the job is a survey"
+        names += [name for name, state in (found.plain | found.durable).items() if not state.is_empty]
+        cluster = cluster or found.cluster
+    return [name for name in names if name not in released], cluster
