@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 
 from tests.fuzz import report
 from tests.fuzz.campaigns import Campaign
-from tests.fuzz.jobs import SEEDS_MAX, CampaignJob, Failure, Hunt, Job, UnitCheck, shuffled
+from tests.fuzz.jobs import MAIN_SUBJECTS, SEEDS_MAX, CampaignJob, Failure, Hunt, Job, UnitCheck, shuffled
 from tests.fuzz.workers import ENDING_SIGNALS, Pool
 
 FAILED, INTERRUPTED = 1, 130
@@ -24,7 +24,8 @@ FRESH_SEEDS = range(10**6, 10**9)
 """A run begins at one of these seeds, and goes on from there."""
 
 ABOUT = f"""\
-Runs campaigns and hunts mutants with fresh seeds, on all cores. The subjects get equal shares of the time.
+Runs campaigns and hunts mutants with fresh seeds, on all cores. The subjects get equal shares of the time, and
+the trials of these get more: {", ".join(MAIN_SUBJECTS)}. The summary names each campaign with too few seeds.
 A run fails for a seed that is wrong or does not count, and for a mark or a mutant that {SEEDS_MAX} seeds have missed.
 Each failure comes with the command that repeats it. See tests/fuzz/README.md."""
 

@@ -8,12 +8,21 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
-from tests.fuzz.campaigns import Campaign, Order, UnitTests
+from tests.fuzz.campaigns import Campaign, Order, Trial, UnitTests
 from tests.support.mutants import Mutant
 from zactor.sim.runner import SeedResult, classes
 
 SEEDS_MAX = 500
 """Within so many seeds a campaign must hit each of its marks, and find each of its mutants."""
+
+SEEDS_ENOUGH = 100
+"""So many seeds find a fault of 3 in 100 seeds with a chance of 95 %. Raft has had such a fault. Fewer say too little."""
+
+MAIN_SUBJECTS = ("raft", "paxos", "balancer", "files")
+"""The systems for which zactor is named."""
+
+MAIN_TRIAL_SHARES = 6
+"""A trial of a main subject runs so many times as long as the other campaigns of that subject."""
 
 FAILURES_MAX = 3
 """After so many failures a campaign ends: more of them would most likely show the same bug."""
@@ -69,6 +78,11 @@ class Job:
         """Whether the job goes before the others of its subject and sort."""
         return False
 
+    @property
+    def charged_s(self) -> float:
+        """The time that counts against the share of the job, and against that of its subject."""
+        return self.spent_s
+
     def _fail(self, what: str, because: str, first: int, last: int, hint: str = "") -> None:
         words = ["bin/fuzz", self.campaign.name, "--seeds", f"{first}" if first == last else f"{first}..{last}"]
         if self.mutant is not None:
@@ -108,6 +122,17 @@ class CampaignJob(Job):
         if self.count == SEEDS_MAX and self.missed_marks():
             what = f"{SEEDS_MAX} seeds never hit these marks"
             self._fail(what, ", ".join(self.missed_marks()), self.seeds[0], self.seeds[SEEDS_MAX - 1])
+
+    @property
+    def charged_s(self) -> float:
+        if isinstance(self.campaign, Trial) and self.campaign.subject in MAIN_SUBJECTS:
+            return self.spent_s / MAIN_TRIAL_SHARES
+        return self.spent_s
+
+    @property
+    def has_too_few_seeds(self) -> bool:
+        """Whether the run says nothing about this campaign. A failure says enough, and an explorer draws no seeds."""
+        return self.is_drawn and not self.failures and self.count < SEEDS_ENOUGH
 
     def missed_marks(self) -> list[str]:
         return sorted(name for name, count in self.marks.items() if not count)
@@ -185,18 +210,19 @@ class UnitCheck(Job):
 def next_job(jobs: Sequence[Job]) -> Job | None:
     """Return the job whose turn it is: the subjects get equal times, and so do a subject's campaigns and its mutants.
 
+    These are charged times, so the trials of the main subjects get more.
     Each campaign of a subject has a turn before the mutants. Of jobs that are level the first one goes.
     """
     waiting = [job for job in jobs if job.wanted()]
     by_subject: Counter[str] = Counter()
     by_sort: Counter[tuple[str, bool]] = Counter()
     for job in jobs:
-        by_subject[job.campaign.subject] += job.spent_s
-        by_sort[_sort_of(job)] += job.spent_s
+        by_subject[job.campaign.subject] += job.charged_s
+        by_sort[_sort_of(job)] += job.charged_s
 
     def rank(job: Job) -> tuple[object, ...]:
         has_had_turn = job.mutant is not None or job.spent_s > 0
-        return by_subject[job.campaign.subject], has_had_turn, by_sort[_sort_of(job)], not job.is_urgent, job.spent_s
+        return by_subject[job.campaign.subject], has_had_turn, by_sort[_sort_of(job)], not job.is_urgent, job.charged_s
 
     return min(waiting, key=rank, default=None)
 

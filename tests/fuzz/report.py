@@ -7,7 +7,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from tests.fuzz.jobs import SEEDS_MAX, CampaignJob, Failure, Hunt, Job, UnitCheck
+from tests.fuzz.jobs import SEEDS_ENOUGH, SEEDS_MAX, CampaignJob, Failure, Hunt, Job, UnitCheck
 
 WIDTH = 120
 
@@ -34,7 +34,8 @@ def failure_lines(failure: Failure) -> Iterator[str]:
 
 def summary(jobs: Sequence[Job]) -> Iterator[str]:
     """Yield the tables, and the commands that repeat the failures."""
-    yield from _campaign_lines([job for job in jobs if isinstance(job, CampaignJob)])
+    campaigns = [job for job in jobs if isinstance(job, CampaignJob)]
+    yield from _campaign_lines(campaigns)
     checks = {(job.campaign.name, job.mutant): job for job in jobs if isinstance(job, UnitCheck)}
     yield from _mutant_lines([job for job in jobs if isinstance(job, Hunt)], checks)
     failures = [failure for job in jobs for failure in job.failures]
@@ -42,13 +43,23 @@ def summary(jobs: Sequence[Job]) -> Iterator[str]:
         yield f"{len(failures)} failed. To repeat:"
         yield from (failure.command for failure in failures)
     elif has_results(jobs):
-        yield "nothing failed"
+        yield f"nothing failed{_reservation(campaigns)}"
     else:
         yield "no seed has ended in that time: give more --minutes"
 
 
 def has_results(jobs: Sequence[Job]) -> bool:
     return any(job.count for job in jobs if isinstance(job, CampaignJob | Hunt))
+
+
+def _reservation(campaigns: Sequence[CampaignJob]) -> str:
+    """Return what must be added to "nothing failed", so that a shallow run is not taken for a proof."""
+    shallow = sum(job.has_too_few_seeds for job in campaigns)
+    if not shallow:
+        return ""
+    if len(campaigns) == 1:
+        return ", but there were too few seeds to say anything"
+    return f", but {shallow} of {len(campaigns)} campaigns had too few seeds to say anything"
 
 
 def _campaign_lines(jobs: Sequence[CampaignJob]) -> Iterator[str]:
@@ -63,6 +74,8 @@ def _campaign_lines(jobs: Sequence[CampaignJob]) -> Iterator[str]:
         if len(begun) > 1 and len(marks) > MARKS_SHOWN + 1:
             marks[MARKS_SHOWN:] = [f"and {len(marks) - MARKS_SHOWN} more"]
         yield from _listed(f"{word} in {job.campaign.name}", marks)
+    shallow = [f"{job.campaign.name} ({job.count})" for job in begun if job.has_too_few_seeds]
+    yield from _listed(f"too few seeds, under {SEEDS_ENOUGH}", shallow)
     yield from _listed("not yet run", [job.campaign.name for job in jobs if not job.count])
     if jobs:
         yield ""

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.fuzz.campaigns import Order, Trial
-from tests.fuzz.jobs import FAILURES_MAX, SEEDS_MAX, CampaignJob, Hunt, Job, UnitCheck, next_job
+from tests.fuzz.campaigns import Order, SeededTests, Trial
+from tests.fuzz.jobs import FAILURES_MAX, SEEDS_ENOUGH, SEEDS_MAX, CampaignJob, Hunt, Job, UnitCheck, next_job
 from tests.fuzz.report import summary
 from tests.support.mutants import Mutant
 from zactor.sim.runner import SeedResult
@@ -48,10 +48,22 @@ def test_the_table_has_seeds_operations_faults_and_marks() -> None:
         "shop/trial      3      3       1,020   1,010          6      12        2  1 of 2",
         "seeds in which a fault acted: cut 3, kill 3",
         "not yet hit in shop/trial: full",
+        "too few seeds, under 100: shop/trial (3)",
         "not yet run: shop/other",
         "",
-        "nothing failed",
+        "nothing failed, but 2 of 2 campaigns had too few seeds to say anything",
     ]
+
+
+def test_nothing_has_failed_without_a_reservation_only_after_enough_seeds() -> None:
+    job = CampaignJob(TRIAL, SEEDS)
+
+    run(job, SEEDS_ENOUGH - 1)
+    assert said(job).endswith("shop/trial (99)\n\nnothing failed, but there were too few seeds to say anything")
+    run(job, 1)
+
+    assert "too few" not in said(job)
+    assert said(job).endswith("\nnothing failed")
 
 
 @pytest.mark.parametrize("verdict", ["violation", "stuck", "idle", "unknown"])
@@ -139,3 +151,17 @@ def test_subjects_get_equal_times_and_so_do_campaigns_and_mutants() -> None:
 
     assert turns[:3] == [shop[0], bank, shop[1]]
     assert Counter(turns) == {bank: 40} | dict.fromkeys(shop, 10) | dict.fromkeys(hunts, 2)
+
+
+@pytest.mark.parametrize("subject", ["raft", "paxos", "balancer", "files"])
+def test_a_trial_of_a_main_subject_gets_more_time_and_takes_none_from_its_mutants(subject: str) -> None:
+    trial = CampaignJob(Trial(f"{subject}/trial", ""), SEEDS)
+    cores = CampaignJob(SeededTests(f"{subject}/cores", []), SEEDS)
+    hunt = Hunt(trial.campaign, SEEDS, MUTANT)
+    bank = CampaignJob(Trial("bank/trial", ""), SEEDS)
+    jobs = [trial, cores, hunt, bank]
+
+    for _ in range(1300):
+        next_job(jobs).spent_s += 1
+
+    assert [job.spent_s for job in jobs] == pytest.approx([600, 100, 200, 400], abs=6)
