@@ -1,7 +1,7 @@
 """Golden files: `pytest --rewrite` writes them again, so that a change of what people see is read as a diff.
 
-`--all` runs what `bin/test` leaves out by the mark `extra`: see `support/choosing.py`. A test that is named by its `::`
-runs in any case.
+Without a flag, pytest runs the quick and the costly tests. `--quick` and `--costly` choose one of these sets, and
+`--all` adds those with the mark `extra`: see `support/choosing.py`. A test that is named by its `::` runs in any case.
 
 No test asserts a time, not even how long hypothesis may take for one example on a busy machine.
 """
@@ -20,8 +20,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from tests.support import core_alone, systems, user_modules
-from tests.support.choosing import KUBERNETES, Part, quick_among, read_part
+from tests.support import core_alone, shares, systems, user_modules
+from tests.support.choosing import COSTLY, KUBERNETES, QUICK, Part, gate_among, read_part, set_of
+from tests.support.costs import Costs
 from zactor.live import masking
 from zactor.live.process import COLLECT_AFTER, calm_collector
 from zactor.system.support import IS_LINUX
@@ -29,6 +30,7 @@ from zactor.system.support import IS_LINUX
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
 
 PART = pytest.StashKey[Part | str | None]()
+SET = pytest.StashKey[str | None]()
 
 UNTIMED = settings(settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
@@ -39,6 +41,8 @@ settings.load_profile("zactor")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="write golden files again instead of comparing with them")
+    parser.addoption(f"--{QUICK}", action="store_true", help="run only the tests without a mark `costly` or `extra`")
+    parser.addoption(f"--{COSTLY}", action="store_true", help="run only the tests with the mark `costly`")
     parser.addoption("--all", action="store_true", help="run also what takes minutes, or needs more programs")
     parser.addoption("--part", help=f"run one part of the tests: 2/4, or {KUBERNETES}")
 
@@ -60,6 +64,25 @@ def pytest_configure(config: pytest.Config) -> None:
         _keep_examples_the_same(config)
     part = config.getoption("--part")
     config.stash[PART] = None if part is None else read_part(part)
+    config.stash[SET] = _chosen_set(config)
+    if hasattr(config, "workerinput"):
+        return
+    if config.stash[SET] or config.getoption("--all"):
+        config.pluginmanager.register(Costs())
+    if _has_shares(config) and config.getoption("numprocesses", None):
+        config.pluginmanager.register(shares.Shares(config))
+
+
+def _chosen_set(config: pytest.Config) -> str | None:
+    flags = [name for name in (QUICK, COSTLY, "all") if config.getoption(name)]
+    if len(flags) > 1:
+        raise pytest.UsageError(f"--{flags[0]} and --{flags[1]} exclude each other: give one of them")
+    return next((name for name in flags if name != "all"), None)
+
+
+def _has_shares(config: pytest.Config) -> bool:
+    """Whether the run is a whole set. Files that are named go to each worker, whatever `pytest_ignore_collect` says."""
+    return config.stash[SET] is not None and not config.getoption("file_or_dir")
 
 
 def _keep_examples_the_same(config: pytest.Config) -> None:
@@ -73,13 +96,19 @@ def _keep_examples_the_same(config: pytest.Config) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave out the files of other parts, and with `-k` those that cannot have such a test. To import all is slow."""
+    """Leave out the files of other sets, parts and workers, and with `-k` those that cannot have such a test.
+
+    To import all is slow.
+    """
     if not IS_LINUX and systems.is_linux_folder(collection_path):
         return True
     if not core_alone.HAS_PLATFORM and core_alone.needs_platform(collection_path):
         return True
-    if collection_path.match("test_*.py") and not _is_in_part(collection_path, config):
-        return True
+    if collection_path.match("test_*.py"):
+        if not _is_in_part(collection_path, config):
+            return True
+        if _has_shares(config) and not shares.is_for_this_process(collection_path, config.stash[SET], config):
+            return True
     words = _words(config.getoption("keyword"))
     if collection_path.suffix != ".py" or not words or collection_path in _files_with(words):
         return None
@@ -126,7 +155,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     else:
         wanted = [item for item in usable if not item.get_closest_marker("cluster")]
         if not config.getoption("--all"):
-            wanted = quick_among(wanted)
+            wanted = gate_among(wanted)
+        if config.stash[SET]:
+            wanted = [item for item in wanted if set_of(item) == config.stash[SET]]
     chosen = {*wanted, *_named(usable, config)}
     config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
     items[:] = [item for item in items if item in chosen]

@@ -17,6 +17,8 @@ from tests.bench.raft.load import Load, measured
 from tests.bench.worker import worker
 from zactor.errors import UserError
 
+pytestmark = pytest.mark.costly
+
 SIZE = 3 << 20
 
 

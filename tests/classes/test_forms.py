@@ -147,6 +147,7 @@ def answers(stage: Stage, kind: Any, form: Form) -> list[int]:
     return [stage.ask(address, Quote(cents=100)) for _ in range(2)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("form", list(forms()))
 def test_a_form_works_or_is_refused(virtual: Stage, define: Callable[[Form], Any], form: Form) -> None:
     sort, _, text = form.outcome.partition(" ")

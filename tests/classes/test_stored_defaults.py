@@ -7,7 +7,7 @@ import pytest
 from zactor import Actor, Message, on
 from zactor.testing import Simulated
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 
 class Pay(Message[bool]):

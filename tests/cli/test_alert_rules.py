@@ -26,6 +26,8 @@ from tests.support.ports import free_port
 from tests.support.scrape import Scrape
 from zactor.cli.prometheus import exposition
 
+pytestmark = pytest.mark.costly
+
 PAGES = (page_of("monitoring"), page_of("running"))
 
 Series = dict[str, str]

@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.terminal import Terminal
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 
 def test_a_page_that_is_longer_than_the_window_goes_to_a_pager(terminal: Callable[[str], Terminal]) -> None:

@@ -12,7 +12,7 @@ import pytest
 from tests.cli.transcript import TIMEOUT_S, Place, lines_until
 from tests.live.running import alive, eventually
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 
 def is_ready(lines: list[str]) -> bool:

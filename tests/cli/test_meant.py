@@ -128,6 +128,7 @@ WORDS = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", sorted({*effects.DESTRUCTIVE, *effects.DESTRUCTIVE_WITH}))
 @pytest.mark.platform
 def test_a_command_that_destroys_asks_which_topology_is_meant(
@@ -148,6 +149,7 @@ def test_a_command_that_destroys_asks_which_topology_is_meant(
     )
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("running", "others", "folder", "flags", "is_meant"),
     [

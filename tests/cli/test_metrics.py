@@ -15,6 +15,8 @@ from tests.cli.transcript import Place
 from tests.support.ports import free_port
 from zactor.cli.prometheus import CONNECTIONS_MAX, LOOPBACK, exposition
 
+pytestmark = pytest.mark.costly
+
 ODD = 'a "b"\\\n'
 """A reason with all that has to be escaped."""
 

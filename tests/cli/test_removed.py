@@ -20,6 +20,8 @@ from zactor.home.runfiles import RunFiles
 from zactor.launchers import control
 from zactor.launchers.launcher import occupied
 
+pytestmark = pytest.mark.costly
+
 RUN = "20240306-100000-0000"
 
 

@@ -15,6 +15,8 @@ import typer
 from tests.docs.generated import COMMANDS, commands
 from zactor.cli.main import app, stand_ins
 
+pytestmark = pytest.mark.costly
+
 SURFACE = Path(__file__).parent / "surface.txt"
 
 

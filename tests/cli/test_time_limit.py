@@ -21,6 +21,8 @@ from zactor.home.folders import Home, Late
 from zactor.launchers import control
 from zactor.system.sockets import reachable
 
+pytestmark = pytest.mark.costly
+
 FOR_EVER_S = 50
 
 STUCK = (

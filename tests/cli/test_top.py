@@ -13,6 +13,8 @@ from tests.cli.transcript import TIMEOUT_S
 from zactor.cli.commands.top import RunSample, TopRow, between
 from zactor.errors import UserError
 
+pytestmark = pytest.mark.costly
+
 S = 1_000_000_000
 
 

@@ -15,6 +15,8 @@ from tests.kubernetes.exported import Project
 from tests.kubernetes.test_export import PASSWORD, PLANTED, VAULT
 from zactor.topology.loading import GivenTopology
 
+pytestmark = pytest.mark.costly
+
 GREETER = "name: t\nnodes: {greeter: {kind: hello.greeter, resources: {cpu: 0.1}, stop_timeout: 2m}}"
 
 

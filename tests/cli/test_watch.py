@@ -20,6 +20,8 @@ from zactor.cli.watch import files
 from zactor.cli.watch.files import ProjectFiles
 from zactor.errors import UserError
 
+pytestmark = pytest.mark.costly
+
 NEVER_NS = 1 << 63
 
 TELLER = """

@@ -13,7 +13,7 @@ from tests.testing.routes_app import Add, Slow, Tally
 from zactor import Actor, Message, on
 from zactor.testing import Stage
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 app = FastAPI()
 

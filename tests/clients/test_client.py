@@ -25,7 +25,7 @@ from zactor.kernel.delivery.greetings import CLIENTS_MAX
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 ECHO = f"name: echo\nnodes:\n  echo: {{kind: {kind('Echo')}}}\n"
 

@@ -22,7 +22,7 @@ from tests.live.running import Launched, eventually, eventually_in_loop, private
 from zactor import AsyncClient, Client, UserError
 from zactor.introspection.waiting_inputs import waits_for_others
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = """\
 name: tasks

@@ -13,7 +13,7 @@ import pytest
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, processes_here
 from zactor import AsyncClient, Client, ConnectionLost, Failure, OutcomeUnknown, registry
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("stopped_nodes.py")
 nodes = sys.modules[registry.find(f"{FILE}:Plain", Path("/")).__module__]

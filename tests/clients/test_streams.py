@@ -16,7 +16,7 @@ from tests.live.running import PATIENCE_S, Launched, command, eventually, tried,
 from zactor import ActorFailed, ActorStopped, Client, Refused
 from zactor.plugins import registry
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("streaming.py")
 TOPOLOGY = f"""\

@@ -18,7 +18,7 @@ from zactor import AskTimeout, Client, ConnectionLost, Down, Up
 from zactor.errors import ActorStopped, UserError
 from zactor.home.folders import NotRunning
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = f"name: sync\nnodes:\n  echo: {{kind: {kind('Echo')}}}\n  pair: {{kind: {kind('Echo')}, replicas: 2}}\n"
 

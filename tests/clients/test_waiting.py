@@ -14,7 +14,7 @@ from zactor.home import address_books, book_signal
 from zactor.home.book_signal import BookSignal, BookSignalReceiver
 from zactor.launchers.control import Nodes, ask_launcher
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 
 @pytest.mark.parametrize("last", [BookSignal.send, BookSignal.close])

@@ -65,6 +65,7 @@ SCENARIOS = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_truth_is_within_bounds_that_are_no_wider_than_they_must_be(name: str) -> None:
     for seed in range(20):
@@ -80,6 +81,7 @@ def test_the_truth_is_within_bounds_that_are_no_wider_than_they_must_be(name: st
             assert highest - lowest <= exchange.delay_ns + 2 * aged_ns + 20_000
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("name", "most_ns"), [("symmetric", 6_000), ("one way jitters", 6_000), ("a longer way", 6_000)]
 )

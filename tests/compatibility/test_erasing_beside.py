@@ -18,7 +18,7 @@ from zactor import AnswerErased, Client, PurgeIncomplete
 from zactor.kernel.connections.rights import Rights
 from zactor.live.book import Book
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = "{name: mixed, nodes: {people: {kind: './customers.py:Customer', copies: 3, shards: 3}}}"
 KEYS = [f"people:Quokka{number}" for number in range(8)]

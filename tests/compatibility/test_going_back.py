@@ -12,7 +12,7 @@ from tests.cli.transcript import Place
 from tests.support.older import python_with
 from zactor.version import VERSION
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 KINDS = """
 from zactor import Actor, Message, on

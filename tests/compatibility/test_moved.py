@@ -20,6 +20,8 @@ from zactor.moved.names import RENAMED
 from zactor.values.classes import class_named, without_imports
 from zactor.values.stored import dumps
 
+pytestmark = pytest.mark.costly
+
 HERE = Path(__file__).parent
 
 

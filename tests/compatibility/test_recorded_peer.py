@@ -16,6 +16,8 @@ from tests.support.older import python_with
 from zactor.debug.replay import Replay
 from zactor.recording.file import read
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.parametrize("file", ["kv.1.1.rec", "kv.1.2.rec"])
 def test_a_peer_of_0_2_0_does_the_same_today(tmp_path, file):

@@ -13,7 +13,7 @@ import pytest
 from tests.live.conftest import runtime  # noqa: F401 - a fixture of every test
 from tests.live.running import Launched, unpack, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 STORED = Path(__file__).with_name("d150354.tar.xz")
 

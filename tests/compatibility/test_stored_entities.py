@@ -18,6 +18,8 @@ from tests.launchers.keeping import Operator, operating, story
 from tests.launchers.test_state_shards import add, add_to_all, carts, kinds, node, restored, saved, until_total
 from tests.live.running import unpack
 
+pytestmark = pytest.mark.costly
+
 STORED = Path(__file__).with_name("entities.tar.xz")
 
 NODES = carts(replicas=3, copies=3) | {

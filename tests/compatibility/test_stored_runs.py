@@ -27,6 +27,8 @@ from zactor.stateful.entities.replay import EntityReplay
 from zactor.stateful.workflows.messages import RewriteRun
 from zactor.testing import Stage
 
+pytestmark = pytest.mark.costly
+
 STORED = Path(__file__).with_name("runs.tar.xz")
 
 KEY = "46611bb2b598451f50f07ea915e90001"

@@ -25,6 +25,8 @@ from zactor.cli.main import run
 from zactor.plugins import registry
 from zactor.sim import virtual
 
+pytestmark = pytest.mark.costly
+
 STORED = Path(__file__).with_name("script.tar.xz")
 
 WRITTEN_NS = 1_798_529_000 * 10**9

@@ -26,6 +26,8 @@ from zactor.kernel.scheduler import Kernel
 from zactor.sim.virtual import Virtual
 from zactor.sim.world import Knobs, ProcessWorld
 
+pytestmark = pytest.mark.costly
+
 Patch = pytest.MonkeyPatch
 Mutant = Callable[[Patch], None]
 

@@ -18,6 +18,8 @@ from tests.conformance.stage import Program
 from zactor.live.net.curve import new_secret
 from zactor.topology.model import TRANSPORTS, Transport
 
+pytestmark = pytest.mark.costly
+
 PROGRAMS = (
     "timers",
     "rings",

@@ -3,7 +3,11 @@
 The test takes seconds, and has no mark `extra` all the same: only it notices that a change makes zactor slower.
 """
 
+import pytest
+
 from tests.counters.checking import check_part
+
+pytestmark = pytest.mark.costly
 
 
 def test_the_counts_of_the_core_are_within_a_tenth_of_the_file(pytestconfig):

@@ -7,7 +7,7 @@ import pytest
 
 from tests.counters.checking import check_part
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 
 def test_the_counts_of_the_platform_are_within_a_tenth_of_the_file(pytestconfig):

@@ -86,6 +86,7 @@ class Caller(Actor):
         return 0
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", CALLS)
 def test_an_actor_gets_the_same_without_the_call(tmp_path: Path, name: str) -> None:
     CHOSEN.append(name)

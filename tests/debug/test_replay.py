@@ -23,6 +23,8 @@ from zactor.recording.recorder import Recorder
 from zactor.recording.values import PIECE_BYTES
 from zactor.sim.virtual import Outside, Virtual
 
+pytestmark = pytest.mark.costly
+
 SEGMENT = 1 << 14
 
 

@@ -24,7 +24,7 @@ from zactor.message import format_id
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 ROOT = Path(__file__).parent.parent.parent
 QUICKSTART = ROOT / "configs" / "quickstart.yaml"

@@ -111,6 +111,7 @@ def reported(folder: Path) -> list[str]:
     return [os.path.relpath(path, folder) for path, checksum in loaded_code.loaded_files(0).items() if checksum]
 
 
+@pytest.mark.costly
 def test_packages_of_an_editable_install_are_kept_and_count_as_changed_code(tmp_path: Path, monkeypatch) -> None:
     kept = {
         "../src/edited/__init__.py": "def late():\n    from edited_too.part import x",

@@ -17,6 +17,8 @@ from zactor.cli.api_markdown import entry_text
 from zactor.cli.commands.help import FORMER_NAMES, SYNONYMS, found
 from zactor.errors import UserError
 
+pytestmark = pytest.mark.costly
+
 GENERATE = "call: python -m tests.docs.generated"
 
 

@@ -10,6 +10,8 @@ import pytest
 from tests.docs.pages import DOCS, PAGES, links
 from zactor.cli.commands import help as manual
 
+pytestmark = pytest.mark.costly
+
 FIRST_BOOK = DOCS / "framework"
 
 SECOND_BOOK_WORDS = re.compile(

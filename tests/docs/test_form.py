@@ -11,6 +11,8 @@ import pytest
 from tests.docs.pages import PAGES, ROOT
 from zactor.cli.markdown import parted, plain, unlinked
 
+pytestmark = pytest.mark.costly
+
 TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), ROOT / "zactor/README.md"})
 
 ONCE = {

@@ -19,6 +19,8 @@ from zactor.topology.read import load
 from zactor.topology.sharding import SHARDING_KEYS
 from zactor.topology.trials import FAULTS
 
+pytestmark = pytest.mark.costly
+
 EXAMPLES = [(part, key) for part, keys in KEYS.items() for key in keys]
 
 

@@ -12,6 +12,8 @@ from playwright.sync_api import sync_playwright
 from tests.docs.pages import PAGES, ROOT
 from tests.docs.site import stage
 
+pytestmark = pytest.mark.costly
+
 CHROMIUM = shutil.which("chromium")
 
 

@@ -5,8 +5,12 @@ from __future__ import annotations
 import ast
 import re
 
+import pytest
+
 from tests.docs.pages import ROOT, page_of
 from zactor.cli.commands.help import ERROR_PAGES, found
+
+pytestmark = pytest.mark.costly
 
 
 def says(source: str, words: str) -> bool:

@@ -17,6 +17,8 @@ from tests.docs.reader import Reader, commands, edit, fits, patched
 from tests.hosts.lab import lab, missing
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.costly
+
 PAGE = page_of("tutorial")
 BLOCKS = list(examples(PAGE))
 ON_ONE_COMPUTER = [each for each in BLOCKS if each.section != "run-on-three-computers"]

@@ -16,7 +16,7 @@ SEEDS_MAX = 500
 """Within so many seeds a campaign must hit each of its marks, and find each of its mutants."""
 
 SEEDS_ENOUGH = 100
-"""So many seeds find a fault of 3 in 100 seeds with a chance of 95 %. Raft has had such a fault. Fewer say too little."""
+"""So many seeds find a fault of 3 in 100 seeds with a chance of 95 %. Fewer say too little."""
 
 MAIN_SUBJECTS = ("raft", "paxos", "balancer", "files")
 """The systems for which zactor is named."""

@@ -17,6 +17,8 @@ from tests.fuzz.planted import each_seventh_fails
 from tests.fuzz.subjects import CAMPAIGNS
 from tests.support.mutants import ROOT
 
+pytestmark = pytest.mark.costly
+
 PLANTED = [sys.executable, "-m", "tests.fuzz.planted"]
 
 

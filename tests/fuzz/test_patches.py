@@ -13,6 +13,8 @@ import pytest
 from nodes.paxos.quorums import Quorums, flexible
 from tests.support.mutants import ROOT, Mutant, mistaken
 
+pytestmark = pytest.mark.costly
+
 FILES = sorted(path for path in ROOT.glob("tests/*/**/*mutants.py") if path.parent.name != "support")
 FILES = [path for path in FILES if not path.name.startswith("test_")]
 

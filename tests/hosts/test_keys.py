@@ -15,6 +15,8 @@ from tests.live.running import Launched, eventually, private_runtime, processes_
 from zactor import Client, ConnectionLost, Down, Forbidden, Ref, Up
 from zactor.errors import ActorStopped, UserError
 
+pytestmark = pytest.mark.costly
+
 PORTS_HOST = f"127.{os.getpid() >> 14 & 127 | 1}.{os.getpid() >> 7 & 127}.{os.getpid() & 127 | 1}"
 """Its ports are said, so nobody else may have them."""
 

@@ -118,6 +118,7 @@ def compare_with_croniter(cron, ours):
         assert again.replace(fold=0).timestamp() in moments
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("zone", ZONES)
 @pytest.mark.parametrize("line", LINES)

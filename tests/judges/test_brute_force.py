@@ -15,6 +15,8 @@ from zactor.judges.history import Operation
 from zactor.judges.linearizability import LINEARIZABLE, SEQUENTIAL, Criterion, judge_order
 from zactor.judges.models import BUILT_IN
 
+pytestmark = pytest.mark.costly
+
 HISTORIES, HISTORIES_SHARE = 10_000, 3_000
 """The number of histories for all models together: with `--all`, and usually. Fewer find each mutant."""
 

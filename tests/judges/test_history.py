@@ -125,6 +125,7 @@ values = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.costly
 @given(values, values)
 def test_values_come_back_from_a_file_as_they_are_in_memory(argument: Any, result: Any) -> None:
     lines: list[str] = []

@@ -15,6 +15,8 @@ from zactor.judges import deductions, linearizability, models, search
 from zactor.judges.linearizability import LINEARIZABLE, judge_order
 from zactor.judges.models import BUILT_IN
 
+pytestmark = pytest.mark.costly
+
 MUTANTS = {
     "unknown operations never happen": ("if start < horizon", "if start < horizon and ends[index] != NEVER"),
     "unknown operations must happen": ("if done.end != NEVER:", "if done.id >= 0:"),

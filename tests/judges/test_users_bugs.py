@@ -72,6 +72,7 @@ def reads() -> list[Operation]:
 MANY = 'Verdict("violation", "many") if len(x) > 5 else None'
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "source",
     [
@@ -116,6 +117,7 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
     assert "seen" in simulate(write(source)).because
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("source", "said"),
     [

@@ -16,6 +16,8 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import Bulk, Envelope, Message, Ref
 from zactor.sim.virtual import Outside, Virtual
 
+pytestmark = pytest.mark.costly
+
 TIMEOUT_NS = 1_000_000_000
 
 

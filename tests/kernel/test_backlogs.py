@@ -23,6 +23,8 @@ from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
+pytestmark = pytest.mark.costly
+
 SIZE = 128 << 10
 COUNT = 120
 FOREVER_S = 1e6

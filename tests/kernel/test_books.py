@@ -115,6 +115,7 @@ class Brief(Actor):
             raise Refused("no")
 
 
+@pytest.mark.costly
 @settings(max_examples=25)
 @given(st.integers(0, 1 << 30), st.sampled_from([1, 2, 3]), st.booleans())
 def test_a_storm_of_everything_leaves_the_books_balanced(seed: int, processes: int, kills: bool) -> None:

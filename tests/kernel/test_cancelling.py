@@ -20,6 +20,7 @@ def pool(request: Any) -> Pool:
     return Pool(request.param)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("count", [5, 200])
 @pytest.mark.parametrize("kind", [Serial, Limited, Slow])
 def test_a_cancelled_ask_leaves_at_once_and_is_never_begun(pool: Pool, kind: Any, count: int) -> None:
@@ -203,6 +204,7 @@ def test_an_actor_cancels_what_it_has_asked_itself() -> None:
     assert pool.actor().begun == pool.actor().cancelled
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kind", [Serial, Limited])
 def test_the_cost_of_a_cancellation_does_not_grow_with_the_mailbox(kind: Any) -> None:
     def lines(count: int) -> float:
@@ -227,6 +229,7 @@ def test_the_cost_of_a_cancellation_does_not_grow_with_the_mailbox(kind: Any) ->
     assert lines(1200) < 1.2 * lines(300)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(4))
 def test_each_ask_ends_once_and_all_replays(seed: int) -> None:
     rng = random.Random(seed)

@@ -235,6 +235,7 @@ def test_mail_that_waits_for_the_first_greeting_arrives_before_the_goodbye() -> 
     assert_nothing_lost(virtual)
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("when_ns", [0, 1, LATENCY_NS // 2, LATENCY_NS])
 @pytest.mark.parametrize("leaver", [0, 1])

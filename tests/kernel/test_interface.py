@@ -13,6 +13,8 @@ from zactor.kernel import interface
 from zactor.kernel.interface import OwnedKernel, RuntimeKernel
 from zactor.sim.virtual import Virtual
 
+pytestmark = pytest.mark.costly
+
 ROOT = Path(__file__).parents[2]
 
 OWNERS = ("zactor/live/", "zactor/sim/", "zactor/recording/", "zactor/clients/", "zactor/servers/")

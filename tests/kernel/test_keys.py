@@ -17,6 +17,8 @@ from zactor.sim.virtual import Virtual
 from zactor.topics import Interest, key_of, matches
 from zactor.topology.subscriptions import doubtful_patterns
 
+pytestmark = pytest.mark.costly
+
 
 class Room(str, enum.Enum):  # noqa: UP042 - its text is not its value
     HALL = "hall"

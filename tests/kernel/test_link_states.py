@@ -445,6 +445,7 @@ MUTANTS: dict[str, Mutant] = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", MUTANTS)
 def test_mistakes_are_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTANTS[name](monkeypatch)

@@ -11,6 +11,8 @@ import pytest
 from nodes.balancer import Broker
 from zactor import Actor, Failure, Message, Ref, Refused, on
 
+pytestmark = pytest.mark.costly
+
 
 class Task(Message[int], idempotent=True):
     number: int

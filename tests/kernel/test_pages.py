@@ -9,6 +9,8 @@ import pytest
 from tests.kernel.pages import README, drawn
 from tests.kernel.ways import ZACTOR, stations, table, way
 
+pytestmark = pytest.mark.costly
+
 
 def test_what_the_readme_shows_is_what_the_code_does() -> None:
     text = README.read_text()

@@ -5,6 +5,8 @@ import pytest
 from zactor import Actor, Message, Opaque, Ref, on
 from zactor.kernel.formats.layouts import layout_of, misfit
 
+pytestmark = pytest.mark.costly
+
 
 class Beat(Message[None], repeated=True):
     term: int = 0

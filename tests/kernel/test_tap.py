@@ -21,6 +21,8 @@ from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
 
+pytestmark = pytest.mark.costly
+
 
 class Step(Message[int]):
     """One thing of many, by lot."""

@@ -242,6 +242,7 @@ def test_a_subscriber_that_has_stopped_is_sent_nothing(process: str) -> None:
     assert (world.kernels["p"].shipped, world.kernels["p"].dead) == (0, {})
 
 
+@pytest.mark.costly
 def test_a_process_that_hangs_leaves_room_for_a_tell_which_keeps_its_order(simulated: Simulated) -> None:
     simulated.subscribe(simulated.add("ear", Ear), simulated.add("sensor", Sensor))
     simulated.settle()

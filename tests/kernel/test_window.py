@@ -10,6 +10,8 @@ import pytest
 from zactor.kernel.connections.window import BLOCKS_BYTES, ROUTE_NS, WINDOW_BYTES_MAX, Window
 from zactor.kernel.formats.wire import FRAME_BYTES
 
+pytestmark = pytest.mark.costly
+
 MS = 1_000_000
 SECOND_NS = 1_000 * MS
 

@@ -19,6 +19,8 @@ from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import Manifests, Options
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 PASSWORD = "open-sesame-${x}-\u0085-é\"'"
 PLANTED = "open-sesame"
 

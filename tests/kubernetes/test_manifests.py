@@ -19,6 +19,8 @@ from zactor.kubernetes.manifests import SPEAKS, Manifests, Object, Options, as_y
 from zactor.topology.model import Resources
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 KEYS = Keys("key", "token", "run")
 CONFIGS = ROOT / "configs"
 

@@ -11,6 +11,8 @@ from zactor.errors import UserError
 from zactor.launchers import hand
 from zactor.launchers.hand import _home_of
 
+pytestmark = pytest.mark.costly
+
 HOSTS, TIMES = 8, 200
 
 

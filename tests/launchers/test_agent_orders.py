@@ -17,6 +17,8 @@ from zactor.launchers.remote.protocol import PROTOCOL, AgentEvent, AgentHello, A
 from zactor.live.process import ProcessReport
 from zactor.live.stamps import Stamped
 
+pytestmark = pytest.mark.costly
+
 
 @virtual
 async def test_each_process_of_a_host_gets_a_book_before_a_later_order(tmp_path: Path) -> None:

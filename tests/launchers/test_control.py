@@ -136,6 +136,7 @@ def test_a_turn_that_does_not_come_in_time_is_late(tmp_path: Path) -> None:
     controlled(tmp_path, scenario)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("line", "because"),
     [

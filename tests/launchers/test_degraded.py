@@ -16,6 +16,8 @@ from zactor.live import process
 from zactor.storage.setbacks import SETBACK, parse_setback
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 PAIR = {"from": ("Counter", {"links": {"next": "to"}}), "to": "Counter"}
 HOSTS = {"a": "a", "b": "b", "c": "c"}
 SHARDS = {"shard": ("Shard", {"replicas": 3, "hosts": [*HOSTS], "links": {"peers": "shard"}})}

@@ -19,7 +19,7 @@ from zactor.launchers.backup.minorities import needed
 from zactor.live.process import NodeProcess
 from zactor.topology.read import read
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 THREE = carts(copies=3, shards=1)
 

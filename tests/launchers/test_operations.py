@@ -16,6 +16,8 @@ from zactor.launchers.run import Busy
 from zactor.live.process import ProcessReport
 from zactor.topology.model import Host, Restart, Topology
 
+pytestmark = pytest.mark.costly
+
 FULL_S = 20.0
 
 

@@ -5,10 +5,13 @@ from __future__ import annotations
 import socket
 import threading
 
+import pytest
 import zmq
 
 from zactor.launchers.remote import reachability
 from zactor.live.net.curve import HANDLER, KeyPair, secure
+
+pytestmark = pytest.mark.costly
 
 SECRET = zmq.curve_keypair()[1].decode()
 

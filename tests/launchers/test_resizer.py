@@ -10,6 +10,8 @@ from zactor.errors import UserError
 from zactor.launchers.state.memory import read_memory
 from zactor.replication.resizing import ResizeVerdict, decide
 
+pytestmark = pytest.mark.costly
+
 
 def shards(count: int) -> dict:
     return {"shard": ("Shard", {"replicas": count})}

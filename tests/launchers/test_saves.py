@@ -31,6 +31,8 @@ from zactor.launchers.backup.archive import (
 )
 from zactor.live.cow_snapshot import Image
 
+pytestmark = pytest.mark.costly
+
 CRASHED = 9
 
 LIMIT = 1_000_000

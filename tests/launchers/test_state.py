@@ -15,6 +15,8 @@ from zactor.launchers.state import custodian
 from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import MEMORY, forget, read_memory
 
+pytestmark = pytest.mark.costly
+
 BOTH = {"shop": "Counter", "docs": "Filer"}
 HOSTS = {"a": "a", "b": "b"}
 

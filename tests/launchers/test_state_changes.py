@@ -14,7 +14,7 @@ from zactor.errors import UserError
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.plan import StateRefused
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 STEPS = 12
 

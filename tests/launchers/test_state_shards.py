@@ -26,7 +26,7 @@ from zactor.stateful.entities import shard_files
 from zactor.topology.read import read
 from zactor.topology.resizes import placed
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 FILE = str(Path(__file__).with_name("shardkeepers.py"))
 kinds = sys.modules[registry.find(f"{FILE}:Cart", Path("/")).__module__]

@@ -28,6 +28,8 @@ from zactor.live.process import encode_line
 from zactor.system.sockets import reachable
 from zactor.topology.model import Restart, Topology
 
+pytestmark = pytest.mark.costly
+
 NEVER = Restart(when="never")
 
 

@@ -18,7 +18,7 @@ from zactor.live.cow_snapshot import IMAGES, Image, forget_all_images
 from zactor.live.disk import INLINE_BYTES
 from zactor.world import Append, Remove
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 STEPS = 300
 NUMBER = 7

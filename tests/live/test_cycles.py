@@ -13,7 +13,7 @@ from tests.live.running import Launched, eventually_in_loop, kind, word
 from zactor.clients.blocking import AsyncClient
 from zactor.message import Ref
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 LENGTHS = (2, 3, 5)
 TIMEOUT_S = 50.0

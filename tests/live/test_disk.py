@@ -35,7 +35,7 @@ from zactor.world import (
     Write,
 )
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 STEPS = 400
 

@@ -24,7 +24,7 @@ from zactor.live.world import LiveWorld
 from zactor.topology import read
 from zactor.world import Append, Size, Sync
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = f"""\
 name: faulty

@@ -13,7 +13,7 @@ import pytest
 from tests.live.running import Launched, command, zactor
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 SHOP = """
 import os, pathlib, socket, time

@@ -18,7 +18,7 @@ from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.live.net import zmtp
 from zactor.live.net.transport import HIGH_WATER_FRAMES, PARTS_MAX
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 PARTS = [Random(size).randbytes(size) for size in (0, 1, 255, 256, 16_384, 16_385, 65_537, 5 << 20)]
 MESSAGES = [*([part] for part in PARTS), PARTS, PARTS[::-1], [b"x"] * (PARTS_MAX + 1)]

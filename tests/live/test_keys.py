@@ -23,7 +23,7 @@ from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 OURS, ANOTHER = new_secret(), new_secret()
 

@@ -16,7 +16,7 @@ from tests.cli.transcript import Place
 from zactor import ActorFailed, Client, Message
 from zactor.live.collector import COLLECT_AFTER, Collector
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 LAB = """\
 import asyncio, atexit, gzip, multiprocessing, os, signal, sqlite3, subprocess, sys, threading, time, zipfile

@@ -11,7 +11,7 @@ import pytest
 
 from tests.live.running import zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = ("-t", "topology.yaml")
 UNSHOWN = ("at_ns", "hlc", "node", "process", "message_id", "cause", "root_id", "traceback")

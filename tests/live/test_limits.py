@@ -19,7 +19,7 @@ from tests.nodes.gateway.serving import gateway, post, raw
 from zactor import ActorFailed, AsyncClient, Client, Overloaded
 from zactor.plugins import registry
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("limited.py")
 limited = sys.modules[registry.find(f"{FILE}:Ledger", Path("/")).__module__]

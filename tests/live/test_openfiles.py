@@ -21,7 +21,7 @@ from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost
 from zactor.live.net.openfiles import ENOUGH, raise_limit
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 CLIENTS = 100
 

@@ -24,7 +24,7 @@ from zactor.plugins import registry
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 CONFIGS = Path(__file__).parents[2] / "configs"
 FILE = CONFIGS / "pipeline.yaml"

@@ -38,7 +38,7 @@ from zactor.world import (
     Say,
 )
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 SERVER = KeyPair.of(new_secret())
 

@@ -24,7 +24,7 @@ from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 from zactor.version import VERSION
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 WRITER = f"""\
 name: writes

@@ -12,7 +12,7 @@ import pytest
 
 from tests.live.running import Launched, eventually, private_runtime, zactor
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 CODE = """
 from zactor import Actor, Message, Ref, Refused, Workflow, on

@@ -25,7 +25,7 @@ from zactor.live.net.sockets import Sockets
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 PAIRS = 250
 

@@ -18,7 +18,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, Launched, alive, eventually, kind, word, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 ALONE = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
 

@@ -10,7 +10,7 @@ import pytest
 from tests.live.running import PATIENCE_S, Launched, eventually, kind, word, zactor
 from zactor.errors import ActorFailed, ConnectionLost, Refused
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = f"""\
 name: quotes

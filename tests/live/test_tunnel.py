@@ -15,7 +15,7 @@ from tests.live.running import eventually_in_loop
 from zactor.live.net.curve import new_secret
 from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Tunnel, TunnelCaller, TunnelExchange
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 
 class Ends:

@@ -31,7 +31,7 @@ from zactor.live.net.transport import PARTS_MAX, REFUSED_MAX
 from zactor.message import encode
 from zactor.system.sockets import reachable
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 GREETING = b"\xff" + bytes(8) + b"\x7f" + b"\x03\x00" + b"NULL".ljust(20, b"\0") + bytes(32)
 CONNECTIONS = 10_000

@@ -42,6 +42,7 @@ def test_messages_are_the_same_wherever_their_bytes_are_cut() -> None:
         assert (reader.identity, reader.pong, reader.missing) == (b"me", b"\x04\x07\x04PONGab", 0)
 
 
+@pytest.mark.costly
 def test_changed_bytes_give_messages_within_the_limits_or_a_reason() -> None:
     whole = 0
     for seed in range(500):

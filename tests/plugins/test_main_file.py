@@ -18,6 +18,8 @@ from zactor.storage.statefolder import is_same_kind
 from zactor.topology import build, read
 from zactor.values.classes import class_named
 
+pytestmark = pytest.mark.costly
+
 KIOSK = """\
 import dataclasses, functools
 from zactor import *

@@ -15,6 +15,8 @@ from zactor.actor import describe
 from zactor.errors import UserError
 from zactor.plugins import registry
 
+pytestmark = pytest.mark.costly
+
 KIND = """
 from zactor.actor import Actor
 

@@ -11,6 +11,8 @@ import pytest
 from tests.docs.pages import ROOT
 from tests.support.runner import read_choice
 
+pytestmark = pytest.mark.costly
+
 FAILING = """
 import pytest
 
@@ -30,6 +32,27 @@ def test_manifests(): ...
 def test_pods(): ...
 """
 
+SETS = {
+    "tests/test_plain": "def test_plain(): ...",
+    "tests/test_mixed": """
+import pytest
+
+def test_cheap(): ...
+
+@pytest.mark.costly
+def test_dear(): ...
+
+@pytest.mark.costly
+@pytest.mark.extra
+def test_slow(): ...
+""",
+    "tests/test_file": "import pytest\npytestmark = [\n    pytest.mark.costly,\n]\ndef test_of_file(): ...",
+    "tests/test_aliased": "from pytest import mark\n@mark.costly\ndef test_aliased(): ...",
+    "tests/test_some": "import pytest\npytestmark = pytest.mark.extra(but_every=2)\ndef test_some(): ...",
+}
+
+NOTING_ITS_IMPORT = "open('imports', 'a').write(__file__[-4])\n"
+
 DETACHING = """
 import subprocess, sys, time
 
@@ -43,7 +66,7 @@ def test_detaches():
 @pytest.fixture
 def run(pytester):
     shutil.copy(ROOT / "tests" / "conftest.py", pytester.path)
-    pytester.makeini("[pytest]\nmarkers =\n extra\n cluster")
+    pytester.makeini("[pytest]\nmarkers =\n extra\n costly\n cluster")
     pytester.syspathinsert(ROOT)
     return lambda *words: pytester.runpytest_inprocess("-p", "no:zactor", "-p", "no:xdist", *words)
 
@@ -57,6 +80,52 @@ def test_of_similar_cases_one_in_each_block_is_quick_and_not_always_the_first(py
 
     assert collected(run) == ["test_alike[it's]", "test_alike[]"]
     assert len(collected(run, "--all")) == len(collected(run, "test_alike.py::test_alike")) == 5
+
+
+def test_each_test_of_the_gate_is_in_one_set_however_it_is_marked(pytester, run):
+    pytester.makepyfile(**SETS)
+
+    quick, costly = collected(run, "--quick"), collected(run, "--costly")
+
+    assert quick == ["test_aliased", "test_cheap", "test_plain", "test_some"]
+    assert costly == ["test_of_file", "test_dear"]
+    assert sorted(collected(run)) == sorted(quick + costly)
+    assert sorted(collected(run, "--all")) == sorted([*quick, *costly, "test_slow"])
+
+
+def test_two_sets_at_once_are_refused(run):
+    assert "--costly and --all exclude each other" in run("--all", "--costly").stderr.str()
+
+
+@pytest.fixture
+def run_workers(pytester, run, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    return lambda: pytester.runpytest_subprocess("-p", "no:zactor", "--quick", "-n", "2", "--dist=worksteal")
+
+
+def test_the_workers_import_each_file_of_a_set_once_and_no_other_file(pytester, run_workers):
+    marks = {"a": "[]", "b": "[]", "c": "pytest.mark.costly", "d": "pytest.mark.extra", "e": "[]"}
+    for name, mark in marks.items():
+        text = f"import pytest\n{NOTING_ITS_IMPORT}pytestmark = {mark}\ndef test_it(): ..."
+        pytester.makepyfile(**{f"tests/test_{name}": text})
+
+    done = run_workers()
+
+    done.assert_outcomes(passed=3)
+    done.stdout.fnmatch_lines(["3 tests on 2 workers", "seconds by folder: tests=*"])
+    assert sorted((pytester.path / "imports").read_text()) == ["a", "b", "e"]
+
+
+@pytest.mark.parametrize(
+    "text", ["import os\ndef test_it(): os._exit(0)\ndef test_next(): ...", "import nothing_known"]
+)
+def test_a_worker_that_crashes_or_cannot_import_its_file_fails_the_run(pytester, run_workers, text):
+    pytester.makepyfile(**{"tests/test_a": "def test_it(): ...", "tests/test_b": text})
+
+    done = run_workers()
+
+    assert done.ret == pytest.ExitCode.TESTS_FAILED
+    done.stdout.fnmatch_lines(["bin/test tests/test_b.py*"])
 
 
 def test_a_failure_prints_the_command_that_repeats_it(pytester, run):
@@ -93,6 +162,8 @@ def test_an_unknown_part_names_the_known_ones(run, part):
         ("", True),
         ("--all -x", True),
         ("--all --part 1/4", True),
+        ("--costly", False),
+        ("--collect-only", False),
         ("--part=2/4", False),
         ("--part kubernetes", False),
         ("-k word", False),

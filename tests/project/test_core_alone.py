@@ -22,6 +22,8 @@ from tests.support.core_alone import ROOT, copy_core
 from tests.support.ports import free_port
 from tests.support.pythons import outside_of_pytest
 
+pytestmark = pytest.mark.costly
+
 COMMAND_S = 120.0
 MISSING = "needs zactor's platform (zactor/stateful and nodes/entities), and this installation lacks it"
 
@@ -236,7 +238,7 @@ def test_up_with_watch_loads_a_saved_file(core):
 
 @pytest.mark.extra
 @pytest.mark.parametrize("part", [f"{number}/8" for number in range(1, 9)])
-def test_the_quick_tests_of_the_core_and_of_the_shipped_systems_pass(tmp_path, part):
+def test_the_tests_of_the_core_and_of_the_shipped_systems_pass(tmp_path, part):
     python = copy_core(tmp_path, "tests", "configs", "bin", "pyproject.toml", "README.md")
     variables = outside_of_pytest() | {"PATH": f"{python.parent}{os.pathsep}{os.environ['PATH']}"}
     command = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--part", part]

@@ -1,4 +1,4 @@
-"""Every promise of `tests/README.md` names tests that there are, and `bin/test` runs at least one of them."""
+"""Every promise of `tests/README.md` names tests that there are, and `.ci/run` runs at least one of them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+
+pytestmark = pytest.mark.costly
 
 HERE = Path(__file__).parents[1]
 
@@ -39,8 +41,8 @@ def is_left_out(mark: pytest.Mark) -> bool:
     return mark.name == "extra" and "but_every" not in mark.kwargs
 
 
-def is_quick(thing: object) -> bool:
-    """Return whether a module, a class or a function has a case that `bin/test` runs."""
+def is_in_gate(thing: object) -> bool:
+    """Return whether a module, a class or a function has a case that `.ci/run` runs."""
     marks = marks_of(thing)
     if any(map(is_left_out, marks)):
         return False
@@ -49,32 +51,32 @@ def is_quick(thing: object) -> bool:
             return False
     if type(thing).__name__ == "function":
         return True
-    return any(is_quick(getattr(thing, name)) for name in dir(thing) if name.startswith(("test_", "Test")))
+    return any(is_in_gate(getattr(thing, name)) for name in dir(thing) if name.startswith(("test_", "Test")))
 
 
-def has_quick_test(file: str, name: str) -> bool:
+def has_test_in_gate(file: str, name: str) -> bool:
     module = importlib.import_module(f"tests.{file.removesuffix('.py').replace('/', '.')}")
     if not name:
-        return is_quick(module)
-    return is_quick(module) and is_quick(getattr(module, name))
+        return is_in_gate(module)
+    return is_in_gate(module) and is_in_gate(getattr(module, name))
 
 
-def test_each_promise_has_a_quick_test_unless_it_needs_root() -> None:
+def test_each_promise_has_a_test_in_the_gate_unless_it_needs_root() -> None:
     found = list(promises())
     slow = []
     for promise in found:
-        quick = [has_quick_test(*each) for each in promise.tests]  # raises for a test that is not there
+        in_gate = [has_test_in_gate(*each) for each in promise.tests]  # raises for a test that is not there
         if promise.text.endswith(NEEDS_ROOT):
             assert promise.tests, promise.text
             assert all(file.startswith(WITH_ROOT) for file, _ in promise.tests), promise.text
-        elif not any(quick):
+        elif not any(in_gate):
             slow.append(promise.text)
 
     assert len(found) > 130
     assert slow == [], "give each of these a test without the mark `extra`"
 
 
-def test_a_test_with_only_slow_cases_is_not_quick() -> None:
+def test_a_test_with_only_slow_cases_is_not_in_the_gate() -> None:
     slow = pytest.param(1, marks=pytest.mark.extra)
 
     def marked(*marks):
@@ -83,7 +85,7 @@ def test_a_test_with_only_slow_cases_is_not_quick() -> None:
         test.pytestmark = list(marks)
         return test
 
-    assert is_quick(marked(pytest.mark.extra(but_every=3), pytest.mark.parametrize("case", [slow, 2])))
-    assert not is_quick(marked(pytest.mark.parametrize("case", [slow])))
-    assert not is_quick(marked(pytest.mark.extra))
-    assert not is_quick(type("TestSlow", (), {"test_it": marked(pytest.mark.extra)}))
+    assert is_in_gate(marked(pytest.mark.extra(but_every=3), pytest.mark.parametrize("case", [slow, 2])))
+    assert not is_in_gate(marked(pytest.mark.parametrize("case", [slow])))
+    assert not is_in_gate(marked(pytest.mark.extra))
+    assert not is_in_gate(type("TestSlow", (), {"test_it": marked(pytest.mark.extra)}))

@@ -11,6 +11,8 @@ import zactor
 from zactor.actor import describe
 from zactor.plugins import registry
 
+pytestmark = pytest.mark.costly
+
 HEAVY = {"zmq", "asyncio", "threading", "structlog", "typer", "zactor.kernel.scheduler"}
 
 PROGRAM = f"""\

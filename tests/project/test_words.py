@@ -6,6 +6,10 @@ import ast
 import re
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.costly
+
 ROOT = Path(__file__).parents[2]
 
 OURS = re.compile(

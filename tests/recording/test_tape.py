@@ -21,6 +21,8 @@ from zactor.recording.compile import build, compiled_path
 from zactor.recording.file import Mapped, read
 from zactor.recording.tape import END, PythonTape, Tape
 
+pytestmark = pytest.mark.costly
+
 PLACE_BYTES = 1 << 17
 SIZE_MAX = 1 << 16
 

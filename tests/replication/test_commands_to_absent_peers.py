@@ -20,6 +20,8 @@ from zactor.replication.admin import AWAY_S
 from zactor.replication.commands import recover_peer
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 TIMEOUT_S = 0.75
 SLOW = {"heartbeat": 250_000_000, "election_timeout": 750_000_000}
 

@@ -28,6 +28,8 @@ from zactor.replication.fingerprints import fingerprint
 from zactor.replication.messages import Unavailable
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def stage():

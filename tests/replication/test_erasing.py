@@ -13,7 +13,7 @@ from tests.replication.machines import Tally
 from zactor import Actor, Message, Replicated, on
 from zactor.replication import SessionClient
 
-pytestmark = pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer])
+pytestmark = [pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer]), pytest.mark.costly]
 
 PEERS = ["box/0", "box/1", "box/2"]
 KEY = b"lovelace"

@@ -15,6 +15,8 @@ from zactor.replication.messages import Recover
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 both = pytest.mark.parametrize("kind", [Peers, PaxosPeers], ids=["raft", "paxos"])
 
 

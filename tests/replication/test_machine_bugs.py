@@ -16,6 +16,8 @@ from zactor.replication.statemachine import WatchAnswer, frozen_snapshot
 from zactor.testing.faults import Simulated
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.costly
+
 ENTRIES = [Entry(1, 0, 1, b"1"), Entry(2, 0, 1, b"2")]
 
 

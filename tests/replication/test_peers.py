@@ -16,6 +16,8 @@ from zactor.replication.messages import Deposed, NoSpace, NotLeader, Query, Subm
 from zactor.replication.snapshot_transfer import CHUNK_S
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 _items = decoder(tuple[bytes, ...])
 
 

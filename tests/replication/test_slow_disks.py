@@ -9,6 +9,8 @@ from tests.replication.groups import KINDS, NAMES, group, leader_of
 from zactor import Failure
 from zactor.live.diskwarnings import DiskWarnings
 
+pytestmark = pytest.mark.costly
+
 
 def slow_down(stage, name: str, sync_s: float) -> None:
     stage.do("slow_disk", name, times=max(1, round(sync_s * 1e9 / 15 / stage.sim.knobs.sync_ns)))

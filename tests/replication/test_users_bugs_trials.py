@@ -10,6 +10,8 @@ from nodes.kv.store import Store
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.costly
+
 both = pytest.mark.parametrize("system", ["raft", "paxos"])
 
 

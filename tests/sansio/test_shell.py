@@ -155,6 +155,7 @@ def test_who_has_saved_nothing_finds_nothing(virtual: Stage) -> None:
     assert virtual.ask(scribe, Saved()) is None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_what_was_told_is_remembered_whenever_the_power_fails(seed: int) -> None:
     with Simulated(seed) as stage:

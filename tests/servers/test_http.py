@@ -24,7 +24,7 @@ from zactor.servers.http.rules import HEAD_BYTES_MAX, PIPELINE_MAX, HttpFault, c
 from zactor.servers.http.server import HttpServer, ServerOptions
 from zactor.servers.http.websocket import open_websocket
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 HOST = b"Host: localhost\r\n"
 CHUNKS = b"\r\n2\r\n{}\r\n0\r\n"

@@ -10,6 +10,8 @@ from tests.sim import stage
 from zactor.cli.commands.sim import MANY_SEEDS, Campaign, never_seen, summary
 from zactor.sim.runner import SeedResult
 
+pytestmark = pytest.mark.costly
+
 
 def results(count: int, **marks: int) -> list[SeedResult]:
     return [

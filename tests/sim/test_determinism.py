@@ -121,6 +121,7 @@ def test_a_workload_is_looked_at_too() -> None:
     assert places == sorted(places, key=lambda place: place[1])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "file", sorted([*CONFIGS.glob("*.yaml"), *CONFIGS.glob("trials/*.yaml")]), ids=lambda file: file.stem
 )

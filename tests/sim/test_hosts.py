@@ -15,6 +15,8 @@ from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.trials.chaos import schedule_of
 
+pytestmark = pytest.mark.costly
+
 HOSTS = """\
 hosts:
   a: {address: 10.0.0.1}

@@ -31,6 +31,8 @@ from zactor.topology.read import load
 from zactor.topology.trials import FAULTS
 from zactor.world import Append, Operation, World, Write
 
+pytestmark = pytest.mark.costly
+
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 ROOT = Path(__file__).parents[2]

@@ -7,6 +7,8 @@ import pytest
 from tests.sim.versions import result_of
 from zactor.message import decoder
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.extra(but_every=3)
 def test_no_field_is_misread_and_each_message_is_handled_or_counted() -> None:

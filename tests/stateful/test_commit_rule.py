@@ -10,6 +10,8 @@ from zactor import Actor, Message, Ref, Refused, Topic, on
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Simulated, Stage
 
+pytestmark = pytest.mark.costly
+
 steps: list[int] = []
 """The numbers whose steps have begun."""
 

@@ -15,6 +15,8 @@ from zactor.message import Message, encode
 from zactor.seams import shipped
 from zactor.stateful.workflows.messages import start_of
 
+pytestmark = pytest.mark.costly
+
 PLAIN_WORK = """
 import sys
 

@@ -15,6 +15,8 @@ from tests.storage.test_length import end_of, files_of, newest
 from zactor import Failure
 from zactor.sim.disk import Files
 
+pytestmark = pytest.mark.costly
+
 OF_A_PEER = ["journal.", "snapshot.", "length", "identity"]
 FILES = {
     "shard": ["journal.", "snapshot.", "length", "copy", "placement"],

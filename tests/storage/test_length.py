@@ -15,6 +15,8 @@ from zactor.sim.disk import Files
 from zactor.storage.journal import HEADER, scan
 from zactor.storage.length import parse_length
 
+pytestmark = pytest.mark.costly
+
 
 def files_of(stage, process: str) -> Files:
     return stage.sim.machines[process].copy()

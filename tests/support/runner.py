@@ -16,20 +16,21 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.choosing import KUBERNETES
+from tests.support.choosing import COSTLY, KUBERNETES, QUICK
 from zactor.system.own_process import adopt_orphans
 from zactor.system.processes import own_processes
 
-ROOT = Path(__file__).parents[2]
 TOOLS = Path(sys.executable).parent
 
 USAGE = f"""\
-usage: bin/test [--all] [--part PART] [FILE | -k WORD | other arguments of pytest]
+usage: bin/test [--costly | --all] [--part PART] [FILE | -k WORD | other arguments of pytest]
 
 Without arguments: the gates (ruff, mypy, import-linter) and the quick tests. They are the same at each commit.
+A change lands when `bin/test` and `bin/test --costly` pass. `.ci/run` calls both.
 
-  FILE, -k WORD, -m MARK   only these tests, without the gates
-  --all                    also the tests with the mark `extra`: slow ones, and those that need root or more programs
+  FILE, -k WORD, -m MARK   only these tests, quick or costly, without the gates
+  --costly                 only the tests with the mark `costly`, without the gates
+  --all                    everything, also the tests with the mark `extra`: they are slow, or need more programs
   --part 2/4               the second of four parts; the gates run with the first
   --part {KUBERNETES}        the tests on a Kubernetes of three computers, which no other run has
   --rewrite                write golden files and the counters again, in place of comparing with them
@@ -58,10 +59,20 @@ class Choice(NamedTuple):
 
     names_tests: bool
     part: str
+    set_flag: str
+    """`--quick`, `--costly` or `--all`, or "" for none of them."""
+    only_lists: bool
 
     @property
     def has_gates(self) -> bool:
-        return not self.names_tests and (not self.part or self.part.startswith("1/"))
+        if self.names_tests or self.only_lists or self.set_flag == f"--{COSTLY}":
+            return False
+        return not self.part or self.part.startswith("1/")
+
+    @property
+    def is_quick_by_default(self) -> bool:
+        """Whether nothing says which tests are wanted. Whoever names a file or a word gets its costly tests, too."""
+        return not self.set_flag and not self.names_tests and self.part != KUBERNETES
 
 
 def read_choice(words: list[str]) -> Choice:
@@ -70,10 +81,11 @@ def read_choice(words: list[str]) -> Choice:
     for before, word in zip(["", *words], words, strict=False):
         if before == "--part" or word.startswith("--part="):
             part = word.removeprefix("--part=")
-        is_option = word.startswith(("-k", "-m")) or word in ("--lf", "--ff", "--collect-only", "--co")
+        is_option = word.startswith(("-k", "-m")) or word in ("--lf", "--ff")
         is_path = word.partition("::")[0].endswith(".py") or Path(word).is_dir()
         names_tests |= is_option or is_path
-    return Choice(names_tests, part)
+    set_flag = next((word for word in words if word in (f"--{QUICK}", f"--{COSTLY}", "--all")), "")
+    return Choice(names_tests, part, set_flag, only_lists=not {"--collect-only", "--co"}.isdisjoint(words))
 
 
 def main(words: list[str]) -> int:
@@ -101,7 +113,8 @@ def pytest_command(words: list[str], choice: Choice) -> list[str]:
     """Return the command of pytest. It gets a worker for each core, and one more, since tests also wait."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     workers = 0 if choice.part == KUBERNETES else min(WORKERS_MAX, cores) + 1
-    return [str(TOOLS / "pytest"), f"--numprocesses={workers}", "--dist=worksteal", *words]
+    default_set = [f"--{QUICK}"] if choice.is_quick_by_default else []
+    return [str(TOOLS / "pytest"), f"--numprocesses={workers}", "--dist=worksteal", *default_set, *words]
 
 
 def run_gates_and_tests(pytest: list[str]) -> int:
@@ -110,11 +123,10 @@ def run_gates_and_tests(pytest: list[str]) -> int:
         if subprocess.run([TOOLS / "ruff", *gate.split()[1:]]).returncode != 0:
             print(f"bin/test: `{gate}` has failed{advice and '; '}{advice}", file=sys.stderr)
             return 1
+    print("bin/test: ruff passes; mypy and import-linter run beside the tests", flush=True)
     script = "".join(f'"$0"/{gate} || {{ echo "bin/test: {gate} has failed"; failed=1; }}\n' for gate in SLOW_GATES)
     with tempfile.TemporaryFile("w+") as output:
         gates = subprocess.Popen(["sh", "-c", f"{script}exit ${{failed:-0}}", TOOLS], stdout=output, stderr=output)
-        if not any(ROOT.glob("tests/kernel/__pycache__/test_*")):  # else each worker would compile all tests
-            subprocess.run([TOOLS / "pytest", "--collect-only"], capture_output=True)
         code = wait_for(subprocess.Popen(pytest), gates)
         if code not in (0, 1) or wait_for(gates) == 0:  # pytest was interrupted or called wrongly, or the gates pass
             return code

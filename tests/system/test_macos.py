@@ -17,6 +17,8 @@ from zactor.system import sockets
 from zactor.system.assumptions import ASSUMPTIONS
 from zactor.system.processes import open_process, own_processes
 
+pytestmark = pytest.mark.costly
+
 ACTORS = """
 import subprocess, sys
 from zactor import Actor, Message, on

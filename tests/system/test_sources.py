@@ -12,6 +12,8 @@ import pytest
 
 from tests.docs.pages import ROOT
 
+pytestmark = pytest.mark.costly
+
 ALLOWED = {
     # So mypy sees all code if it checks everything as darwin, and `zactor.system` as Linux too.
     r"sys\.platform": {"zactor/recording/compile.py"},  # it runs before zactor can be imported
@@ -73,7 +75,8 @@ def checkout(tmp_path):
     [
         ("bin/zactor", "zactor "),
         ("bin/zactor up", "zactor up"),
-        ("bin/test", "pytest --numprocesses=2 --dist=worksteal"),
+        ("bin/test", "pytest --numprocesses=2 --dist=worksteal --quick"),
+        ("bin/test --costly", "pytest --numprocesses=2 --dist=worksteal --costly"),
         ("bin/test -k word", "pytest --numprocesses=2 --dist=worksteal -k word"),
     ],
 )

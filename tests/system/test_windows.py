@@ -19,6 +19,7 @@ SENTENCE = "on Windows, install and run zactor inside WSL, which `wsl --install`
 MARKS = {"ascii": b"", "utf-8": codecs.BOM_UTF8, "utf-16-le": codecs.BOM_UTF16_LE, "utf-16-be": codecs.BOM_UTF16_BE}
 
 
+@pytest.mark.costly
 @pytest.mark.linux
 def test_the_version_is_shown_and_commands_and_clients_name_wsl(place_on):
     windows = place_on("win32")

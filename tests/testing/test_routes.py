@@ -20,7 +20,7 @@ from zactor.errors import UserError
 from zactor.testing import Simulated, Stage
 from zactor.testing.stage import in_virtual_time
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 TOPOLOGY = Path(__file__).with_name("routes.yaml")
 

@@ -14,6 +14,8 @@ from zactor.errors import UserError
 from zactor.testing import Stage
 from zactor.testing.stage import in_virtual_time
 
+pytestmark = pytest.mark.costly
+
 TOPOLOGY = """
 name: variables
 env_file: variables

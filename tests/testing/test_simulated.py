@@ -15,6 +15,8 @@ from zactor.message import Message, Ref
 from zactor.sim.escapes import SimulationEscape
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 class Put(Message[None]):
     value: int

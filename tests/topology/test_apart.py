@@ -22,7 +22,8 @@ from zactor.topology.resources import resources_of
 
 pytestmark = [
     pytest.mark.usefixtures("folder"),
-    pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning"),  # other tests have left threads
+    pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning"),
+    pytest.mark.costly,
 ]
 
 

@@ -100,6 +100,7 @@ def test_a_link_to_any_number_may_be_empty_or_left_out(folder: Path) -> None:
     assert links_of_caller(folder, "{greeter: [one]}") == {"greeter": ("one",)}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("links", "says"),
     [

@@ -54,6 +54,7 @@ def complaints(validator: Any, text: str) -> list[str]:
     return [each.json_path for each in validator.iter_errors(YAML(typ="safe", pure=True).load(text))]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("path", CONFIGS, ids=[path.stem for path in CONFIGS])
 def test_what_ships_is_as_the_schema_has_it(validator: Any, path: Path) -> None:
     assert complaints(validator, path.read_text()) == []

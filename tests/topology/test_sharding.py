@@ -20,7 +20,7 @@ from zactor.topology.costs import costs
 from zactor.topology.resizes import Resize, placed, resizes, widened
 from zactor.topology.stopping import waves_of
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.costly]
 
 SHOP = """
 from zactor import Actor, Keyed, Message, Ref, Topic, link, on

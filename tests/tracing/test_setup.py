@@ -69,6 +69,7 @@ def test_without_the_extra_a_topology_that_asks_is_refused_and_a_variable_of_the
     assert " install 'opentelemetry-sdk" in telemetry.missing_sdk("shop", {})
 
 
+@pytest.mark.costly
 def test_the_setup_is_called_once_in_a_program_and_counts_as_its_code_also_on_hosts(tmp_path):
     (tmp_path / "counting_setup.py").write_text(
         "from pathlib import Path\n\ndef setup():\n    Path(__file__).with_name('called').mkdir()\n"

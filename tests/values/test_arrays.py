@@ -145,6 +145,7 @@ def check(came: Any, sent: Any, *, is_writeable: bool = False) -> None:
     assert (came.flags.writeable, came.flags.aligned, np.shares_memory(came, sent)) == (is_writeable, True, False)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("process", "name"), [("p", "worker"), ("q", "worker"), ("q", "relay")])
 def test_an_array_arrives_equal_and_read_only_wherever_it_stands(process: str, name: str, tmp_path: Path) -> None:
     pair = Pair(process, tmp_path / "p.rec")

@@ -134,6 +134,7 @@ class Classes:
         return new, True
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_random_changes_keep_the_meaning_of_stored_values_or_are_refused(seed: int) -> None:
     rng, numbers = random.Random(seed), itertools.count(10)

@@ -234,6 +234,7 @@ def keep(made: Any) -> None:
         cell.durable.restore(read_copy(write_copy(cell.durable.entries)))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("row", ROWS, ids=[row.type for row in ROWS])
 def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: Path) -> None:
     if row.travels == "equal":

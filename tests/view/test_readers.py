@@ -57,6 +57,7 @@ def test_c_and_python_find_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert any("overwritten" in gap for gap in RunFolder(tmp_path).gaps) == bool(budget_bytes)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("budget_bytes", [0, 1 << 16])
 @pytest.mark.parametrize(("node", "file"), [("near", "p.1.rec"), ("far", "q.1.rec")])
 def test_each_message_is_handled_in_the_turn_that_a_replay_gives_it(
@@ -220,6 +221,7 @@ def test_the_page_of_recordings_has_at_most_3000_lines_and_that_of_workflow_runs
     assert lines_in(view.parent / "stateful" / "workflows" / "viewer") <= 1200
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("words", ["view", "diagram", "diff a b", "export perfetto"])
 def test_without_numpy_a_verb_says_what_to_install(words: str) -> None:

@@ -22,7 +22,7 @@ from zactor.debug.messages import VIEWER
 from zactor.debug.run import RunFolder
 from zactor.stateful.workflows.viewer.run_details import shell_word
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 SOURCE = Path(__file__).with_name("parcels.py")
 ODD_KEY = f"$(touch oops) `touch oops` !! &q=1#{NASTY}"

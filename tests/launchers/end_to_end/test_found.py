@@ -13,7 +13,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, Launched, eventually, private_runtime, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 HELLO = "name: hello\nnodes:\n  greeter: {kind: hello.greeter}\n"
 ASK = ("ask", "greeter", "Greet", "name=Ada")

@@ -27,7 +27,7 @@ from tests.live.running import (
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost, Failure
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 T = TypeVar("T")
 

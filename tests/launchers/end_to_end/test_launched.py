@@ -34,7 +34,7 @@ from zactor.launchers import control
 from zactor.launchers.run import StartFailed
 from zactor.plugins import registry
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 ECHO = f"name: echo\nnodes:\n  echo: {{kind: {kind('Echo')}, settings: {{}}}}\n"
 NEVER = f"name: never\nnodes:\n  late: {{kind: {kind('NeverReady')}}}\n"

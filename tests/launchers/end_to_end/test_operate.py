@@ -26,7 +26,7 @@ from tests.live.running import (
 )
 from zactor.errors import Failure
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TWO = """\
 name: two

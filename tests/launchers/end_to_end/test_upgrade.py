@@ -21,7 +21,7 @@ from zactor.kernel.formats.wire import PROTOCOLS
 from zactor.storage.statefolder import STATE_NOTE
 from zactor.version import VERSION
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 ROOT = Path(__file__).parents[3]
 

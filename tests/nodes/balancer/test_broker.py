@@ -16,6 +16,8 @@ from zactor.message import Message
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 class Cook(Message[str]):
     dish: str

@@ -370,6 +370,7 @@ def test_credit_follows_the_round_trip() -> None:
     assert 19 <= work(way_ns=100_000, takes_ns=100_000) <= 21, "what it holds is done in no time"
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=3)
 @pytest.mark.parametrize("policy", BY_NAME)
 @pytest.mark.parametrize("seed", range(2))

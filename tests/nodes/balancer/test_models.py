@@ -13,6 +13,8 @@ from nodes.balancer import Broker
 from nodes.balancer.messages import lost
 from zactor import Actor, ActorFailed, AskTimeout, Failure, Message, Overloaded, Ref, Refused, on
 
+pytestmark = pytest.mark.costly
+
 
 class Embed(Message[NDArray[np.float32]]):
     text: str

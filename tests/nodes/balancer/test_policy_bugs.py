@@ -108,6 +108,7 @@ def test_a_forgotten_return_is_named_and_holds_up_no_other_request(stage):
     assert len(stage.logged("request_declined")) == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("bug", ["raises", "generator", "coroutine"])
 @pytest.mark.parametrize("method", METHODS[1:])
 def test_a_bug_in_another_method_is_logged_and_fails_no_request(stage, method, bug):

@@ -14,6 +14,8 @@ from zactor.message import Opaque
 from zactor.topology.costs import without_effect
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 
 class Cook(Message[int]):
     seconds: float = 0.0

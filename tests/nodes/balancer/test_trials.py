@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.trials import verdict_of
 
+pytestmark = pytest.mark.costly
+
 
 def test_workers_that_die_hang_and_fail_do_no_harm() -> None:
     assert verdict_of("configs/trials/balancer-trial.yaml") == ("ok", "")

@@ -20,6 +20,8 @@ from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.world import InThread
 
+pytestmark = pytest.mark.costly
+
 SECOND_NS = 1_000_000_000
 
 

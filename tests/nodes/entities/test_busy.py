@@ -7,6 +7,8 @@ import pytest
 from tests.launchers.shardkeepers import Add, Cart
 from zactor import Failure
 
+pytestmark = pytest.mark.costly
+
 NAMES = ["box/0", "box/1", "box/2"]
 
 

@@ -14,6 +14,8 @@ from zactor.errors import Corrupt, Failure
 from zactor.kernel.addresses import shard_of, slot_of
 from zactor.stateful.entities import client as entities
 
+pytestmark = pytest.mark.costly
+
 KEYS = [f"k{number:02}" for number in range(30)]
 
 

@@ -13,6 +13,8 @@ from zactor.replication.resizing import LetGo, MayGo, StepAside, Welcome
 from zactor.sim.world import Knobs
 from zactor.stateful.entities.copies import DescribeShards, RecoverShards
 
+pytestmark = pytest.mark.costly
+
 
 def places(cluster, count, zones=""):
     return [set(row) for row in layout(tuple(zones[:count]) or ("",) * count, cluster.shards, cluster.copies)]

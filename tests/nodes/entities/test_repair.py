@@ -20,6 +20,8 @@ from zactor.stateful.entities.messages import EraseEntity, ListKeys, ReadEntitie
 from zactor.stateful.entities.rows import END, head_of, key_in
 from zactor.stateful.entities.store import CLEAR, DamagedRows
 
+pytestmark = pytest.mark.costly
+
 KEYS = [f"k{number:02}" for number in range(16)]
 NAMES = ["carts/0", "carts/1", "carts/2"]
 PASS_S = 2 * FIRST_S + PAUSE_S

@@ -17,6 +17,8 @@ from zactor.errors import Corrupt, Refused
 from zactor.replication.snapshot_transfer import CHUNK_S
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 def draw_changes(rng: Random) -> dict[bytes, bytes | None]:
     keys = [b"%c%02d" % (rng.choice(b"aeeet"), rng.randrange(40)) for _ in range(rng.randint(1, 5))]

@@ -13,6 +13,8 @@ from nodes.raft.messages import AppendEntries
 from tests.nodes.entities.cluster import Cluster, TrialPlacement
 from zactor.stateful.entities.store import wake
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def cluster():

@@ -106,6 +106,7 @@ def filled(seed: int = 1, count: int = 300) -> tuple[Copy, dict]:
     return copy, rows
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(6))
 def test_scans_equal_those_of_a_dict_through_merges_and_starts(seed, thorough):
     rng, disk, rows = Random(seed), StepDisk(seed), {}

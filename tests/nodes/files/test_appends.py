@@ -17,6 +17,8 @@ from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
 from zactor.errors import Refused
 from zactor.message import Ref, encode
 
+pytestmark = pytest.mark.costly
+
 
 def line(number: int) -> bytes:
     return f"{number:09d}\n".encode() * 20

@@ -17,6 +17,8 @@ from tests.nodes.files.conftest import System
 from zactor.launchers.launch import launch
 from zactor.topology.build import Node, Topology
 
+pytestmark = pytest.mark.costly
+
 CONTENT = bytes(range(256)) * 1_024  # four blocks
 
 

@@ -39,6 +39,8 @@ from zactor.message import Message, Ref
 from zactor.replication.messages import WINDOW as CHANGES_WINDOW
 from zactor.replication.messages import OpenSession, Query, Renew, Submit
 
+pytestmark = pytest.mark.costly
+
 CHUNK_SIZE = 1 << 20
 SIZES = [0, 1, SMALL_SIZE_MAX, SMALL_SIZE_MAX + 1, CHUNK_SIZE, CHUNK_SIZE + 1, (3 << 20) + 5]
 LARGE = 3 * CHUNK_SIZE + 5

@@ -21,7 +21,7 @@ from tests.live.running import Launched, eventually
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import UserError
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = """\
 name: library

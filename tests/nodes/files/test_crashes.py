@@ -13,6 +13,8 @@ from nodes.files.operations import Operation, Remove, Rename
 from tests.nodes.files.conftest import DoChange, DoClose, DoPut, System
 from zactor.message import Message
 
+pytestmark = pytest.mark.costly
+
 REST_S = 4.0
 """Longer than a lease, some surveys, and what a client tries again."""
 

@@ -11,6 +11,8 @@ from nodes.files.messages import AlreadyExists, BadPath, NoRoom, NotFound
 from nodes.files.operations import Create, Denied, MakeFolder, MakeLink, Remove, Rename, Stat
 from zactor.errors import Failure
 
+pytestmark = pytest.mark.costly
+
 CHUNK_SIZE = 256 << 10
 LARGE = 5 * CHUNK_SIZE + 3
 

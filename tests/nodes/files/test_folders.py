@@ -18,6 +18,8 @@ from tests.nodes.files.standins import Cluster
 from zactor.errors import Corrupt
 from zactor.message import Message, Ref
 
+pytestmark = pytest.mark.costly
+
 LARGE = (2 << 20) + 7
 
 

@@ -21,6 +21,8 @@ from zactor.replication.sessions import Sessions, encode_change, encode_open, en
 from zactor.replication.snapshots import write_snapshot
 from zactor.storage.journal import Journal
 
+pytestmark = pytest.mark.costly
+
 MACHINE, NODE = "files.namespace", "metadata"
 LOG: Any = SimpleNamespace(info=lambda _event, **_fields: None)
 STEPS_MIN = 20

@@ -32,7 +32,7 @@ from tests.live.running import eventually
 from tests.nodes.files.conftest import FSSPEC
 from tests.support.groups import imported_from
 
-pytestmark = [pytest.mark.live, pytest.mark.usefixtures("running")]
+pytestmark = [pytest.mark.live, pytest.mark.usefixtures("running"), pytest.mark.costly]
 
 alone_and_replicated = pytest.mark.parametrize(
     "running", [0, pytest.param(3, marks=pytest.mark.extra)], ids=["alone", "replicas"], indirect=True, scope="module"

@@ -17,7 +17,7 @@ from nodes.files.clients.fsspec_fs import ZactorFileSystem, disconnect
 from nodes.files.clients.localfiles import PIECE_SIZE
 from tests.nodes.files.conftest import FSSPEC
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 LARGE = random.Random(1).randbytes(5 * PIECE_SIZE + 12_345)
 

@@ -12,6 +12,8 @@ from nodes.files.metaserver.namespace import Namespace
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
 
+pytestmark = pytest.mark.costly
+
 NAMES = ("a", "a-", "a-b", "a.b", "a-b-c", "a b", "a0", "ab", "b", "!", "é")
 
 

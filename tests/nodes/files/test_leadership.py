@@ -34,6 +34,8 @@ from zactor.errors import AskTimeout
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
 
+pytestmark = pytest.mark.costly
+
 SECOND = 10**9
 SETTINGS = RepairSettings(repair_after_ns=3 * SECOND, repairs=4, survey_every_ns=SECOND)
 USER = 7

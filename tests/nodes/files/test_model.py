@@ -12,6 +12,8 @@ from nodes.files.operations import Compose, Denied, MakeFolder, Operation, Part,
 from tests.nodes.files.conftest import DoClose, DoGet, DoPut, System
 from zactor.errors import Refused
 
+pytestmark = pytest.mark.costly
+
 FOLDERS = ("/f", "/g", "/f/h")
 FILES = ("/a", "/b", "/f/a", "/g/a", "/f/h/a")
 SIZES = (0, 1, 4_096, BLOCK_SIZE, BLOCK_SIZE + 1, 2 * BLOCK_SIZE, 3 * BLOCK_SIZE + 777)

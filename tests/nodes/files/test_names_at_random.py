@@ -38,6 +38,8 @@ from tests.support.mutants import mistaken
 from zactor.errors import Failure, Refused
 from zactor.message import encode
 
+pytestmark = pytest.mark.costly
+
 STEPS = 4_000
 NAMES = ["a", "b", "c", "ä"]
 TARGETS = ["a", "b", "c/a", "a/b/c", "/a", "/b/a", "/", "c"]

@@ -726,6 +726,7 @@ def moves(yard: Yard) -> list[dict[str, Any]]:
     return [fields for fields in yard.events("chunk_copied") if fields["because"] == "server_was_fuller"]
 
 
+@pytest.mark.costly
 def test_a_server_that_was_added_fills_until_all_are_about_equally_full() -> None:
     yard = filled()
     assert yard.shares()[3] == 0.0

@@ -9,6 +9,8 @@ from nodes.files.messages import BLOCK_SIZE
 from nodes.files.metaserver.actor import Metadata
 from tests.nodes.files.conftest import DoClose, DoPut, System
 
+pytestmark = pytest.mark.costly
+
 CONTENT = bytes(range(251)) * 4_000
 
 

@@ -36,6 +36,8 @@ from tests.nodes.files.servers import CHUNK, NAMES, VOLUME, Stage, content_of
 from zactor.errors import Corrupt
 from zactor.world import Write
 
+pytestmark = pytest.mark.costly
+
 A, B, C = NAMES
 CONTENT = content_of(3 * FRAME_SIZE + 1000)
 

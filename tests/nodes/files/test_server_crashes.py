@@ -10,6 +10,8 @@ from nodes.files.chunks import content_crc
 from nodes.files.messages import FRAME_SIZE, CopyChunk, DropChunks, SetAside, Survey, chunk_id
 from tests.nodes.files.servers import CHUNK, VOLUME, Stage, content_of
 
+pytestmark = pytest.mark.costly
+
 A, B = "store/0", "store/1"
 CONTENT = content_of(FRAME_SIZE + 100_000)
 OLD = chunk_id(77, 0)

@@ -19,6 +19,8 @@ from tests.nodes.files.machine import MIB, Machine, apply_to, expected, restored
 from zactor.errors import Corrupt
 from zactor.message import encode
 
+pytestmark = pytest.mark.costly
+
 SPACE = encode(op.GetSpace())
 ROOT = Path(__file__).parents[3]
 

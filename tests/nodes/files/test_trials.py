@@ -14,6 +14,8 @@ from zactor.sim.world import Log
 from zactor.topology.read import load, read
 from zactor.topology.trials import Fault
 
+pytestmark = pytest.mark.costly
+
 TRIALS = ROOT / "configs" / "trials"
 TRIAL = TRIALS / "files-trial.yaml"
 

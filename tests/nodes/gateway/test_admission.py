@@ -22,7 +22,7 @@ from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import HERE, gateway, raw, served
 from tests.view.browser import MISSING, PROGRAM, chromium
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 PAGE = "https://app.example"
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE")

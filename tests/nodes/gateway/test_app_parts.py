@@ -29,7 +29,7 @@ from zactor.live.listeners import borrowed
 from zactor.servers import sidecar
 from zactor.servers.running import RunningServer
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 CLIENT = SimpleNamespace(on_book=lambda _callback: None)
 

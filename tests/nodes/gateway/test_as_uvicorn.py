@@ -23,7 +23,7 @@ from tests.nodes.gateway.serving import HERE, raw, served
 from tests.support.groups import installed_group
 from zactor.live.listeners import listen
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 PROXIED = {"x-forwarded-proto": "https", "x-forwarded-for": "192.0.2.7, 127.0.0.1"}
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.nodes.gateway.serving import HERE, served
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 NODES = {
     "customers": {"kind": "./orders.py:Customer", "shards": 1},

@@ -85,6 +85,7 @@ def changed(value, rng):
     return copy
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("kind", "good", "is_plain"), [(Chat, CHAT, True), (Adopt, ADOPT, False)])
 def test_schema_class_and_mirror_agree_on_random_bodies(kind, good, is_plain):
     schema, found_plain = schema_of(kind, "validation")

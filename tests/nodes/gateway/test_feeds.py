@@ -12,7 +12,7 @@ from tests.live.running import eventually
 from tests.nodes.gateway.serving import HERE, gateway, raw, served
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.live, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 
 LINES = "one\n\nid: 7\r\ndata: two\u2028"
 

@@ -19,7 +19,7 @@ from tests.live.running import eventually
 from tests.nodes.gateway.serving import HERE, events_of, gateway, make_certificate, post, raw, served, until_stats
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 SHOP, TILL = {"kind": "./shop.py:Shop"}, {"kind": "./shop.py:Till"}
 

@@ -12,7 +12,7 @@ from tests.docs.pages import ROOT
 from tests.live.running import eventually
 from tests.nodes.gateway.serving import HERE, events_of, gateway, post, raw, served
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 POOL = {
     "shop": {"kind": "./shop.py:Shop", "replicas": 2},

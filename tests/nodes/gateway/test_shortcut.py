@@ -7,7 +7,7 @@ import pytest
 from tests.live.running import eventually
 from tests.nodes.gateway.serving import gateway, post, raw, served, until_stats
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 
 def test_a_connection_and_its_ask_in_flight_follow_each_change_of_tokens():

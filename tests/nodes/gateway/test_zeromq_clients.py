@@ -39,7 +39,7 @@ processes:
   back: {{nodes: [greeter, shop, till, counter]}}
 """
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 needs_node = pytest.mark.skipif(
     "ZACTOR_TEST_NODE" not in os.environ,
     reason="needs Node.js: npm install --prefix DIR zeromq @msgpack/msgpack, and set ZACTOR_TEST_NODE=DIR",

@@ -13,6 +13,8 @@ from tests.nodes.kv.cluster import Town
 from zactor.testing.faults import Simulated
 from zactor.testing.stage import Stage
 
+pytestmark = pytest.mark.costly
+
 
 def end_of(prefix: bytes) -> tuple[bytes, bytes]:
     return prefix, op.prefix_end(prefix)

@@ -11,6 +11,8 @@ import typer
 
 from nodes.kv.cli import app
 
+pytestmark = pytest.mark.costly
+
 WAIT = """\
 import os, sys
 from nodes.kv.subprocesses import LockedCommand

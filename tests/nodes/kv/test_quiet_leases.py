@@ -12,6 +12,8 @@ from nodes.raft.messages import Transfer
 from tests.nodes.kv.cluster import SCRIPTS, Run, User
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 TTL_S = 12.0
 SETTINGS = {"machine": "kv.store", "heartbeat": 250_000_000, "election_timeout": 750_000_000}
 

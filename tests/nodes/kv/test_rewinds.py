@@ -21,6 +21,8 @@ from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 NAMES = ["kv/0", "kv/1", "kv/2"]
 SETTINGS = {"machine": "kv.store", "heartbeat": 100_000_000, "election_timeout": 300_000_000}
 

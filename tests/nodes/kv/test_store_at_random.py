@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as some
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -12,6 +13,8 @@ from nodes.kv.store import Store
 from tests.nodes.kv.machine import Machine, S, restored
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
+
+pytestmark = pytest.mark.costly
 
 KEYS = some.sampled_from([b"a", b"a\0", b"ab", b"b", b"c", b"\xff", b"\xff\xff"])
 ENDS = some.one_of(some.none(), some.just(b""), KEYS)

@@ -21,6 +21,8 @@ from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 SECOND_NS = 1_000_000_000
 
 

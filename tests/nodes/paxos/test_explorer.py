@@ -27,6 +27,8 @@ from tests.nodes.paxos.mutants import MOODY, MUTANTS, SHALLOW
 from tests.support.mutants import Mutant
 from zactor.sansio.effects import Effect
 
+pytestmark = pytest.mark.costly
+
 STATES_MAX = 10_000
 
 

@@ -19,6 +19,8 @@ from zactor.testing.faults import Simulated
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.costly
+
 CONFIGS = Path(__file__).parents[3] / "configs"
 LESSON, TRIAL = CONFIGS / "paxos-lesson.yaml", CONFIGS / "trials" / "paxos-trial.yaml"
 ACCEPTORS = ("acceptor/0", "acceptor/1", "acceptor/2")

@@ -12,6 +12,8 @@ from zactor.errors import Refused
 from zactor.kernel.formats.layouts import layout_of
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 THREE = ["a0", "a1", "a2"]
 FIVE = [*THREE, "a3", "a4"]
 

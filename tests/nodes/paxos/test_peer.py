@@ -15,6 +15,8 @@ from zactor.errors import Refused
 from zactor.replication.messages import NotLeader, Submit, Unavailable
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def _ledger(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,6 +10,8 @@ from zactor.clocks.status import LastExchange, Status
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 NAMES = ("a", "b", "c")
 
 

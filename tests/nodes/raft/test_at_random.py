@@ -10,6 +10,8 @@ from nodes.raft.core import Raft
 from tests.nodes.raft.group import MS, Group, Peer
 from tests.support.mutants import mistaken
 
+pytestmark = pytest.mark.costly
+
 
 def happen(group: Group, chance: Random, owing_max: int = 1) -> None:
     """One of the things that can happen to a group. A disk loses records in the middle for so many peers at once."""

@@ -11,6 +11,8 @@ from tests.nodes.raft.group import entry
 from tests.nodes.raft.mutants import BY_SCOPE, broken
 from tests.support.mutants import Mutant
 
+pytestmark = pytest.mark.costly
+
 STATES_MAX = 5_000
 
 SEEN_SOON = [

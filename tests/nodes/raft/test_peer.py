@@ -13,6 +13,8 @@ from zactor.replication.identity import node_of
 from zactor.replication.messages import Submit
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def _ledger(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -147,6 +147,7 @@ async def same_log(peer: Peer) -> None:
 STORIES = {each.__name__: each for each in (saves, own_snapshots, other_log, same_log)}
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("name", STORIES)
@@ -313,6 +314,7 @@ def last_of(state: State) -> tuple[int, int]:
     return state.log[-1].term, len(state.log)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("place", range(1, 6))
 @pytest.mark.parametrize("byte", [0, 1, 5, 9, 12, -1])
 def test_damage_in_the_middle_costs_entries_and_no_vote(place: int, byte: int) -> None:

@@ -157,6 +157,7 @@ def test_6_2_one_link_that_is_cut_makes_no_leader_after_leader(seed: int) -> Non
     agree(group, b"some", 2)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_6_2_a_ring_of_five_with_cut_links_has_one_leader(seed: int) -> None:
     """Only who reaches a majority leads, and whoever does is left alone."""
@@ -459,6 +460,7 @@ def followers3(leader: str) -> list[str]:
     return [name for name in THREE if name != leader]
 
 
+@pytest.mark.costly
 @pytest.mark.extra(but_every=20)
 @pytest.mark.parametrize("asked", ASKED)
 @pytest.mark.parametrize("victims", ["the leader", "a follower", "a new one", "all"])

@@ -30,6 +30,8 @@ from zactor.stateful.erasing.purge_list import listed_purge
 from zactor.stateful.erasing.saved_purges import purges_in_state
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.costly
+
 CODE = Path(__file__).with_name("clinic.py").read_text()
 NODES = {
     "desk": {"kind": "./clinic.py:Desk"},

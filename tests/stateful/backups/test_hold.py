@@ -18,6 +18,8 @@ from zactor.stateful.holds import of_actors, of_shards
 from zactor.stateful.holds.client import due_work
 from zactor.stateful.workflows import schedules
 
+pytestmark = pytest.mark.costly
+
 NODES = {
     "desk": node("Desk", links={"next": "bell"}),
     "patients": node("Patient", shards=1, links={"next": "desk"}),

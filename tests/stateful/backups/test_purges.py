@@ -22,6 +22,8 @@ from zactor.stateful.entities import dealing
 from zactor.stateful.entities.messages import CountShard
 from zactor.stateful.erasing.saved_purges import purges_in_save, receivers_in_save
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def hosts_without_agents(monkeypatch: pytest.MonkeyPatch) -> None:

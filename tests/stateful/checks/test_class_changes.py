@@ -20,6 +20,8 @@ from tests.stateful.checks.places import (
 )
 from tests.stateful.durable.harness import Ground
 
+pytestmark = pytest.mark.costly
+
 CASES = [
     pytest.param(name, sort, is_nested, id=f"{name}-{sort}{'-nested' if is_nested else ''}".replace(" ", "_"))
     for name, change in CHANGES.items()

@@ -14,6 +14,8 @@ from tests.stateful.checks.trips import BOOK, Trips, calls, edited, keys, made, 
 from zactor import GetResult, GetStatus, Refused
 from zactor.stateful.workflows.messages import RewriteRun
 
+pytestmark = pytest.mark.costly
+
 
 class Case(NamedTuple):
     """A run passes `body` and waits. `edit` and `fix` are pairs of an old text and a new one, in any module."""

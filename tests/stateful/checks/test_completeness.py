@@ -22,6 +22,8 @@ from zactor.stateful.durable.messages import GetCopy, ReadKept
 from zactor.stateful.durable.steps import has_unfinished_steps
 from zactor.topology.model import Instance
 
+pytestmark = pytest.mark.costly
+
 HERE = sys.modules[__name__]
 KEYS = "abcdefghijkl"
 

@@ -12,6 +12,8 @@ from tests.stateful.checks.places import Deployment
 from zactor import Actor, Keyed, Message, Workflow, method
 from zactor.testing import Simulated, Stage
 
+pytestmark = pytest.mark.costly
+
 
 def fetch(url: str) -> str:
     return url.upper()

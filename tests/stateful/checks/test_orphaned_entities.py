@@ -6,6 +6,8 @@ import pytest
 
 from tests.nodes.gateway.serving import served
 
+pytestmark = pytest.mark.costly
+
 HEAD = """
 from zactor import Actor, Message, Workflow, on
 

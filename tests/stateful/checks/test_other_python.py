@@ -30,6 +30,7 @@ def begin_under_another(trips: Trips, body: str, *, is_marked: bool = True) -> N
         trips.begin(source_of(body))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("old", "new"), LAMBDAS.items())
 @pytest.mark.parametrize("is_other", [False, True])
 def test_a_lambda_counts_by_its_source_and_not_by_its_bytecode(trips: Trips, old, new, is_other) -> None:

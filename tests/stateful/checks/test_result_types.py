@@ -9,6 +9,8 @@ from tests.stateful.checks.places import give_back, load
 from tests.stateful.checks.trips import Trips, edited, failing, made, source_of
 from zactor import ActorFailed, GetResult
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.parametrize(
     ("old", "new", "is_refused"),

@@ -131,6 +131,7 @@ def test_an_upgrade_that_was_cut_by_a_crash_does_the_rest(virtual, deploy):
     assert_all_are_whole(virtual)
 
 
+@pytest.mark.costly
 def test_entities_that_cannot_be_opened_are_named_and_stay_as_they_are(virtual, deploy, monkeypatch):
     monkeypatch.setattr(rewriting, "FAILURES_MAX", 20)
     deploy(WITHOUT_OLD_NAME)
@@ -143,6 +144,7 @@ def test_entities_that_cannot_be_opened_are_named_and_stay_as_they_are(virtual, 
     assert_all_are_whole(virtual)
 
 
+@pytest.mark.costly
 def test_a_damaged_block_is_reported_and_the_entities_around_it_are_rewritten(virtual, world, deploy, monkeypatch):  # noqa: F811
     deploy(RENAMED)
     store = world.store("100")

@@ -10,7 +10,7 @@ import pytest
 from tests.live.running import eventually
 from tests.nodes.gateway.serving import served
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("office.py")
 NODES = {

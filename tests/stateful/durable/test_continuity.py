@@ -15,6 +15,8 @@ from zactor.sim.disk import Files
 from zactor.stateful.durable.messages import AdoptState
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 class Note(Message[None]):
     number: int

@@ -12,7 +12,7 @@ from zactor import ActorFailed, Refused
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy, ListAside
 
-pytestmark = pytest.mark.usefixtures("shape")
+pytestmark = [pytest.mark.usefixtures("shape"), pytest.mark.costly]
 
 
 @pytest.mark.extra

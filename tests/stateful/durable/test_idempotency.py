@@ -27,6 +27,8 @@ from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.session import NumberedAsk, calls_with_key
 from zactor.values.secret import has_secret
 
+pytestmark = pytest.mark.costly
+
 in_all_shapes = pytest.mark.usefixtures("shape")
 
 DRAW = "x = self.rng.random(); self.table[x] = bytes(200); self.seen.append(x); x"

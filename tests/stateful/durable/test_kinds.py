@@ -75,6 +75,7 @@ def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() 
     assert (list(describe(Doer).messages), list(describe(Doer).settings)) == (["Do"], ["limit", "names"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("code", "text"),
     [
@@ -135,6 +136,7 @@ def test_one_sync_serves_all_actors_of_a_process_and_a_read_needs_none() -> None
     assert (ground.ask("self.seen", "asker"), ground.disk.syncs) == ([1, 1, 1], before + 1)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("process", "pq")
 @in_all_shapes
 @only_in(*WITHOUT_KEYS)  # an entity always handles what a durable actor tells it

@@ -17,6 +17,8 @@ from tests.stateful.durable.shapes import SHAPES
 from zactor import Actor, ActorFailed, Failure, Message, Refused, Session, Table, on
 from zactor.stateful.durable.messages import ListAside
 
+pytestmark = pytest.mark.costly
+
 LINES = 20
 NODES = ("a", "b")
 NAMES = ("x", "y", "z")

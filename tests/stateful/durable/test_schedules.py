@@ -12,7 +12,7 @@ from tests.stateful.durable.shapes import JOURNAL, only_in
 from zactor import Cron, Message, Table, on
 from zactor.stateful.introspection.schedule_inputs import schedule_inputs
 
-pytestmark = pytest.mark.usefixtures("shape")
+pytestmark = [pytest.mark.usefixtures("shape"), pytest.mark.costly]
 
 
 class Digest(Message[None]):

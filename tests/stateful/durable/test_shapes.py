@@ -16,6 +16,8 @@ from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 HOUR_NS = 3600 * 10**9
 
 

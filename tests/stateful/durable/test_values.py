@@ -21,6 +21,8 @@ from zactor.stateful.durable.export import FIRST_LINE, attributes_of, read_copy,
 from zactor.table import changed_rows, rows_of, settle, table_of, undo
 from zactor.values.stored import Unkeepable, dumps, loads
 
+pytestmark = pytest.mark.costly
+
 
 @dataclasses.dataclass
 class Old:

@@ -26,6 +26,8 @@ from tests.support.ports import free_port
 from zactor import Refused
 from zactor.plugins import registry
 
+pytestmark = pytest.mark.costly
+
 SHOP = ROOT / "configs" / "shop"
 CARTS, CHECKOUTS = int(os.environ.get("ZACTOR_TEST_CARTS", "2000")), int(os.environ.get("ZACTOR_TEST_CHECKOUTS", "60"))
 ITEMS = ("tea", "jam", "crème brûlée/2")

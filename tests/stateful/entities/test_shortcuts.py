@@ -17,6 +17,8 @@ from zactor.sim.virtual import Virtual
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.entities import runtime
 
+pytestmark = pytest.mark.costly
+
 
 @dataclasses.dataclass
 class Line:

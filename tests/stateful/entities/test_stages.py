@@ -11,6 +11,8 @@ from tests.stateful.entities.carts import KEYS, Add, Added, Cart, Front, Items, 
 from zactor import Actor, Down, Message, NoSuchEntity, Unhandled, on
 from zactor.testing import Simulated, Stage
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_keyed_class_is_addressed_listed_and_looked_at(virtual: Stage) -> None:
     carts = virtual.add("carts", Cart, active=1, shards=3)

@@ -14,7 +14,7 @@ from tests.nodes.gateway.serving import Served, gateway, served
 from tests.stateful.entities.carts import Add, Items
 from zactor import Client, OutcomeUnknown
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 NODES = {
     "carts": {"kind": "./carts.py:Cart", "replicas": 2, "shards": 2},

@@ -13,6 +13,8 @@ from zactor.stateful.entities import remembered
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 NAMES = ["ledger/0", "ledger/1", "ledger/2"]
 
 

@@ -23,7 +23,7 @@ from zactor.stateful.entities import client as entities
 from zactor.stateful.entities.copies import RecoverShards
 from zactor.stateful.entities.messages import EraseEntity
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("carts.py")
 EXPOSED = ("carts.*", "ledger.*", "front.Order")

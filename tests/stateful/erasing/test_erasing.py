@@ -12,6 +12,8 @@ from zactor.stateful.entities.runtime import runtime_in
 from zactor.stateful.erasing import erasures
 from zactor.world import RESERVE_FILE
 
+pytestmark = pytest.mark.costly
+
 ADA, ADDRESS = "people:lovelace", "Quokkaweg"
 NAMES = ["people/0", "people/1", "people/2"]
 COPIES = [f"{name}/shards/{shard}" for name in NAMES for shard in range(2)]

@@ -23,6 +23,8 @@ from zactor import (
 from zactor.kernel.addresses import Sharding
 from zactor.stateful.erasing import purged_runs
 
+pytestmark = pytest.mark.costly
+
 KEY = "lovelace"
 VALUE = "Quokkaweg"
 

@@ -19,7 +19,7 @@ from zactor import AnswerErased, AsyncClient, Client, Forbidden, PurgeIncomplete
 from zactor.cli.commands.help import found
 from zactor.stateful.erasing.messages import PurgeEntities, PurgeRecordings
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("customers.py")
 NODES = {

@@ -6,6 +6,8 @@ import pytest
 
 from tests.stateful.feeds.kinds import Begin, KeyedSpeaker, Speak, Speaker, Speech, read, shown
 
+pytestmark = pytest.mark.costly
+
 SHAPES = {
     "actor": ("talks", Speaker, {}),
     "copies": ("talks", Speaker, {"copies": 3}),

@@ -12,6 +12,8 @@ from tests.stateful.feeds.kinds import Begin, KeyedSpeaker, Say, Speak, Speaker,
 from zactor import ActorFailed, AsyncClient
 from zactor.stateful.feeds.feed import ITEMS_MAX
 
+pytestmark = pytest.mark.costly
+
 
 class LongSpeaker(Speaker, durable=True, feed_items=ITEMS_MAX):
     pass

@@ -27,6 +27,8 @@ from zactor.stateful.entities import shard
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Stage
 
+pytestmark = pytest.mark.costly
+
 RUN = "talks:1"
 
 

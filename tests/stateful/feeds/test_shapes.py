@@ -104,6 +104,7 @@ def _restore(stage: Stage, feed: str, export: bytes) -> None:
         stage.ask(feed, piece)
 
 
+@pytest.mark.costly
 def test_after_a_restore_a_later_offset_is_an_error_however_far_the_feed_grows(virtual: Stage, feed: str) -> None:
     virtual.ask(feed, Say(items=["saved"]))
     export, _ = virtual.ask(feed, GetCopy(offset=0))

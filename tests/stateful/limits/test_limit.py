@@ -17,6 +17,8 @@ from zactor.stateful.limits import queued_in_shards as queued_steps
 from zactor.stateful.limits.holder import PermitHolder
 from zactor.stateful.workflows.messages import EraseRun
 
+pytestmark = pytest.mark.costly
+
 WORKERS = {
     "workflow": (kinds.Enrich, {"shards": 2}),
     "durable": (kinds.Worker, {}),

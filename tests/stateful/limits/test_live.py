@@ -15,7 +15,7 @@ from tests.live.running import Launched, eventually, zactor
 from zactor import Client, NotRunning
 from zactor.cli.prometheus import exposition
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 CODE = Path(__file__).with_name("live_jobs.py")
 TOPOLOGY = f"""\

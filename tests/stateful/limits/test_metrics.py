@@ -9,6 +9,8 @@ from tests.stateful.limits.kinds import Enrich, Job, Worker, Workers
 from tests.support.scrape import scrape, time_all
 from zactor import Actor, ActorFailed, Keyed, Message, Refused, Workflow, on
 
+pytestmark = pytest.mark.costly
+
 FAILURES = "zactor_handler_failures_total"
 WAIT = "zactor_oldest_waiting_step_seconds"
 

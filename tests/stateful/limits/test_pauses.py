@@ -19,6 +19,8 @@ from zactor.stateful.limits.messages import GetLimitPause, LimitPause
 from zactor.stateful.limits.pauses import LimitPauses
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 __all__ = ["site"]
 
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.live.running import Launched, tried, zactor
 
+pytestmark = pytest.mark.costly
+
 CODE = """\
 from zactor import Actor, Message, Ref, on
 

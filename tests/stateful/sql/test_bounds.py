@@ -9,6 +9,8 @@ from tests.stateful.sql.test_tables import ENDLESS
 from zactor import AskTimeout, TooLarge
 from zactor.stateful.sql import database, supervision
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.parametrize(
     "rest", ["select zeroblob(9999), n from c order by -n", "select count(distinct n || zeroblob(999)) from c"]

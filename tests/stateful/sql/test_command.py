@@ -28,7 +28,7 @@ from zactor import AsyncClient, Client, Forbidden, Secret, UserError
 from zactor.stateful.durable.messages import GetCopy
 from zactor.stateful.sql.scans.messages import ScanState
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 RECORDS = Path(__file__).with_name("records.py")
 NODES = {

@@ -12,6 +12,8 @@ import pytest
 from tests.stateful.sql.records import Begin, Job, Line, Put, column, filled
 from zactor import QueryWarning, UserError, field
 
+pytestmark = pytest.mark.costly
+
 
 @dataclass
 class Address:

@@ -14,7 +14,7 @@ from zactor.stateful.sql import shard_pages as scanning
 from zactor.stateful.sql.scanning import RunningState
 from zactor.stateful.sql.scans import pages
 
-pytestmark = pytest.mark.filterwarnings("ignore:some numbers have more than 15 digits")
+pytestmark = [pytest.mark.filterwarnings("ignore:some numbers have more than 15 digits"), pytest.mark.costly]
 
 PATIENCE_S = 120
 

@@ -10,6 +10,8 @@ from tests.values.samples import module
 from zactor import QueryWarning
 from zactor.stateful.entities.messages import RewriteEntities
 
+pytestmark = pytest.mark.costly
+
 CODE = """
 class Size(enum.Enum):
     SMALL = 1

@@ -15,6 +15,8 @@ from zactor.stateful.sql.comparisons import ComparisonCheck
 from zactor.stateful.sql.numbers import sort_key
 from zactor.stateful.sql.statement import SqlStatement
 
+pytestmark = pytest.mark.costly
+
 D = Decimal
 LONG = "12345678901234567890"
 

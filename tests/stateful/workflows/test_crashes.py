@@ -16,6 +16,8 @@ from zactor.stateful.workflows.execution import Execution, RunDiffers
 from zactor.stateful.workflows.history import CANCELLED, RAISED, RETRYING, RETURNED, STARTED, STEP, RunTurn, stored
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 HOUR = 3600
 
 

@@ -13,7 +13,7 @@ from tests.stateful.workflows.trips import Go, Plan
 from zactor import Client, Forbidden
 from zactor.stateful.workflows.messages import EraseRun
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 FILE = Path(__file__).with_name("trips.py")
 TRIPS = {"kind": "./trips.py:Trip", "shards": 3, "links": {"trips": "trips"}}

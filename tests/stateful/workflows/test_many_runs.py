@@ -16,6 +16,8 @@ from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWor
 from zactor.stateful.workflows.messages import RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 
+pytestmark = pytest.mark.costly
+
 broken: set[str] = set()
 
 

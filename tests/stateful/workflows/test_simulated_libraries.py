@@ -20,6 +20,8 @@ from zactor.sim.escapes import SimulationEscape, guarded
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 PACKAGE = """
 import os, random, uuid
 from datetime import UTC, datetime

@@ -17,6 +17,8 @@ from zactor.stateful.durable.attempts import traits_of, with_attempt
 from zactor.stateful.durable.messages import ListAside
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 def work(seconds: float, attempt: Attempt) -> float:
     calls.append(("work", seconds, attempt))

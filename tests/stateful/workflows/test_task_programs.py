@@ -15,6 +15,8 @@ from tests.stateful.workflows.task_programs import BLOCKS, LEAVES, ONLY_IN_RUNS,
 from zactor.stateful.workflows import execution
 from zactor.stateful.workflows.loop.tasks import NumberedFuture
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.extra
 @pytest.mark.parametrize("seed", [15])

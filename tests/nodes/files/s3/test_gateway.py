@@ -31,7 +31,7 @@ from tests.live.running import Launched, command, eventually, private_runtime, z
 from zactor.errors import UserError
 from zactor.live.net.openfiles import raise_limit
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = """\
 name: doors

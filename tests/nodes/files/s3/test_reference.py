@@ -31,7 +31,7 @@ from tests.live.running import Launched, private_runtime, zactor
 from zactor.errors import UserError
 from zactor.topology.read import read
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = """\
 name: reference

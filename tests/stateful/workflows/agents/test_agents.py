@@ -19,6 +19,8 @@ from zactor.workflows.agents import (
     tool_steps,
 )
 
+pytestmark = pytest.mark.costly
+
 LONG = " ".join(["word"] * 20)
 
 

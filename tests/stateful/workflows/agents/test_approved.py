@@ -13,6 +13,8 @@ from pydantic import AfterValidator, AliasChoices, AnyUrl, BaseModel, ConfigDict
 from zactor.stateful.workflows.messages import ResumeRun
 from zactor.workflows.agents import Approval, tool_steps
 
+pytestmark = pytest.mark.costly
+
 Cents = Annotated[int, AfterValidator(lambda euros: euros * 100)]
 Level = enum.Enum("Level", {"LOW": 1, "HIGH": 2})
 Renumbered = enum.Enum("Level", {"LOW": 2, "HIGH": 1})

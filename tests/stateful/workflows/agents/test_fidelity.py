@@ -12,6 +12,8 @@ import pytest
 from tests.stateful.workflows.agents.talks import Finish, text_of
 from zactor.workflows.agents import Approval, TextRejected, ToolEnded
 
+pytestmark = pytest.mark.costly
+
 
 class Order(pydantic.BaseModel):
     number: int = pydantic.Field(alias="orderNumber")

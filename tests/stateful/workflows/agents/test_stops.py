@@ -8,6 +8,8 @@ import pytest
 from tests.stateful.workflows.agents.talks import WORD_S, Finish, text_of
 from zactor.workflows.agents import ToolEnded
 
+pytestmark = pytest.mark.costly
+
 
 def stopped_by_finish(ai, agent):
     async def ask(workflow):
