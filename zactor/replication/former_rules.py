@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from zactor.storage.disk import Disk
 from zactor.storage.length import VERSIONS_WITHOUT
+from zactor.version import VERSION
 
 from .diskpace import DiskPace
 
@@ -21,6 +22,12 @@ def replays_former_rules(disk: Disk) -> bool:
 def replays_rules_of_0_3(disk: Disk) -> bool:
     """Return whether the owner of `disk` is replayed from a recording of 0.3.0 or before."""
     return disk._replayed_version() in (*VERSIONS_WITHOUT, "0.3.0.dev0", "0.3.0")
+
+
+def replays_rules_of_0_4(disk: Disk) -> bool:
+    """Return whether the owner of `disk` is replayed from a recording of 0.4.0 or before, by a later version."""
+    version = disk._replayed_version()
+    return replays_rules_of_0_3(disk) or (version in ("0.4.0.dev0", "0.4.0") and version != VERSION)
 
 
 class UnmeasuredPace(DiskPace):
