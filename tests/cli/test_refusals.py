@@ -13,6 +13,7 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli import apply, checks
 from zactor.cli.commands import key, lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK, USAGE
+from zactor.cli.deploys import plain
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.exportfiles import IGNORE, ManifestFiles, write_all
 from zactor.cli.main import run
@@ -25,6 +26,7 @@ from zactor.launchers.changes import NodeChange
 from zactor.launchers.control import Apply, ChangePlan
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import MEMORY, Consent
+from zactor.upgrades import code_check
 from zactor.upgrades.new_code import CodeSurvey
 
 TEXT = "name: t\nnodes: {greeter: {kind: hello.greeter}}\n"
@@ -191,10 +193,10 @@ class Running:
         self.done: list[Any] = []
         self.reloads: list[NodeChange] = []
         patch.setattr(apply, "ask_launcher", self._ask)
-        patch.setattr(apply, "hide_overrides", lambda: None)
-        patch.setattr(apply, "check_messages", lambda *_given: None)
-        patch.setattr(apply, "survey_code", lambda *_given: None)
-        patch.setattr(apply, "new_code", lambda *_given: (self.reloads, ""))
+        patch.setattr(plain, "hide_overrides", lambda: None)
+        patch.setattr(code_check, "new_code_of", lambda *_given: code_check.NewCode({}, {}))
+        patch.setattr(plain, "survey_code", lambda *_given: CodeSurvey({}, {}, set()))
+        patch.setattr(plain, "new_code", lambda *_given: (self.reloads, ""))
         patch.setattr(checks, "state_checks", lambda: self)
 
     def _ask(self, _home: Any, request: Any, on_plan: Callable[[ChangePlan], None]) -> RequestOutcome:
@@ -229,7 +231,7 @@ def test_up_changes_nothing_unless_the_new_code_takes_each_state_that_is_not_giv
     running.refusal = "it cannot load its state"
 
     with pytest.raises(Refused, match="cannot load"):
-        apply.change_running(WantedRelease(SHOP), running.home, LOCK, 1, consent=consent)
+        plain.change_running(WantedRelease(SHOP), running.home, LOCK, 1, consent=consent)
 
     assert (running.tried, running.done) == ([(tried, False)], [])
 
@@ -250,7 +252,7 @@ def test_an_older_launcher_gets_no_change_by_which_it_would_lose_state(
     running.plan = ChangePlan((NodeChange("-", "shop"),), keeps_state=keeps_state)
 
     with pytest.raises(UserError, match=f"too old for .*{purpose}"):
-        apply.change_running(WantedRelease(wanted), running.home, LOCK, 1)
+        plain.change_running(WantedRelease(wanted), running.home, LOCK, 1)
 
     assert running.done == []
 
@@ -265,7 +267,7 @@ def test_up_loads_new_code_only_after_a_change_that_has_worked(
     running.outcome = RequestOutcome(failed=failed, late=late)
     running.reloads = [NodeChange("~", "carts/0")]
 
-    assert apply.change_running(WantedRelease(SHOP), running.home, LOCK, 1, may_erase=True) == code
+    assert plain.change_running(WantedRelease(SHOP), running.home, LOCK, 1, may_erase=True) == code
     assert (len(running.done), running.tried) == (1 if failed else 2, [({"carts/0", "shop"}, True)])
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli import apply, checks
-from zactor.cli.deploys import deploying, partial, returning
+from zactor.cli.deploys import deploying, partial, plan, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease, of_store
@@ -23,7 +23,7 @@ from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.topology.interfaces import KindInterface
 from zactor.upgrades import code_check
-from zactor.upgrades.code_check import CodeVerdict, NewCode
+from zactor.upgrades.code_check import NewCode
 from zactor.upgrades.new_code import CodeSurvey
 from zactor.upgrades.state_checks import ReturnVerdict
 
@@ -49,8 +49,7 @@ class Played:
         patch.setattr(deploying, "hide_overrides", lambda: None)
         patch.setattr(deploying, "survey_code", lambda *_given: self.survey)
         patch.setattr(code_check, "new_code_of", lambda _, names: NewCode(dict.fromkeys(names, KindInterface(())), {}))
-        patch.setattr(code_check, "compare_layouts", lambda *_given: None)
-        for module in (checks, returning):
+        for module in (checks, returning, plan):
             patch.setattr(module, "state_checks", lambda: self)
         self.store.end(self.store.begin(OLD, "up", []), DONE)
 
@@ -119,7 +118,6 @@ def test_a_node_keeps_a_handler_while_any_outbox_may_have_its_message(played, mo
     played.running = with_code(built(node("a", to="b", **sender), node("b")), "old")
     played.survey = CodeSurvey({each.name: {} for each in played.running.processes} | {"b": CHANGED}, {}, set())
     played.undelivered = lambda _home, lost, _timeout_s: dict.fromkeys(lost, "its messages wait")
-    monkeypatch.setattr(deploying, "state_checks", lambda: played)
     monkeypatch.setattr(code_check, "running_interfaces", lambda *_given: {"b": KindInterface(("shop.Noted",))})
 
     code = played.deploy(WantedRelease(with_code(played.running, "new"), present=PresentCode()))
@@ -157,14 +155,6 @@ def test_accepted_says_that_it_loads_the_files_if_nothing_was_accepted(tmp_path:
 def test_new_code_cannot_drop_a_field_by_the_flag(played: Played) -> None:
     with pytest.raises(UserError, match="--drop-field is for a return"):
         played.deploy(None, "Paid.currency")
-
-
-@pytest.mark.parametrize("verdict", [CodeVerdict(["lost"], [], []), CodeVerdict([], ["lost"], [], ["lost"])])
-def test_a_plain_up_refuses_to_lose_or_park_messages(verdict: CodeVerdict, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks, "check_code", lambda *_given: verdict)
-
-    with pytest.raises(Refused, match=r"lost\n.* up --code"):
-        checks.check_messages(None, OLD, [], None, OLD)
 
 
 def test_a_plain_up_and_a_restart_give_new_code_only_to_a_process_that_can_take_it_whole() -> None:

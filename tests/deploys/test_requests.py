@@ -13,10 +13,9 @@ from msgspec.structs import replace
 
 from tests.deploys.test_commands import CHANGED, OLD, Played
 from tests.launchers.virtual_runs import built, node
-from zactor.cli import apply
 from zactor.cli.commands import lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK
-from zactor.cli.deploys import deploying, partial, releasing
+from zactor.cli.deploys import partial, plain, plan, releasing
 from zactor.cli.deploys.changing import change
 from zactor.cli.deploys.starting import UpFlags, prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease
@@ -36,7 +35,7 @@ from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology.interfaces import KindInterface
 from zactor.topology.model import Env, Topology
 from zactor.upgrades import code_check
-from zactor.upgrades.code_check import NewCode
+from zactor.upgrades.code_check import LayoutVerdict, NewCode
 from zactor.upgrades.new_code import CodeSurvey
 from zactor.upgrades.state_checks import ReturnVerdict
 
@@ -66,16 +65,16 @@ class Commands(Played):
         self.present = PresentCode(CODE)
         patch.setattr("zactor.home.locks.ATTEMPTS", 1)
         patch.setattr(releasing, "ask_launcher", self._ask)
-        patch.setattr(deploying, "state_checks", lambda: self)
-        patch.setattr(apply, "hide_overrides", lambda: None)
-        patch.setattr(apply, "new_code", lambda *_given: (self.reloads, ""))
+        patch.setattr(plain, "hide_overrides", lambda: None)
+        patch.setattr(plain, "new_code", lambda *_given: (self.reloads, ""))
+        patch.setattr("zactor.cli.deploys.wanted.present_code", lambda _topology: self.present)
         patch.setattr(dropped, "apart", lambda work, *given: work(*given))
         patch.setattr("zactor.topology.instances.kinds_in", lambda *_given: {})
         patch.setattr(lifecycle, "find_running", lambda *_given: (self.home, LOCK))
         patch.setattr(lifecycle, "present_code", lambda _topology: self.present)
         patch.setattr(code_check, "running_interfaces", lambda *_given: self.old)
         patch.setattr(code_check, "new_code_of", self._imported)
-        for module in (apply, lifecycle):
+        for module in (plain, lifecycle):
             patch.setattr(module, "survey_code", lambda *_given: self.survey)
 
     def _imported(self, _topology: Topology, names: Any) -> NewCode:
@@ -227,48 +226,86 @@ def test_each_state_that_goes_on_is_checked_unless_it_is_given_up(commands, sign
     topology = built(node("durable", durable=1), node("keyed", copies=1, keyed=True), node("copied", copies=1))
     changes = [NodeChange(sign, name) for name in topology.nodes]
 
-    assert apply.with_state(topology, commands.home, changes, consent, is_all=is_all) == set(checked.split())
+    assert plan.with_state(topology, commands.home, changes, consent, is_all=is_all) == set(checked.split())
 
 
-@pytest.mark.parametrize("trouble", ["no handler", "side by side", "misfit", "cannot be imported", "SyntaxError"])
-def test_any_fault_of_the_new_code_refuses_the_whole_deploy(commands, monkeypatch, tmp_path, trouble: str) -> None:
+WHOLE = {"up --code", "restart --changed"}
+REFUSING = {
+    "cannot be imported": {*WHOLE, "restart"},
+    "no handler": {*WHOLE, "restart", "up"},
+    "parks": {*WHOLE, "up"},
+    "misfit": WHOLE,
+    "side by side": WHOLE,
+    "imported.py:1: SyntaxError": WHOLE,
+    "late.py:1: SyntaxError": WHOLE,
+    "file is gone": WHOLE,
+}
+
+
+@pytest.mark.parametrize("command", ["up --code", "restart --changed", "up", "restart", "start"])
+@pytest.mark.parametrize("fault", REFUSING)
+def test_each_command_refuses_or_names_each_fault_of_the_code(commands, monkeypatch, capsys, fault, command) -> None:
     def refuse(*_given: Any) -> None:
-        raise UserError(trouble)
+        raise UserError(fault)
 
+    files = {"a.py": b"import late", "late.py": b"", "imported.py": b""}
+    old = KeptCode(archive_of(files, "", ["."]), "/t")
+    commands.store.keep(old)
     topology = built(node("a", 2, "a", copies=2))
-    commands.run(topology)
+    commands.run(topology, **{name: {"files": {"/t/a.py": 1, "/t/imported.py": 1}} for name in A})
+    commands.running = with_code(topology, old.id)
     commands.old = dict.fromkeys(A, IDLE)
-    if trouble == "no handler":
+    if fault == "no handler":
         commands.new = dict.fromkeys(A, SENDS)
-    elif trouble == "side by side":
+    elif fault == "side by side":
         commands.new = dict.fromkeys(A, replace(SENDS, handles=("M",)))
-    elif trouble == "misfit":
-        monkeypatch.setattr(code_check, "compare_layouts", lambda *given: given[-1].misfits.append(trouble))
-    elif trouble == "SyntaxError":
-        (tmp_path / "late.py").write_text("(")
-        commands.survey.reports["a/1"] = {"files": {str(tmp_path / "late.py"): 1}}
+    elif fault in ("misfit", "parks"):
+        verdict = LayoutVerdict([fault], [], [fault] * (fault == "parks"))
+        monkeypatch.setattr(code_check, "compare_layouts", lambda *_given: verdict)
+    elif "SyntaxError" in fault:
+        files[fault.partition(":")[0]] = b"("
+    elif fault == "file is gone":
+        del files["late.py"]
     else:
         monkeypatch.setattr(code_check, "new_code_of", refuse)
-
-    with pytest.raises(Refused, match=f"nothing was changed: .*{trouble}"):
-        commands.up(topology)
-    assert (commands.steps, commands.outcomes()) == ([], ["done"])
-
-
-@pytest.mark.parametrize(
-    ("command", "late", "refusal"),
-    [("up", {"late.py": b"("}, "SyntaxError"), ("up", {}, "file is gone"), ("restart", {"late.py": b"("}, "Syntax")],
-)
-def test_a_module_that_is_imported_later_must_still_be_there_and_compile(commands, command, late, refusal) -> None:
-    commands.store.keep(CODE)
-    commands.running = with_code(OLD, CODE.id)
-    commands.survey.reports["a/0"] = {"files": {"/t/a.py": 1}}
-    code = KeptCode(archive_of({"a.py": b"import late"} | late, "", ["."]), "/t")
+    code = KeptCode(archive_of(files | {"new.py": b""}, "", ["."]), "/t")
     commands.present = PresentCode(code)
-    wanted = WantedRelease(with_code(OLD, code.id), {code.id: code}, commands.present)
 
-    with pytest.raises(Refused, match=refusal):
-        change(wanted, commands.home, LOCK, 0, FLAGS) if command == "up" else commands.restart()
+    def call() -> None:
+        if command.startswith("up"):
+            changed = built(replace(topology.nodes["a"], settings={"size": 2}))
+            wanted = WantedRelease(with_code(changed, code.id), {code.id: code}, commands.present)
+            change(wanted, commands.home, LOCK, 0, FLAGS._replace(is_whole=command in WHOLE))
+        elif command == "start":
+            commands.survey.stopped.update(A)
+            with pytest.raises(typer.Exit):
+                lifecycle.start(["a"])
+        else:
+            commands.restart(*["a"] * (command == "restart"))
+
+    if command in REFUSING[fault]:
+        with pytest.raises(Refused, match=f"nothing was changed: .*{fault}"):
+            call()
+        assert (commands.steps, commands.outcomes()) == ([], ["done"])
+    else:
+        call()
+        assert (commands.steps, fault in capsys.readouterr().err) == ([A], True)
+
+
+@pytest.mark.parametrize("command", ["up --code", "restart --changed", "restart"])
+@pytest.mark.parametrize(("handler", "steps"), [("comes", [B, A]), ("goes", [A, B])])
+@pytest.mark.parametrize("fails", [False, True])
+def test_deploys_and_restarts_have_one_order_and_end_at_a_failure(commands, capsys, command, handler, steps, fails):
+    with_it = dict.fromkeys(A, SENDS) | dict.fromkeys(B, HANDLES)
+    without = dict.fromkeys(A + B, IDLE)
+    commands.old, commands.new = (without, with_it) if handler == "comes" else (with_it, without)
+    commands.failing = steps[0][1] if fails else ""
+
+    code = commands.up() if command == "up --code" else commands.restart(*["*"] * (command == "restart"))
+
+    assert (code, commands.steps) == ((FAILED, steps[:1]) if fails else (OK, steps))
+    assert (f"not reached, and as before: {', '.join(steps[1])}" in capsys.readouterr().err) == fails
+    assert commands.lost == [{"b": {"M"}}] * (handler == "goes" and command in WHOLE and not fails)
 
 
 def test_a_launcher_without_releases_gets_no_deploy_and_no_code(commands: Commands) -> None:

@@ -403,7 +403,7 @@ def up(history: History, checks: Checks, tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.delenv("ZACTOR_DIR", raising=False)
     monkeypatch.setattr(commands, "CAN_FORK", False)
     monkeypatch.setattr("zactor.cli.launch.run_up", lambda topology, **_how: launches.append(topology) or 0)
-    monkeypatch.setattr("zactor.cli.apply.show_changes", lambda *_given, **_how: 0)
+    monkeypatch.setattr("zactor.cli.deploys.plain.show_changes", lambda *_given, **_how: 0)
     files = files_with("3", replace(SHARDED, folder=str(tmp_path)))
     monkeypatch.setattr("zactor.cli.deploys.wanted.of_files", lambda *_given, **_how: replace(files))
     (tmp_path / "t.yaml").write_text("{name: t, nodes: {a: {kind: hello.greeter}}}")

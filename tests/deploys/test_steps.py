@@ -11,7 +11,7 @@ from zactor.launchers.changes import differences
 from zactor.topology.interfaces import KindInterface
 from zactor.topology.model import Reload, Topics, Topology
 from zactor.upgrades.deploy_steps import DeploySteps, steps_of
-from zactor.upgrades.unknown_messages import UnknownMessage, unknown_messages
+from zactor.upgrades.unknown_messages import UnknownMessage
 
 IDLE = KindInterface(())
 SENDS = KindInterface((), {"to": ("M",)})
@@ -30,11 +30,13 @@ def steps(running: Topology, old: dict, wanted: Topology, new: dict) -> tuple[li
         for topology, by_node in ((running, old), (wanted, new))
     )
     found = steps_of(running, wanted, differences(running, wanted, {}), old, new)
-    assert found.topologies[-1] == wanted
-    pairs = zip([running, *found.topologies], found.topologies, strict=False)
-    return [
-        " ".join(sorted({each.sign + each.node.partition("/")[0] for each in differences(*pair, {})})) for pair in pairs
-    ], found
+    topologies = [step.topology for step in found.steps]
+    assert topologies[-1] == wanted
+    made = [differences(*pair, {}) for pair in zip([running, *topologies], topologies, strict=False)]
+    for index, step in enumerate(found.steps):
+        assert set(step.nodes) == {each.node for each in made[index]}
+        assert set(step.later) == {name for later in found.steps[index + 1 :] for name in later.nodes}
+    return [" ".join(sorted({each.sign + each.node.partition("/")[0] for each in changes})) for changes in made], found
 
 
 BEFORE = (built(copies("a", "b"), copies("b")), {"a": IDLE, "b": IDLE})
@@ -90,7 +92,9 @@ def test_a_new_link_to_old_code_counts_as_a_new_message() -> None:
     running = built(node("a"), node("b"))
     wanted = built(node("a", to="b"), node("b"))
 
-    assert unknown_messages(wanted, {"a": SENDS, "b": IDLE}, {"a": SENDS}, running) == [UnknownMessage("a", "b", "M")]
+    interfaces = {"a": SENDS, "b": IDLE}
+
+    assert steps(running, interfaces, wanted, interfaces)[1].lasting == [UnknownMessage("a", "b", "M")]
 
 
 def test_a_message_that_has_no_handler_already_holds_up_no_deploy() -> None:
@@ -130,7 +134,7 @@ def test_at_each_step_each_node_is_whole_and_in_one_place_and_each_link_has_its_
     idle = dict.fromkeys("abcde", IDLE)
     for seed in range(60):
         dice = random.Random(seed)
-        for step in steps(drawn(dice), idle, drawn(dice), idle)[1].topologies:
+        for step, _, _ in steps(drawn(dice), idle, drawn(dice), idle)[1].steps:
             instances = [each for process in step.processes for each in process.instances]
             names = sorted(each.name for each in instances)
             assert names == sorted(name for each in step.nodes.values() for name in each.instances()), seed
@@ -146,7 +150,7 @@ def test_a_publisher_expects_a_new_subscriber_only_from_the_step_that_starts_it(
     )
     wanted = replace(wanted, processes=(*publishers, wanted.processes[2]))
 
-    found = steps(running, {"a": IDLE}, wanted, dict.fromkeys("ab", IDLE))[1].topologies
+    found = [step.topology for step in steps(running, {"a": IDLE}, wanted, dict.fromkeys("ab", IDLE))[1].steps]
 
     assert [list(each.processes[0].instances[0].topics.subscribers) for each in found] == [[], ["b"]]
 

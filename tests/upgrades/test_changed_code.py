@@ -13,14 +13,12 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli import restart
-from zactor.errors import Refused, UserError
+from zactor.errors import Refused
 from zactor.kernel.formats.layouts import layout_of
-from zactor.launchers.control import Nodes
-from zactor.launchers.process_state import RequestOutcome
 from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.interfaces import KindInterface
 from zactor.upgrades import code_check, new_code
-from zactor.upgrades.code_check import CodeVerdict, check_code
+from zactor.upgrades.code_check import compare_layouts
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, changed_processes
 
 NO_HOME: Any = None
@@ -63,10 +61,9 @@ def test_up_restarts_only_the_processes_of_workflows_for_new_code(
     topology = built(*map(node, ("flow", "mate", "plain", "same", "hung")), shared=["flow", "mate"])
     old, new = report(tmp_path / "kind.py", "old = 1"), report(tmp_path / "kind.py", "new = 2")
     survey = CodeSurvey({"shared": old, "plain": old, "same": new}, {"hung": "hung"}, set())
-    monkeypatch.setattr(new_code, "survey_code", lambda _home: survey)
     monkeypatch.setattr(new_code, "workflows_in", lambda _topology: ["flow", "same"])
 
-    restarts, note = new_code.new_code(NO_HOME, topology)
+    restarts, note = new_code.new_code(survey, topology)
 
     assert [each.node for each in restarts] == ["flow", "mate"]
     assert ("plain: the old code goes on" in note, "hung: no answer" in note) == (True, True)
@@ -84,58 +81,11 @@ def test_restart_changed_needs_an_answer_of_each_process_that_runs_and_starts_no
             restart.changed_nodes(topology, CodeSurvey(reports, {"b": state}, set()))
 
 
-@pytest.mark.parametrize("is_strict", [False, True])
-@pytest.mark.parametrize("trouble", ["", "unknown", "import", "misfits", "in_turns", "syntax"])
-def test_a_restart_by_name_only_warns_of_what_does_not_fit_but_never_loses_a_handler(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any, trouble: str, is_strict: bool
-) -> None:
-    def check(*_given: Any) -> CodeVerdict:
-        if trouble == "import":
-            raise UserError("import")
-        return CodeVerdict(*([name] if name == trouble else [] for name in CodeVerdict.__struct_fields__))
-
-    monkeypatch.setattr(restart, "check_code", check)
-    survey = CodeSurvey({"a": report(tmp_path / "syntax.py", "old = 1")}, {}, set())
-    (tmp_path / "syntax.py").write_text("def (" if trouble == "syntax" else "new = 2")
-
-    if trouble in ("unknown", "import") or (trouble and is_strict):
-        with pytest.raises(Refused, match=trouble):
-            restart.check_restart(NO_HOME, PAIR, ["a"], survey, 1, is_strict=is_strict)
-    else:
-        restart.check_restart(NO_HOME, PAIR, ["a"], survey, 1, is_strict=is_strict)
-        assert bool(capsys.readouterr().err) == bool(trouble)
-
-
-@pytest.mark.parametrize(("stopped", "checked"), [(set(), []), ({"b"}, [["a"]])])
-def test_only_a_node_that_gets_a_new_process_gets_new_code(
-    monkeypatch: pytest.MonkeyPatch, stopped: set[str], checked: list[list[str]]
-) -> None:
-    asked = []
-    monkeypatch.setattr(restart, "check_code", lambda *given: asked.append(given[2]) or CodeVerdict([], [], []))
+@pytest.mark.parametrize(("stopped", "reloaded"), [(set(), []), ({"b"}, ["a"])])
+def test_only_a_node_that_gets_a_new_process_gets_new_code(stopped: set[str], reloaded: list[str]) -> None:
     topology = built(node("a"), node("b"), shared="ab")
 
-    restart.check_restart(NO_HOME, topology, ["a"], CodeSurvey({"shared": {}}, {}, stopped), 1, is_strict=True)
-
-    assert asked == checked
-
-
-@pytest.mark.parametrize("fails", [False, True])
-def test_senders_restart_only_after_their_receivers_are_back(monkeypatch: pytest.MonkeyPatch, fails: bool) -> None:
-    topology = built(node("web", to="s"), node("s", 2, copies=1))
-    asked = []
-
-    def ask(_home: Any, _lock: Any, request: Nodes, **_more: Any) -> RequestOutcome:
-        asked.append((request.nodes, [each.name for each in request.renewed]))
-        return RequestOutcome(failed={"s/1": "no"}, late=True) if fails else RequestOutcome({request.nodes[0]: "done"})
-
-    monkeypatch.setattr(restart, "ask_launcher_of", ask)
-    request = Nodes("restart", ("*",), 1, topology.processes[:2])
-
-    outcome = restart.restart_in_waves(NO_HOME, NO_HOME, topology, ["web", "s/0", "s/1"], request)
-
-    assert asked == [(("s/0", "s/1"), ["s/0"]), (("web",), ["web"])][: 1 if fails else 2]
-    assert (list(outcome.failed), outcome.late) == (["s/1", "web"] if fails else [], fails)
-    assert list(outcome.done) == ([] if fails else ["s/0", "web"])
+    assert restart.reloaded_among(topology, ["a"], CodeSurvey({"shared": {}}, {}, stopped)) == reloaded
 
 
 class Order(msgspec.Struct):
@@ -167,12 +117,13 @@ def test_new_fields_must_fit_the_processes_that_go_on_and_those_that_wait_for_th
     async def client(_home: Any) -> AsyncIterator[Any]:
         yield SimpleNamespace(layouts=layouts)
 
-    imported = SimpleNamespace(interfaces={"web": KindInterface(())}, layouts={"Order": ("web", layout_of(new))})
-    monkeypatch.setattr(code_check, "apart", lambda *_given: imported)
+    imported = code_check.NewCode({"web": KindInterface(())}, {"Order": ("web", layout_of(new))})
     monkeypatch.setattr(code_check, "TopologyClient", client)
     topology = built(node("web", to="s"), node("s", 2, copies=1))
 
-    verdict = check_code(NO_HOME, topology, names, CodeSurvey({"web": {}, "s/0": {}, "s/1": {}}, {}, set()))
+    survey = CodeSurvey({"web": {}, "s/0": {}, "s/1": {}}, {}, set())
+
+    verdict = compare_layouts(NO_HOME, topology, names, survey, imported)
 
     assert (len(verdict.misfits), len(verdict.in_turns)) == (misfits, in_turns)
 
@@ -201,11 +152,10 @@ def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader
 
     imported = code_check.NewCode({restarted: interfaces[restarted]}, {"Order": (restarted, fields[restarted])})
     client = contextlib.nullcontext(SimpleNamespace(layouts=layouts))
-    monkeypatch.setattr(code_check, "apart", lambda *_given: imported)
     monkeypatch.setattr(code_check, "TopologyClient", lambda _home: client)
     reports = {name: {"interfaces": {"hello.greeter": msgspec.to_builtins(each)}} for name, each in interfaces.items()}
     topology = built(node("a", to=target, **sender), node("b"), node("c"))
 
-    verdict = check_code(NO_HOME, topology, [restarted], CodeSurvey(reports, {}, set()))
+    verdict = compare_layouts(NO_HOME, topology, [restarted], CodeSurvey(reports, {}, set()), imported)
 
     assert (len(verdict.misfits), len(verdict.parking)) == (1, is_parked)

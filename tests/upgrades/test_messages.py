@@ -5,9 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from zactor.kernel.addresses import Sharding
+from zactor.launchers.changes import NodeChange
 from zactor.topology.interfaces import ANY_MESSAGE, KindInterface
 from zactor.topology.model import Instance, NodeSpec, Process, Topology
-from zactor.upgrades.unknown_messages import UnknownMessage, unknown_in_turns, unknown_messages
+from zactor.upgrades.deploy_steps import steps_of
+from zactor.upgrades.unknown_messages import UnknownMessage
 from zactor.upgrades.waves import waves_of
 
 
@@ -33,6 +35,14 @@ def code(topology, **nodes):
         for node, (handles, sends) in nodes.items()
         for name in topology.nodes[node].instances()
     }
+
+
+def unknown_messages(topology, running, new, former=None):
+    return steps_of(former or topology, topology, [NodeChange("~", name) for name in new], running, new).lasting
+
+
+def unknown_in_turns(topology, running, new, **how):
+    return steps_of(topology, topology, [NodeChange("~", name) for name in new], running, new, **how).passing
 
 
 def test_nodes_that_take_no_turns_restart_together():
@@ -86,12 +96,12 @@ def test_a_message_that_is_unknown_already_does_not_block_a_restart():
     assert unknown_messages(topology, running, code(topology, web=("", "AB"))) == []
 
 
-def test_with_turns_a_message_may_come_in_one_deploy_but_not_go_in_one():
+def test_with_turns_a_message_may_come_and_go_in_one_deploy_but_not_in_one_step():
     topology = topology_of({"web": "carts", "carts": ""}, ("carts",))
     without, with_it = code(topology, web=("", "A"), carts=("A", "")), code(topology, web=("", "AB"), carts=("AB", ""))
 
-    assert unknown_in_turns(topology, without, with_it) == []
-    assert unknown_in_turns(topology, with_it, without) == [UnknownMessage("web", "carts", "B")]
+    assert unknown_in_turns(topology, without, with_it) == unknown_in_turns(topology, with_it, without) == []
+    assert unknown_in_turns(topology, without, with_it, is_one_step=True) == [UnknownMessage("web", "carts", "B")]
 
 
 def test_a_new_message_between_the_processes_of_one_node_meets_old_code():

@@ -1,45 +1,17 @@
-"""Runs the checks of `zactor.upgrades` before `up`, `start` and `restart` load new code, and prints the results."""
+"""Runs the checks of stored state before `up`, `start` and `restart` load new code, and prints the results."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
 from zactor.cli.common import say
-from zactor.errors import Failure, Refused, UserError
-from zactor.home.folders import Home, command_name
+from zactor.errors import Refused
+from zactor.home.folders import Home
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.state.memory import Consent
 from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology
-from zactor.upgrades.code_check import check_code
-from zactor.upgrades.new_code import CodeSurvey, survey_code
 from zactor.upgrades.state_checks import state_checks
-
-
-def check_messages(
-    home: Home, topology: Topology, nodes: Collection[str], survey: CodeSurvey, running: Topology | None
-) -> None:
-    """Raise `Refused` if `up` would lose or park messages between these nodes' new code and the code that goes on.
-
-    Other misfits of messages are warnings.
-    """
-    try:
-        verdict = check_code(home, topology, nodes, survey, running or topology)
-    except (Failure, UserError, OSError):
-        return  # the request that follows reports this error
-    if problems := [*verdict.unknown, *dict.fromkeys(verdict.parking)]:
-        hint = f"apply the topology and the code together: {command_name()} up --code"
-        raise Refused("nothing was changed: " + "\n".join([*problems, hint]))
-    for line in (*verdict.misfits, *verdict.in_turns):
-        say(line)
-
-
-def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
-    """Say what `check_messages` would refuse. Programs of version 0.1.0 may call this."""
-    try:
-        check_messages(home, topology, nodes, survey_code(home), None)
-    except Refused as refusal:
-        say(str(refusal))
 
 
 def warn_of_runs(home: Home, topology: Topology, changes: Iterable[NodeChange] | None, consent: Consent) -> None:

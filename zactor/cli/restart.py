@@ -1,4 +1,4 @@
-"""`restart`: finds the nodes with changed code, checks all selected nodes, and restarts them in order, or none."""
+"""`restart`: finds the nodes with changed code, and those of the selected nodes that get new code."""
 
 from __future__ import annotations
 
@@ -8,28 +8,14 @@ from pathlib import Path
 import typer
 from msgspec.structs import replace
 
-from zactor.cli.apply import ask_launcher_of
-from zactor.cli.checks import check_states
 from zactor.cli.common import say
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, LockFile, command_name
+from zactor.home.folders import command_name
 from zactor.launchers.changes import listing
-from zactor.launchers.control import Nodes
-from zactor.launchers.process_state import RequestOutcome
 from zactor.plugins.apart import apart
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
-from zactor.upgrades.code_check import check_code
-from zactor.upgrades.new_code import (
-    SILENT,
-    CodeSurvey,
-    changed_paths,
-    changed_processes,
-    how_to_load,
-    remove_bytecode,
-    syntax_errors,
-)
-from zactor.upgrades.waves import waves_of
+from zactor.upgrades.new_code import SILENT, CodeSurvey, changed_processes, how_to_load
 from zactor.values.text import harmless
 
 
@@ -83,44 +69,7 @@ def warn_of_new_classes(topology: Topology) -> None:
         say(f"{file.name} also has {listing(missing)}, and a restart starts no new node; {hint}")
 
 
-def check_restart(
-    home: Home,
-    topology: Topology,
-    names: Collection[str],
-    survey: CodeSurvey,
-    timeout_s: float,
-    *,
-    is_strict: bool,
-    may_erase: bool = False,
-    command: str = "up",
-) -> None:
-    """Raise `Refused` if these instances must not be restarted with their present source.
-
-    The cached bytecode of changed files is removed. Without `is_strict`, message fields that do not fit and a state
-    that cannot be read are only warnings, because people also restart named nodes to repair things. `may_erase` and
-    `command` are as for `try_states`.
-    """
-    reloaded = _reloaded(topology, names, survey)
-    misfits = []
-    if reloaded:
-        paths = changed_paths(survey, topology, reloaded)
-        remove_bytecode(paths)
-        try:
-            verdict = check_code(home, topology, reloaded, survey)
-        except UserError as problem:
-            raise Refused(f"nothing was changed: {problem}") from None
-        misfits = [*syntax_errors(paths), *verdict.misfits, *verdict.in_turns]
-        if verdict.unknown:
-            raise Refused("nothing was changed: " + "\n".join(verdict.unknown))
-        if misfits and is_strict:
-            hint = f"to restart all the same, name the nodes: {command_name()} restart NODE..."
-            raise Refused("nothing was changed: " + "\n".join([*misfits, hint]))
-    check_states(home, topology, names, timeout_s, is_strict=is_strict, may_erase=may_erase, command=command)
-    for line in misfits:
-        say(line)
-
-
-def _reloaded(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:
+def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:
     """Return the instances that get a new process, and so new code. Warn of the instances that keep old code."""
     if has_pods(topology) or is_inline(topology):
         return []
@@ -140,25 +89,3 @@ def _reloaded(topology: Topology, names: Collection[str], survey: CodeSurvey) ->
     for name in outdated:
         say(f"process {name} keeps its old code, while other nodes go on in it; for new code: {how_to_load(topology)}")
     return reloaded
-
-
-def restart_in_waves(
-    home: Home, lock: LockFile, topology: Topology, names: Collection[str], request: Nodes
-) -> RequestOutcome:
-    """Ask the launcher to restart these instances, receivers first. After a failure, later waves are not restarted."""
-    waves = waves_of(topology, names)
-    if len(waves) == 1:
-        return ask_launcher_of(home, lock, request)
-    outcome = RequestOutcome()
-    for index, wave in enumerate(waves):
-        if outcome.failed:
-            because = f"it runs as before, since {next(iter(outcome.failed))} failed to restart"
-            outcome.failed |= dict.fromkeys(wave, because)
-            continue
-        renewed = tuple(each for each in request.renewed if any(one.name in wave for one in each.instances))
-        later = [name for each in waves[index + 1 :] for name in each]
-        taken = ask_launcher_of(home, lock, replace(request, nodes=tuple(wave), renewed=renewed), after=later)
-        outcome = RequestOutcome(
-            outcome.done | taken.done, taken.failed, taken.late, outcome.cut_short | taken.cut_short
-        )
-    return outcome

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Collection
 from pathlib import Path
 
+from zactor.cli.common import say
 from zactor.cli.markdown import unlinked
 from zactor.cli.selection import RunTimes
+from zactor.errors import Failure, UserError
+from zactor.home.folders import Home
+from zactor.topology.model import Topology
+from zactor.upgrades.code_check import compare_layouts, new_code_of
+from zactor.upgrades.new_code import survey_code
 
 FIRST = ("actors", "topologies", "commands", "clients")
 SURE = 0.85
@@ -25,6 +33,13 @@ def span_of(since: str | None, until: str | None) -> tuple[int, int]:
 def moment_ns(written: str) -> int:
     """Return the nanoseconds since 1970 of a time as `--since` takes it."""
     return _times_of_no_run().span(written, None).first_ns
+
+
+def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
+    """Name the messages whose fields differ between the present code of these nodes and the processes that go on."""
+    with contextlib.suppress(Failure, UserError, OSError):
+        for line in compare_layouts(home, topology, nodes, survey_code(home), new_code_of(topology, nodes)).misfits:
+            say(line)
 
 
 def _times_of_no_run() -> RunTimes:

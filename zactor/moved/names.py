@@ -68,6 +68,8 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "zactor.clocks.paths": "FAR_OUT HISTORY LEARNING ONE_SIDED ROUTE_COUNT ROUTE_COUNT_FAST SOFT",
     },
     "zactor.cli.commands.save": {"zactor.cli.backups.saving": "LOST_S"},
+    "zactor.cli.apply": {"zactor.cli.deploys.plain": "change_running show_changes"},
+    "zactor.cli.checks": {"zactor.cli.retired": "warn"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
     "zactor.cli.commands.help": {"zactor.cli.retired": "FIRST SURE LIKELY about"},
     "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES", "zactor.cli.retired": "moment_ns span_of"},

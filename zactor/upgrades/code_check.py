@@ -18,20 +18,18 @@ from zactor.topology.interfaces import KindInterface, interface_of
 from zactor.topology.model import Topology
 from zactor.upgrades.imports import check_fit, import_code
 from zactor.upgrades.new_code import CodeSurvey
-from zactor.upgrades.unknown_messages import UnknownMessage, unknown_in_turns, unknown_messages
+from zactor.upgrades.unknown_messages import UnknownMessage
 from zactor.upgrades.waves import rolling_nodes
 
 SIDE_BY_SIDE = "old and new code run side by side in this restart"
 
 
-class CodeVerdict(msgspec.Struct):
-    """What would go wrong with messages after a restart, as lines for people."""
+class LayoutVerdict(msgspec.Struct):
+    """The messages whose fields differ between new and running code, as lines for people."""
 
-    unknown: list[str]
-    """Messages for which their receiver would have no handler."""
-    misfits: list[str]
+    misfits: list[str] = []
     """Messages whose fields do not fit between the new code and a process that goes on."""
-    in_turns: list[str]
+    in_turns: list[str] = []
     """Messages that old and new code would not understand from each other during a rolling restart."""
     parking: list[str] = []
     """Those of the `misfits` that a durable node sends to the other node, and would park."""
@@ -50,34 +48,16 @@ class NewCode(msgspec.Struct):
         self.layouts |= other.layouts
 
 
-def check_code(
-    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, former: Topology | None = None
-) -> CodeVerdict:
-    """Return the messages that would not be understood if these instances restarted with their present source.
-
-    `former` is the running topology, if it is not `topology`. Raises `UserError` if that source cannot run.
-    """
-    new = new_code_of(topology, names)
-    running = running_interfaces(topology, survey)
-    lasting = unknown_messages(topology, running, new.interfaces, former)
-    passing = [each for each in unknown_in_turns(topology, running, new.interfaces) if each not in lasting]
-    verdict = CodeVerdict(
-        [_advice(each, names, former) for each in lasting], [], [advice_for_turns(each) for each in passing]
-    )
-    compare_layouts(home, topology, names, survey, new, verdict)
-    return verdict
-
-
 def new_code_of(topology: Topology, names: Collection[str]) -> NewCode:
     """Import the code in view for these instances, in a throwaway process. Raises `UserError` if it cannot run."""
     return apart(_new_code, topology, names)
 
 
 def compare_layouts(
-    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode, verdict: CodeVerdict
-) -> None:
-    """Add to `verdict` the messages whose fields differ between the new code and the running processes."""
-    asyncio.run(_compare_layouts(home, topology, names, survey, new, verdict))
+    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode
+) -> LayoutVerdict:
+    """Compare the fields of messages between the `new` code of these instances and the running processes."""
+    return asyncio.run(_compare_layouts(home, topology, names, survey, new)) if new.layouts else LayoutVerdict()
 
 
 def _new_code(topology: Topology, names: Collection[str]) -> NewCode:
@@ -100,17 +80,22 @@ def running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, Kind
     return found
 
 
-def advice_for_deploy(unknown: UnknownMessage) -> str:
+def advice_for_deploy(unknown: UnknownMessage, _names: Collection[str]) -> str:
     """Return the refusal for a message that would have no handler after a deploy."""
     text = f"{unknown.sender} sends {unknown.message.rpartition('.')[2]}, for which {unknown.receiver} has no handler"
     return f"{text}: add the handler, or take the message out of the link"
 
 
-def _advice(unknown: UnknownMessage, names: Collection[str], former: Topology | None) -> str:
+def advice_for_up(unknown: UnknownMessage, _names: Collection[str]) -> str:
+    """Return the refusal for a message that would have no handler after a plain `up`."""
+    message = unknown.message.rpartition(".")[2]
+    return f"{unknown.sender} would send {message}, for which {unknown.receiver} would have no handler"
+
+
+def advice_for_restart(unknown: UnknownMessage, names: Collection[str]) -> str:
+    """Return the refusal for a message that would have no handler after a restart of these instances."""
     restarted = {name.partition("/")[0] for name in names}
     message = unknown.message.rpartition(".")[2]
-    if former is not None:
-        return f"{unknown.sender} would send {message}, for which {unknown.receiver} would have no handler"
     both = f"{command_name()} restart --changed"
     if unknown.receiver not in restarted:
         text = f"the new code of {unknown.sender} sends {message}, which {unknown.receiver} does not know"
@@ -130,14 +115,15 @@ def advice_for_turns(unknown: UnknownMessage) -> str:
 
 
 async def _compare_layouts(
-    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode, verdict: CodeVerdict
-) -> None:
+    home: Home, topology: Topology, names: Collection[str], survey: CodeSurvey, new: NewCode
+) -> LayoutVerdict:
+    verdict = LayoutVerdict()
     rolling = rolling_nodes(topology, names)
     going = {each.name for each in topology.processes if set(survey.running_in(each, topology)).difference(names)}
     in_turns = {each.name for each in topology.processes if any(one.node in rolling for one in each.instances)}
     asked = sorted((going | in_turns) & survey.reports.keys())
     if not asked:
-        return
+        return verdict
     theirs: dict[str, dict[str, bytes]] = {}
     async with TopologyClient(home) as client:
         for process in asked:
@@ -162,6 +148,7 @@ async def _compare_layouts(
                     verdict.parking.append(text)
     verdict.misfits += misfits
     verdict.in_turns += passing.values()
+    return verdict
 
 
 def _is_parked(

@@ -1,4 +1,4 @@
-"""The order of a deploy: a row of topologies from the running one to the wanted one. Pure.
+"""The order of a deploy or a restart: a row of topologies from the running one to the wanted one. Pure.
 
 Between two steps, and within a rolling restart, old and new code run side by side. At each such moment every link must
 have its target, and every message its handler. Receivers come first where they can (`waves.py`). But where a message
@@ -24,10 +24,18 @@ Interfaces = Mapping[str, KindInterface]
 """The interfaces of instances, by name."""
 
 
-class DeploySteps(NamedTuple):
-    """The `topologies` to apply in turn, and the messages that would have no handler: for good, or for a moment."""
+class DeployStep(NamedTuple):
+    """One step, after which `topology` runs. It changes the instances `nodes`, and leaves `later` to further steps."""
 
-    topologies: list[Topology]
+    topology: Topology
+    nodes: list[str]
+    later: list[str]
+
+
+class DeploySteps(NamedTuple):
+    """The `steps` to take in turn, and the messages that would have no handler: for good, or for a moment."""
+
+    steps: list[DeployStep]
     lasting: list[UnknownMessage]
     passing: list[UnknownMessage]
 
@@ -42,14 +50,15 @@ def steps_of(
     is_one_step: bool = False,
 ) -> DeploySteps:
     """Return the steps that make these changes. `new` has the instances that start, and `old` those that run."""
-    order = _Order(running, wanted, old, new)
+    order = _Order(running, wanted, changes, old, new)
     has_same_frame = (running.hosts, running.peer_timeout_ns) == (wanted.hosts, wanted.peer_timeout_ns)
-    waiting = order.groups(changes) if has_same_frame and not is_one_step else [order.everything]
+    waiting = order.groups() if has_same_frame and not is_one_step else [order.everything]
     known = order.unknown(set(), set())
     lasting = [each for each in order.unknown(order.everything, set()) if each not in known]
     known += lasting
     done: set[str] = set()
-    topologies = []
+    steps = []
+    left = list(dict.fromkeys(each.node for each in changes if each.sign != "="))
     passing: list[UnknownMessage] = []
     while waiting:
         whole = [each for each in waiting if order.has_all_targets(done | each)]
@@ -61,14 +70,22 @@ def steps_of(
         passing += [each for each in order.unknown(done, group) if each not in known]
         waiting.remove(group)
         done |= group
-        topologies.append(order.after(done))
-    return DeploySteps([*topologies[:-1], wanted], lasting, list(dict.fromkeys(passing)))
+        if waiting:
+            reached = order.instances_in(group)
+            later = [name for name in left if name not in reached]
+            steps.append(DeployStep(order.after(done), [name for name in left if name in reached], later))
+            left = later
+    return DeploySteps([*steps, DeployStep(wanted, left, [])], lasting, list(dict.fromkeys(passing)))
 
 
 class _Order:
     """Computes the topologies between two topologies. A set of process names says which have changed so far."""
 
-    def __init__(self, running: Topology, wanted: Topology, old: Interfaces, new: Interfaces) -> None:
+    def __init__(
+        self, running: Topology, wanted: Topology, changes: Collection[NodeChange], old: Interfaces, new: Interfaces
+    ) -> None:
+        self._starting = dict.fromkeys(each.node for each in changes if each.sign in "+~")
+        self._relinked = {each.node for each in changes if each.sign == "="}
         self._running = running
         self._wanted = wanted
         self._old = old
@@ -77,11 +94,16 @@ class _Order:
         self._after = {process.name: process for process in wanted.processes}
         self.everything = self._before.keys() | self._after.keys()
 
-    def groups(self, changes: Collection[NodeChange]) -> list[set[str]]:
+    def instances_in(self, group: set[str]) -> set[str]:
+        """Return the instances that some processes have before or after the change."""
+        processes = (*self._running.processes, *self._wanted.processes)
+        return {each.name for process in processes if process.name in group for each in process.instances}
+
+    def groups(self) -> list[set[str]]:
         """Return the processes that change, in groups and in the usual order. Removed nodes are the last."""
         homes = {each.name: process.name for process in self._wanted.processes for each in process.instances}
-        starting = dict.fromkeys(each.node for each in changes if each.sign in "+~" and each.node in homes)
-        moving = self._moving({each.node for each in changes if each.sign == "="})
+        starting = dict.fromkeys(name for name in self._starting if name in homes)
+        moving = self._moving()
         groups: list[set[str]] = []
         has_moved = not moving
         for wave in waves_of(self._wanted, starting):
@@ -110,7 +132,7 @@ class _Order:
         receivers = {each.receiver for each in unknown_among(versions)}
         return {name for name, each in homes if each.node in receivers}
 
-    def _moving(self, relinked: set[str]) -> set[str]:
+    def _moving(self) -> set[str]:
         """Return the processes of the nodes that are renamed, resized or placed otherwise, and of their senders."""
         running = self._running
         wanted = self._wanted
@@ -120,7 +142,7 @@ class _Order:
             if node.was in running.nodes and name not in running.nodes:
                 nodes |= {name, node.was}
         instances = (each for process in (*running.processes, *wanted.processes) for each in process.instances)
-        nodes |= relinked | {each.node for each in instances if not nodes.isdisjoint(_targets(each))}
+        nodes |= self._relinked | {each.node for each in instances if not nodes.isdisjoint(_targets(each))}
         found = {
             name
             for name in self._before.keys() & self._after.keys()
@@ -159,8 +181,7 @@ class _Order:
 
     def unknown(self, done: set[str], group: set[str]) -> list[UnknownMessage]:
         """Return the messages without a handler while `group` changes, after the processes `done` have changed."""
-        names = [each.name for name in group & self._after.keys() for each in self._after[name].instances]
-        rolling = rolling_nodes(self._wanted, names)
+        rolling = rolling_nodes(self._wanted, self.instances_in(group) & self._starting.keys())
         versions: dict[str, list[NodeVersion]] = {}
         for node, version in self._versions(done, group, rolling):
             if version not in versions.setdefault(node, []):

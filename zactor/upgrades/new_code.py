@@ -117,10 +117,9 @@ def _changed_modules(topology: Topology, theirs: dict[str, dict[str, int]]) -> d
     return {name: changed_files(checksums) for name, checksums in theirs.items()}
 
 
-def new_code(home: Home, topology: Topology) -> tuple[list[NodeChange], str]:
+def new_code(survey: CodeSurvey, topology: Topology) -> tuple[list[NodeChange], str]:
     """Return the restarts by which `up` gives workflows their new code, and a note about other nodes with old code."""
     workflows = workflows_in(topology)
-    survey = survey_code(home)
     changed = changed_processes(survey, topology)
     restarts: list[NodeChange] = []
     others: dict[str, None] = {}

@@ -11,7 +11,6 @@ import typer
 from msgspec.structs import replace
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
-from zactor.cli.checks import check_states, checked_at_a_start
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
     StopTimeoutOption,
@@ -22,22 +21,24 @@ from zactor.cli.common import (
     with_stops,
 )
 from zactor.cli.deploys.partial import for_nodes
+from zactor.cli.deploys.plan import RESTART, RESTART_CHANGED, START, PlannedChange
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.restart import changed_nodes, check_restart, restart_in_waves, warn_of_new_classes
+from zactor.cli.restart import changed_nodes, reloaded_among, warn_of_new_classes
 from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
-from zactor.errors import Refused, UserError
+from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.backup.hold import check_not_held
+from zactor.launchers.changes import NodeChange
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.plugins import kept_code
 from zactor.topology.model import Process, Topology
-from zactor.upgrades.late_modules import late_syntax_errors
+from zactor.upgrades.deploy_steps import DeployStep
 from zactor.upgrades.new_code import PATIENCE_S, CodeSurvey, survey_code
 from zactor.values.text import one_line
 
@@ -137,6 +138,7 @@ def _check_and_ask(
         if running is not None and meant and verb == "stop" and timeout is None:
             timeout_s = with_stops(timeout_s, running, meant)
         outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
+        print_outcome(outcome)
     else:
         command = ReleaseCommand(home, lock, shlex.join([verb, *(nodes or ["--changed"])]), timeout_s)
         with command.alone(is_dry=is_dry):
@@ -144,7 +146,6 @@ def _check_and_ask(
             present = present_code(before) if before is not None and command.has_releases else None
             with kept_code.viewing(None if present is None else present.code):
                 outcome = _load_code(command, verb, nodes, present, is_dry=is_dry, yes=yes, has_timeout=bool(timeout))
-    print_outcome(outcome)
     raise typer.Exit(exit_code(outcome))
 
 
@@ -158,7 +159,10 @@ def _load_code(
     yes: bool,
     has_timeout: bool,
 ) -> RequestOutcome:
-    """Check the code in view, and start or restart nodes with it. `present` is None for a run without releases."""
+    """Check the code in view, start or restart nodes with it, and print the outcome.
+
+    `present` is None for a run without releases.
+    """
     home = command.home
     lock = command.lock
     timeout_s = command.timeout_s
@@ -171,7 +175,9 @@ def _load_code(
     running, meant = _meant(home, lock, nodes, is_strict=is_dry)
     request = Nodes(verb, tuple(nodes), timeout_s)
     if running is None:
-        return ask_launcher_of(home, lock, request)
+        outcome = ask_launcher_of(home, lock, request)
+        print_outcome(outcome)
+        return outcome
     check_not_held(home, lock.run, running, meant)
     if verb == "restart" and not has_timeout:
         request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
@@ -179,39 +185,46 @@ def _load_code(
     if meant:
         warn_after_return(command.store, wanted)
         warn_of_launcher(home, lock, wanted.topology)
-    if meant and verb == "restart":
-        check_restart(
-            home, wanted.topology, meant, survey, timeout_s, is_strict=is_changed, may_erase=yes, command=command.words
-        )
-    elif meant:
-        checked = checked_at_a_start(home, wanted.topology, meant)
-        check_states(home, wanted.topology, checked, timeout_s, may_erase=yes, command=command.words)
-    if is_changed and (errors := late_syntax_errors(command.store, running, kept_code.current())):
-        raise Refused("nothing was changed: " + "\n".join(errors))
+    changes = [NodeChange("~" if verb == "restart" else "+", name) for name in meant]
+    if verb == "restart":
+        part = RESTART_CHANGED if is_changed else RESTART
+        loading = reloaded_among(wanted.topology, meant, survey)
+    else:
+        part = START
+        pairs = zip(running.processes, wanted.topology.processes, strict=True)
+        anew = (new for old, new in pairs if new.code != old.code and new.name not in codes)
+        loading = [each.name for process in anew for each in process.instances if each.name in meant]
+    plan = PlannedChange(part, command, running, wanted, survey, changes, loading, may_erase=yes)
+    plan.check()
     if is_changed:
         warn_of_new_classes(running)
     if not meant or is_dry:
         typer.echo(f"nothing was done: {len(meant)} to restart" if meant else "nothing to restart: no code has changed")
     if is_dry or not (meant or codes):
         return RequestOutcome()
-    request = replace(
-        request, renewed=_renewed(running, wanted.topology, meant), code=None if present is None else present.id
-    )
-    with command.recorded(wanted, meant, is_whole=is_changed) as recorded:
+
+    def take(step: DeployStep) -> RequestOutcome:
+        if not step.nodes:
+            return RequestOutcome()
+        renewals = _renewed(running, wanted.topology, step.nodes)
+        own = replace(request, nodes=tuple(step.nodes), renewed=renewals, code=None if present is None else present.id)
+        return ask_launcher_of(home, lock, own, after=step.later)
+
+    with command.recorded(wanted, meant, is_whole=is_changed) as outcome:
         command.use_code({} if is_changed else codes)
-        outcome = RequestOutcome()
-        if meant and verb == "restart":
-            outcome = restart_in_waves(home, lock, wanted.topology, meant, request)
-        elif meant:
-            outcome = ask_launcher_of(home, lock, request)
+        plan.carry_out(take, outcome)
         command.use_code(codes if is_changed and not outcome.failed else {})
-        recorded.failed = outcome.failed
-        recorded.cut_short = outcome.cut_short
     return outcome
 
 
 def _wanted(
-    running: Topology, present: PresentCode | None, meant: set[str], survey: CodeSurvey, verb: Verb, *, is_changed: bool
+    running: Topology,
+    present: PresentCode | None,
+    meant: list[str],
+    survey: CodeSurvey,
+    verb: Verb,
+    *,
+    is_changed: bool,
 ) -> tuple[WantedRelease, dict[str, str]]:
     """Return what runs after the command, and the code for the processes that get it without a restart."""
     if changed := renewed(running, meant):
@@ -223,16 +236,17 @@ def _wanted(
     return WantedRelease(topology, {} if present.code is None else {present.id: present.code}, present), codes
 
 
-def _renewed(running: Topology, wanted: Topology, meant: set[str]) -> tuple[Process, ...]:
+def _renewed(running: Topology, wanted: Topology, meant: list[str]) -> tuple[Process, ...]:
     """Return the processes whose environment, secrets or dropped fields change, with their `meant` instances."""
     found = []
     for old, new in zip(running.processes, wanted.processes, strict=True):
-        if replace(new, code=old.code) != old:
-            found.append(replace(new, instances=tuple(each for each in new.instances if each.name in meant)))
+        instances = tuple(each for each in new.instances if each.name in meant)
+        if instances and replace(new, code=old.code) != old:
+            found.append(replace(new, instances=instances))
     return tuple(found)
 
 
-def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> tuple[Topology | None, set[str]]:
+def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> tuple[Topology | None, list[str]]:
     """Return the running topology, and the instances that the words in `nodes` select.
 
     For a wrong word this returns no topology, and the launcher reports the error. With `is_strict` it raises
@@ -240,11 +254,11 @@ def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> 
     """
     try:
         running = home.read_run(lock.run)
-        return running, set(chosen(nodes, [each.name for process in running.processes for each in process.instances]))
+        return running, chosen(nodes, [each.name for process in running.processes for each in process.instances])
     except (FileNotFoundError, UserError):  # the launcher has just started, or a word selects no node
         if is_strict:
             raise
-    return None, set()
+    return None, []
 
 
 def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Process]:

@@ -243,7 +243,7 @@ def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[.
     if flags.hold:
         _begin_hold(topology, home, None, is_dry=flags.is_dry)
     if flags.is_dry:
-        from zactor.cli.apply import show_changes
+        from zactor.cli.deploys.plain import show_changes
 
         with time_limit(flags.limit_s, "nothing was changed", flags.began_s):
             return show_changes(wanted, home, None, flags.startup_s, consent=flags.consent, may_erase=flags.yes)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from zactor.cli.apply import change_running, show_changes
 from zactor.cli.common import say, shown
+from zactor.cli.deploys.plain import change_running, show_changes
 from zactor.cli.deploys.starting import UpFlags
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import check_launcher, warn_of_launcher

@@ -53,12 +53,16 @@ class WantedRelease(msgspec.Struct):
     def by_code(self, names: Collection[str] | None = None) -> Iterator[Topology]:
         """Yield the topology cut down to the processes of each code, while that code is in view.
 
-        With `names`, only the processes that have any of these instances count.
+        With `names`, only the processes that have any of these instances count. Of the user's files there is one code.
         """
         topology = self.topology
         chosen = [
             each for each in topology.processes if names is None or any(one.name in names for one in each.instances)
         ]
+        if self.present is not None:
+            with kept_code.viewing(self.present.code):
+                yield from [topology] if chosen else ()
+            return
         for code in dict.fromkeys(each.code or "" for each in chosen):
             with kept_code.viewing(self.codes.get(code)):
                 yield replace(

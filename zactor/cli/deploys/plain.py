@@ -1,0 +1,188 @@
+"""A plain `up` on a running topology: shows how the file differs, and asks the launcher to apply the changes.
+
+Only the nodes that start, and the workflows, get the user's present code.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.cli import apply
+from zactor.cli.common import OK, say
+from zactor.cli.deploys.partial import for_changes, without_code
+from zactor.cli.deploys.plan import UP, PlannedChange
+from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
+from zactor.cli.deploys.wanted import WantedRelease
+from zactor.home.folders import Home, LockFile
+from zactor.launchers.changes import NodeChange, new
+from zactor.launchers.control import ChangePlan, Nodes
+from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.process_code import with_code
+from zactor.launchers.state.memory import NO_CONSENT, Consent
+from zactor.live.commandline import hide_overrides
+from zactor.plugins import kept_code
+from zactor.topology.model import Topology
+from zactor.topology.staying import staying
+from zactor.upgrades.new_code import CodeSurvey, new_code, survey_code
+from zactor.values.text import harmless
+
+
+class _UpPlan(NamedTuple):
+    """What a plain `up` does: it applies `topology`, and then restarts the workflows with new code, the `reloads`."""
+
+    topology: Topology
+    plan: ChangePlan
+    survey: CodeSurvey
+    reloads: list[NodeChange]
+    note: str
+
+    @property
+    def changes(self) -> tuple[NodeChange, ...]:
+        """The nodes that start, stop or restart."""
+        changed = {each.node for each in self.plan.changes}
+        return (*self.plan.changes, *(each for each in self.reloads if each.node not in changed))
+
+
+def change_running(
+    wanted: WantedRelease,
+    home: Home,
+    lock: LockFile,
+    timeout_s: float,
+    *,
+    consent: Consent = NO_CONSENT,
+    may_erase: bool = False,
+) -> int:
+    """Change a running topology as a plain `up` does, print the changes, and return the exit code.
+
+    With `may_erase`, a lower `retention` may erase runs.
+    """
+    hide_overrides()
+    started_s = time.monotonic()
+    command = ReleaseCommand(home, lock, "up", timeout_s)
+    planned: list[NodeChange] = []
+    outcome = RequestOutcome()
+    with command.alone(), kept_code.viewing(wanted.present and wanted.present.code):
+        up = _plan_up(command, wanted, consent)
+        _check_up(command, wanted, up, consent, may_erase=may_erase)
+        code = wanted.present.id if wanted.present is not None and command.has_releases else None
+        reloaded = {each.node for each in up.reloads}
+        homes = [each.name for each in up.topology.processes if any(one.name in reloaded for one in each.instances)]
+        after = replace(wanted, topology=up.topology if code is None else with_code(up.topology, code, homes))
+        names = [each.node for each in (*up.changes, *up.plan.following)]
+        with command.recorded(after, names, is_whole=False) if names else contextlib.nullcontext(outcome) as recorded:
+            outcome = _carry_out(command, up, consent, code, planned)
+            recorded.failed = outcome.failed
+            recorded.cut_short = outcome.cut_short
+        if code is not None and not names:
+            command.store.note_file(wanted.file_checksum)
+    for node, because in (outcome.failed | outcome.unfinished()).items():
+        say(f"{node}: {because}")
+    if planned or outcome.failed:
+        done = [change for change in planned if change.node not in outcome.failed]
+        what = apply.counted(done, apply.DONE_WORDS, f"{len(outcome.failed)} failed" if outcome.failed else "")
+        apply.print_line(f"changed: {what} in {time.monotonic() - started_s:.2f} s")
+    else:
+        _say_no_change(home, lock)
+    return apply.exit_code(outcome)
+
+
+def show_changes(
+    wanted: WantedRelease,
+    home: Home,
+    lock: LockFile | None,
+    timeout_s: float,
+    *,
+    consent: Consent = NO_CONSENT,
+    may_erase: bool = False,
+) -> int:
+    """Print what `up` would change, without changing it, and return the exit code. Raises if `up` would refuse."""
+    if lock is None:
+        from zactor.launchers.state.custodian import StateCustodian  # slow to import
+
+        custodian = StateCustodian(home)
+        topology = staying(wanted.topology, custodian.memory.last)
+        started = tuple(new(process, each.name) for process in topology.processes for each in process.instances)
+        _show(ChangePlan(started, notes=tuple(custodian.plan_launch(topology, consent, {}).state.notes)))
+        apply.say_dry(started)
+        return OK
+    command = ReleaseCommand(home, lock, "up", timeout_s)
+    with kept_code.viewing(wanted.present and wanted.present.code):
+        up = _plan_up(command, wanted, consent)
+        notes = (*up.plan.notes, up.note) if up.note else up.plan.notes
+        _show(replace(up.plan, changes=up.changes, notes=notes))
+        _check_up(command, wanted, up, consent, may_erase=may_erase)
+    if changes := (*up.changes, *up.plan.following):
+        apply.say_dry(changes)
+    else:
+        _say_no_change(home, lock)
+    return OK
+
+
+def _plan_up(command: ReleaseCommand, wanted: WantedRelease, consent: Consent) -> _UpPlan:
+    home = command.home
+    topology = wanted.topology if command.has_releases else without_code(wanted.topology)
+    plan = apply.preview(topology, home, command.lock, command.timeout_s, consent)
+    survey = survey_code(home)
+    running = command.running()
+    if running is not None and command.has_releases:
+        topology = for_changes(staying(topology, running), running, plan.changes, survey)
+        if any(each.reload for each in topology.processes):
+            plan = apply.preview(topology, home, command.lock, command.timeout_s, consent)
+    return _UpPlan(topology, plan, survey, *new_code(survey, topology))
+
+
+def _check_up(
+    command: ReleaseCommand, wanted: WantedRelease, up: _UpPlan, consent: Consent, *, may_erase: bool
+) -> None:
+    """Raise `Refused` if the nodes that start would lose messages, or cannot load their stored state."""
+    if not up.changes:
+        return
+    warn_after_return(command.store, wanted)
+    codes = {process.code for process in wanted.topology.processes}
+    staying_old = {
+        one.name for each in up.topology.processes if each.code and each.code not in codes for one in each.instances
+    }
+    loading = {each.node for each in up.plan.changes if each.sign != "-" and each.node not in staying_old}
+    loading.update(each.node for each in up.reloads)
+    running = command.running() or up.topology
+    after = replace(wanted, topology=up.topology)
+    PlannedChange(UP, command, running, after, up.survey, up.changes, loading, consent, may_erase=may_erase).check()
+
+
+def _carry_out(
+    command: ReleaseCommand, up: _UpPlan, consent: Consent, code: str | None, planned: list[NodeChange]
+) -> RequestOutcome:
+    """Apply the topology, and restart the workflows with `code`. Add the changes to `planned` as they are made."""
+    home = command.home
+    lock = command.lock
+
+    def on_plan(plan: ChangePlan) -> None:
+        planned.extend((*plan.changes, *plan.following))
+        _show(plan)
+
+    reloads = up.reloads
+    note = up.note
+    request = apply.request_for(up.topology, False, command.timeout_s, consent)
+    outcome = apply.ask_launcher_of(home, lock, request, on_plan, after=[each.node for each in reloads])
+    if planned and (reloads or note):  # the processes that have just restarted already run the new code
+        reloads, note = new_code(survey_code(home), up.topology)
+    if reloads and not outcome.failed:
+        on_plan(ChangePlan(tuple(reloads)))
+        restart = Nodes("restart", tuple(each.node for each in reloads), command.timeout_s, code=code)
+        outcome = outcome.and_then(apply.ask_launcher_of(home, lock, restart))
+    if note:
+        apply.print_line(harmless(note))
+    return outcome
+
+
+def _show(plan: ChangePlan) -> None:
+    for line in (*plan.changes, *plan.following, *plan.notes):
+        apply.print_line(harmless(str(line)))
+
+
+def _say_no_change(home: Home, lock: LockFile) -> None:
+    apply.print_line(f"nothing to change: {home.name} runs as the file says (pid {lock.pid}, run {lock.run})")

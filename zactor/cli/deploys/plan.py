@@ -1,0 +1,244 @@
+"""The one plan for a change of a running topology: its checks, and the order of its steps.
+
+`up`, `start`, `restart`, `up --code`, `up --back` and `up --watch` differ in which nodes get which code. Each says that
+in a `PlannedChange`, and all checks run for all of them. A `CommandPart` says which findings refuse the command; the
+others are warnings. A command that names nodes refuses less, because people also use it to repair things.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, TypeAlias
+
+from zactor.cli.apply import print_outcome
+from zactor.cli.checks import check_states, checked_at_a_start
+from zactor.cli.common import say
+from zactor.cli.deploys.releasing import ReleaseCommand
+from zactor.cli.deploys.returning import check_return, is_return
+from zactor.cli.deploys.wanted import WantedRelease
+from zactor.errors import Refused, UserError
+from zactor.home.folders import Home, command_name
+from zactor.launchers.changes import NodeChange, chosen, is_named, listing
+from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.state.memory import NO_CONSENT, Consent
+from zactor.topology.interfaces import KindInterface
+from zactor.topology.model import Topology
+from zactor.upgrades import code_check
+from zactor.upgrades.code_check import NewCode
+from zactor.upgrades.deploy_steps import DeployStep, steps_of
+from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
+from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
+from zactor.upgrades.state_checks import state_checks
+from zactor.upgrades.unknown_messages import UnknownMessage
+
+Finding: TypeAlias = Literal["import", "handler", "parking", "doubt"]
+"""The sorts of what is wrong with code, the gravest first.
+
+The code cannot be imported; a message has no handler for good; a durable node would park messages. A doubt may do no
+harm: a module that a handler imports later is broken, fields do not fit, or a handler is missing for a moment.
+"""
+
+
+class CommandPart(NamedTuple):
+    """The part of the plan that a command takes.
+
+    `refuses` has the findings that refuse the command, each with a way on or "". `advice` describes a message without a
+    handler. Without `is_ordered`, the change is one step. `is_whole` says that all nodes get the code: each state must
+    then be tried, and a handler goes only when no outbox has its message.
+    """
+
+    refuses: Mapping[Finding, str]
+    advice: Callable[[UnknownMessage, Collection[str]], str]
+    is_ordered: bool = False
+    is_whole: bool = False
+
+
+_TOGETHER = "apply the topology and the code together: {zactor} up --code"
+_BY_NAME = "to restart all the same, name the nodes: {zactor} restart NODE..."
+
+START = CommandPart({}, code_check.advice_for_restart)
+UP = CommandPart({"handler": _TOGETHER, "parking": _TOGETHER}, code_check.advice_for_up)
+RESTART = CommandPart({"import": "", "handler": ""}, code_check.advice_for_restart, is_ordered=True)
+RESTART_CHANGED = RESTART._replace(refuses={"import": "", "handler": "", "doubt": _BY_NAME}, is_whole=True)
+DEPLOY = RESTART_CHANGED._replace(
+    refuses={"import": "", "handler": "", "doubt": ""}, advice=code_check.advice_for_deploy
+)
+
+
+@dataclass
+class PlannedChange:
+    """A change from the `running` topology to the `wanted` release. Call `check`, and then `carry_out`.
+
+    `loading` are the instances that get a new process, and with it the code of the release. `dropped` are the fields of
+    `--drop-field`. With `may_erase`, a lower `retention` may erase runs.
+    """
+
+    part: CommandPart
+    command: ReleaseCommand
+    running: Topology
+    wanted: WantedRelease
+    survey: CodeSurvey
+    changes: Sequence[NodeChange]
+    loading: Collection[str]
+    consent: Consent = NO_CONSENT
+    dropped: Collection[str] = ()
+    may_erase: bool = False
+    _old: dict[str, KindInterface] = field(default_factory=dict)
+    _new: NewCode = field(default_factory=lambda: NewCode({}, {}))
+    _steps: list[DeployStep] = field(default_factory=list)
+
+    def check(self) -> None:
+        """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""
+        self._import_code()
+        self._check_messages(self._broken_modules())
+        self._check_state()
+        if self.part.is_whole:
+            self.wanted.check_unchanged()
+
+    def carry_out(self, take: Callable[[DeployStep], RequestOutcome], outcome: RequestOutcome) -> None:
+        """Take one step after the other until one fails, and print each outcome. Add the failures to `outcome`."""
+        running = self.running
+        for step in self._steps:
+            taken = self._wait_for_outboxes(running, step)
+            left = [*step.nodes, *step.later]
+            if not taken.failed:
+                taken = take(step)
+                left = step.later
+            print_outcome(taken)
+            outcome.failed |= taken.failed
+            outcome.cut_short |= taken.cut_short
+            outcome.late = taken.late
+            if taken.failed.keys() - taken.killed().keys():
+                if left:
+                    say(f"not reached, and as before: {listing(left)}")
+                return
+            running = step.topology
+
+    # --- the code
+    def _import_code(self) -> None:
+        for topology in self.wanted.by_code(self.loading):
+            remove_bytecode(changed_paths(self.survey, topology, self.loading))
+            try:
+                self._new.update(code_check.new_code_of(topology, self.loading))
+            except UserError as problem:
+                if "import" in self.part.refuses:
+                    raise Refused(f"nothing was changed: {problem}") from None
+                say(f"the messages of the code were not checked: {problem}")  # a host may have what is missing here
+
+    def _broken_modules(self) -> list[str]:
+        """Return a line for each fault in the modules that only a handler imports."""
+        lines = []
+        if self.wanted.present is not None and (self.loading or self.part.is_whole):
+            code = self.wanted.present.code
+            lines += late_syntax_errors(self.command.store, self.running, code)
+            lines += removed_modules(self.command.store, self.running, code, self.survey)
+        for topology in self.wanted.by_code(self.loading):
+            lines += syntax_errors(changed_paths(self.survey, topology, self.loading))
+        return lines
+
+    def _check_messages(self, doubts: list[str]) -> None:
+        """Find an order in which each message has its handler, and judge what is left together with other `doubts`."""
+        topology = self.wanted.topology
+        self._old = code_check.running_interfaces(self.running, self.survey)
+        is_one_step = not self.part.is_ordered or self.consent != NO_CONSENT
+        order = steps_of(self.running, topology, self.changes, self._old, self._new.interfaces, is_one_step=is_one_step)
+        self._steps = order.steps
+        layouts = code_check.compare_layouts(self.command.home, topology, self.loading, self.survey, self._new)
+        passing = map(code_check.advice_for_turns, order.passing)
+        self._judge(
+            {
+                "handler": [self.part.advice(each, self.loading) for each in order.lasting],
+                "parking": layouts.parking if "parking" in self.part.refuses else [],  # else the misfits say it
+                "doubt": [*doubts, *layouts.misfits, *passing, *layouts.in_turns],
+            }
+        )
+
+    def _judge(self, findings: Mapping[Finding, list[str]]) -> None:
+        """Raise `Refused` with the findings that refuse this command, and the way on from the gravest. Or warn."""
+        refusing = [sort for sort, lines in findings.items() if lines and sort in self.part.refuses]
+        if refusing:
+            lines = [line for sort in refusing for line in findings[sort]]
+            if way_on := self.part.refuses[refusing[0]]:
+                lines.append(way_on.format(zactor=command_name()))
+            raise Refused("nothing was changed: " + "\n".join(dict.fromkeys(lines)))
+        for line in dict.fromkeys(line for lines in findings.values() for line in lines):
+            say(line)
+
+    # --- the state
+    def _check_state(self) -> None:
+        """Try the code on the stored state."""
+        command = self.command
+        wanted = self.wanted
+        goes_back = self.part.is_whole and is_return(command.store, wanted, self.dropped)
+        names = with_state(wanted.topology, command.home, self.changes, self.consent, is_all=goes_back)
+        answering = self._answering(names) if self.part.is_whole else set()
+        if goes_back:
+            check_return(
+                command.home, wanted, names, command.timeout_s, answering, self.dropped, may_erase=self.may_erase
+            )
+            return
+        for topology in wanted.by_code(names):
+            for tried, is_strict in ((answering, True), (names - answering, False)):
+                check_states(
+                    command.home,
+                    topology,
+                    tried,
+                    command.timeout_s,
+                    is_strict=is_strict,
+                    may_erase=self.may_erase,
+                    command=wanted.command if self.part is DEPLOY else command.words,
+                )
+
+    def _answering(self, names: set[str]) -> set[str]:
+        """Return the instances that must show their state, since all processes of their node answer."""
+        silent = {
+            each.node
+            for process in self.wanted.topology.processes
+            if process.name in self.survey.unknown
+            for each in process.instances
+        }
+        return {name for name in names if name.partition("/")[0] not in silent}
+
+    def _wait_for_outboxes(self, running: Topology, step: DeployStep) -> RequestOutcome:
+        """Wait until durable senders have delivered the messages that a step's nodes will no longer take."""
+        if not self.part.is_whole or not any(node.durable or node.sharding for node in running.nodes.values()):
+            return RequestOutcome()
+        heirs = {node.was for node in step.topology.nodes.values()}
+        lost: dict[str, set[str]] = {}
+        for name in self._old.keys() & set(step.nodes):
+            node = name.partition("/")[0]
+            if node not in step.topology.nodes and node not in heirs:
+                lost[node] = set(self._old[name].handles)
+            elif name in self._new.interfaces:
+                lost[node] = set(self._old[name].handles).difference(self._new.interfaces[name].handles)
+        lost = {node: wires for node, wires in lost.items() if wires}
+        if not lost:
+            return RequestOutcome()
+        waiting = state_checks().undelivered(self.command.home, lost, self.command.timeout_s)
+        return RequestOutcome(failed=waiting, late=bool(waiting))
+
+
+def with_state(
+    topology: Topology, home: Home, changes: Sequence[NodeChange], consent: Consent, *, is_all: bool = False
+) -> set[str]:
+    """Return the instances whose stored state has to be checked before these changes.
+
+    Without `is_all`, a durable actor that starts is left to check its state itself. States that `consent` gives up are
+    not checked.
+    """
+    restarted = {change.node for change in changes if change.sign == "~"}
+    started = {change.node for change in changes if change.sign == "+"}
+    if not is_all:
+        started = set(checked_at_a_start(home, topology, started))
+    for name, node in topology.nodes.items():
+        if is_named(topology, name, consent.adopt):
+            started -= set(node.instances())
+            if node.keyed:
+                restarted -= set(node.instances())
+    restarted |= started
+    for word in consent.discard:
+        with contextlib.suppress(UserError):  # the word names a node that is not restarted
+            restarted -= set(chosen([word], restarted))
+    return restarted
