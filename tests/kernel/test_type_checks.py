@@ -1,4 +1,4 @@
-"""A value of the wrong type has the same fate in one process as in two."""
+"""A value of the wrong type is refused between processes. Within one it is delivered, with one warning."""
 
 from typing import Any
 
@@ -104,46 +104,64 @@ def open_shop(virtual, kind=Stock, process="both"):
     return "stock:a" if kind is KeyedStock else "stock"
 
 
-@pytest.mark.parametrize("process", ["both", "apart"])
-@pytest.mark.parametrize("kind", [Stock, DurableStock, pytest.param(KeyedStock, marks=pytest.mark.platform)])
-class TestWhereverTheNodesRun:
+KINDS = [Stock, DurableStock, pytest.param(KeyedStock, marks=pytest.mark.platform)]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+class TestBetweenProcesses:
     @pytest.mark.parametrize("how", ["tell", "send"])
-    def test_a_wrong_field_reaches_no_handler(self, virtual, kind, process, how):
-        target = open_shop(virtual, kind, process)
+    def test_a_wrong_field_reaches_no_handler(self, virtual, kind, how):
+        target = open_shop(virtual, kind, "apart")
 
         assert virtual.ask("shop", Halve(pieces=4, how=how, target=target)) == "2"
         assert virtual.ask("shop", Halve(pieces=5, how=how, target=target)) == "2"
 
-    def test_an_asker_hears_of_its_wrong_field(self, virtual, kind, process):
-        target = open_shop(virtual, kind, process)
+    def test_an_asker_hears_of_its_wrong_field(self, virtual, kind):
+        target = open_shop(virtual, kind, "apart")
 
         assert "Expected `int`, got `float`" in virtual.ask("shop", Halve(pieces=5, how="ask", target=target))
 
-    def test_a_forgotten_return_fails_the_ask(self, virtual, kind, process):
-        target = open_shop(virtual, kind, process)
+    def test_a_forgotten_return_fails_the_ask(self, virtual, kind):
+        target = open_shop(virtual, kind, "apart")
 
         assert virtual.ask("shop", Lookup(item="tea", target=target)) == "250"
         assert "Expected `int`, got `None`" in virtual.ask("shop", Lookup(item="milk", target=target))
 
 
-@pytest.mark.parametrize("process", ["both", "apart"])
-def test_a_wrong_field_reaches_no_subscriber(virtual, process):
+@pytest.mark.parametrize("kind", KINDS)
+class TestWithinAProcess:
+    @pytest.mark.parametrize("how", ["tell", "send", "ask"])
+    def test_a_wrong_field_is_delivered_with_one_warning(self, virtual, kind, how):
+        target = open_shop(virtual, kind)
+
+        assert virtual.ask("shop", Halve(pieces=5, how=how, target=target)) == "2.5"
+        assert virtual.ask("shop", Halve(pieces=3, how=how, target=target)) == "4"
+        assert [fields["message"] for fields in virtual.logged("wrong_type")] == ["Put"]
+        assert not virtual.kernel("both").dead
+
+    def test_a_wrong_answer_is_delivered_with_one_warning(self, virtual, kind):
+        target = open_shop(virtual, kind)
+
+        assert virtual.ask("shop", Lookup(item="milk", target=target)) == "None"
+        assert virtual.ask("shop", Lookup(item="milk", target=target)) == "None"
+        assert [fields["answer_to"] for fields in virtual.logged("wrong_type")] == ["Price"]
+
+
+@pytest.mark.parametrize(("process", "pieces", "dead"), [("both", "4.5", {}), ("apart", "2", {"undecodable": 1})])
+def test_a_wrong_field_reaches_only_a_subscriber_in_the_same_process(virtual, process, pieces, dead):
     open_shop(virtual, process=process)
     virtual.subscribe("stock", "shop.puts")
     virtual.run(0.1)
 
     assert virtual.ask("shop", Halve(pieces=4, how="publish")) == "2"
-    assert virtual.ask("shop", Halve(pieces=5, how="publish")) == "2"
-    assert virtual.kernel(process).dead == {"undecodable": 1}
+    assert virtual.ask("shop", Halve(pieces=5, how="publish")) == pieces
+    assert virtual.kernel(process).dead == dead
 
 
-def test_a_class_with_a_wrong_value_gets_one_warning_and_is_checked_for_good(virtual):
+def test_the_warning_names_the_class_the_receiver_and_the_reason(virtual):
     open_shop(virtual)
     virtual.ask("shop", Halve(pieces=1))
-    for _ in range(CHECKED_COUNT):
-        virtual.ask("shop", Halve(pieces=0))
 
-    assert virtual.ask("shop", Halve(pieces=1)) == "0"
     because = "Expected `int`, got `float` - at `$[0]`"
     assert virtual.logged("wrong_type", "shop") == [{"message": "Put", "to": "stock", "because": because}]
 
@@ -154,12 +172,14 @@ def test_a_class_whose_first_messages_were_right_takes_the_fast_path(virtual):
         virtual.ask("shop", Halve(pieces=0))
 
     assert virtual.ask("shop", Halve(pieces=1)) == "0.5"
+    assert not virtual.logged("wrong_type")
 
 
 def test_a_message_to_a_child_is_not_checked(virtual):
     open_shop(virtual)
 
     assert virtual.ask("shop", Halve(pieces=1, target="own")) == "0.5"
+    assert not virtual.logged("wrong_type")
 
 
 def test_a_function_is_delivered_within_a_process_with_one_warning(virtual):

@@ -5,7 +5,7 @@ process nothing is decoded. So a program with such a bug would seem to work unti
 
 To encode and decode each message would make a local tell several times as slow. So only the first `CHECKED_COUNT`
 messages of each class go that way, and the first answers to them. Then the class is *trusted*, which opens the fast
-paths. A class that has had a wrong value is never trusted.
+paths. A wrong value gets one warning, and is delivered all the same: the program may work as it is.
 
 The actors of one node always share a process. Their messages to each other count, and are not checked.
 """
@@ -43,51 +43,44 @@ class TypeChecks:
         self.trusted: set[type] = {Opaque}  # the receiver of an `Opaque` decodes it
         self.plain: set[type] = {Opaque}
         self._counts: Counter[type] = Counter()
-        self._suspects: set[type] = set()
 
-    def objection(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> str:
-        """Return why another process would refuse a message of the class `kind`, or an answer to one; or "".
-
-        A value that cannot be encoded at all, such as a function, may stay within a process. It only gets a warning.
-        """
+    def check(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> None:
+        """Warn if a message of the class `kind`, or an answer to one, could not go to another process."""
         is_checked = (
             issubclass(kind, Message) and value.__class__ is not Opaque and _node(sender) is not _node(receiver)
         )
-        problem = self._problem(kind, value, sender, receiver) if is_checked else ""
+        if is_checked:
+            self._try_codec(kind, value, sender, receiver)
         self._counts[kind] += 1
-        if self._counts[kind] >= CHECKED_COUNT and kind not in self._suspects:
+        if self._counts[kind] >= CHECKED_COUNT:
             self._trust(kind)
-        return problem
 
     def _trust(self, kind: Any) -> None:
         self.trusted.add(kind)
         if issubclass(kind, Message) and not may_change(kind):
             self.plain.add(kind)
 
-    def _problem(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> str:
-        """Encode and decode a value as two processes do. Warn of the first wrong value of each class."""
+    def _try_codec(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> None:
+        """Encode and decode a value as two processes do, and warn if that fails."""
         try:
             body, blobs = split_answer(value, kind) if self._of_answers else split(value)
             content = Raw(encoded(body))
         except TooLarge:  # no wrong type: within a process, a value may have any size
-            return ""
+            return
         except Exception as problem:
             self._warn("value_cannot_travel", kind, sender, receiver, problem)
-            self._trust(kind)
-            return ""
+            return
         try:
             if self._of_answers:
                 read_answer(kind, content, blobs, "", None)
             else:
                 _read_message(kind, content, blobs)
         except Exception as problem:  # a message may check itself, with its own code and errors
-            if kind not in self._suspects:
-                self._warn("wrong_type", kind, sender, receiver, problem)
-            self._suspects.add(kind)
-            return str(problem) or type(problem).__name__
-        return ""
+            self._warn("wrong_type", kind, sender, receiver, problem)
 
     def _warn(self, event: str, kind: Any, sender: Cell, receiver: Cell, problem: Exception) -> None:
+        """Log a warning. The class is trusted from now on, so that it gets no second one."""
+        self._trust(kind)
         fields = {"answer_to" if self._of_answers else "message": kind.__name__, "to": receiver.name}
         self._kernel.world.log("warning", sender.name, event, fields | {"because": str(problem)})
 

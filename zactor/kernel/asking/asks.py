@@ -202,7 +202,7 @@ def answer(
         error.__cause__ = None
     if ask.__class__ is Wait:
         if error is None and ask.message.__class__ not in kernel.trusted_answers:
-            value, error = _checked(kernel, cell, ask, value)
+            kernel.answer_checks.check(ask.message.__class__, value, cell, ask.cell)
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
@@ -270,14 +270,6 @@ def _handler_name(cell: Cell, kind: type) -> str:
     """Return class and name of the handler for a class of messages; "" if there is none."""
     handler = cell.handlers.get(kind)
     return "" if handler is None else f"{cell.kind.__name__}.{handler.function.__name__}"
-
-
-def _checked(kernel: Kernel, cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException | None]:
-    """Refuse an answer that an asker in another process would refuse. Return (value, error)."""
-    objection = kernel.answer_checks.objection(ask.message.__class__, value, cell, ask.cell)
-    if objection:
-        return None, Unhandled(f"the answer of {cell.name}: {objection}")
-    return value, None
 
 
 def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException | None]:

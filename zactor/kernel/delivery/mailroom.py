@@ -27,7 +27,6 @@ from zactor.errors import (
     ConnectionLost,
     Failure,
     Overloaded,
-    Unhandled,
 )
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
@@ -109,19 +108,10 @@ class Mailroom:
             return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # a user may have sent an object that is no `Message`
             self.detach(mail, wait)
-        if mail.message.__class__ in kernel.trusted_messages or self.has_right_types(cell, mail):
-            self.push(cell, mail)
+        if mail.message.__class__ not in kernel.trusted_messages:
+            kernel.message_checks.check(mail.message.__class__, mail.message, mail.sender, cell)
+        self.push(cell, mail)
         return None
-
-    def has_right_types(self, cell: Cell, mail: Mail) -> bool:
-        """Check a message for an actor of this process. Make a dead letter of one that another process would refuse."""
-        kind = mail.message.__class__
-        objection = self._kernel.message_checks.objection(kind, mail.message, mail.sender, cell)
-        if objection:
-            self._kernel.dead_letter(
-                "undecodable", mail, cell.name, Unhandled(f"{cell.name}: {kind.wire}: {objection}")
-            )
-        return not objection
 
     def _admits_stream(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> bool:
         try:
@@ -291,8 +281,9 @@ class Mailroom:
         waiters = cell.waiters
         while waiters and len(cell.mailbox) < cell.capacity:
             wait, _, mail = waiters.popleft()
-            if mail.message.__class__ in self._kernel.trusted_messages or self.has_right_types(cell, mail):
-                self.push(cell, mail)
+            if mail.message.__class__ not in self._kernel.trusted_messages:
+                self._kernel.message_checks.check(mail.message.__class__, mail.message, mail.sender, cell)
+            self.push(cell, mail)
             self._kernel.settle(wait, None, None)
         if waiters is not None and not waiters:
             cell.waiters = None

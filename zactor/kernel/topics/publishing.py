@@ -205,8 +205,9 @@ class Publishing:
                 published = Published(
                     message, number, mail.cause, mail.root, mail.hlc, mail.sender, None, 0, mail.trace
                 )
-                if message.__class__ in kernel.trusted_messages or kernel.mailroom.has_right_types(cell, published):
-                    kernel.mailroom.push(cell, published)
+                if message.__class__ not in kernel.trusted_messages:
+                    kernel.message_checks.check(message.__class__, message, mail.sender, cell)
+                kernel.mailroom.push(cell, published)
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()
