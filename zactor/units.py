@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from fractions import Fraction
@@ -261,3 +261,24 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+# --- in log lines
+_FORMATS: dict[str, Callable[[int], str]] = {"ns": format_duration, "bytes": format_size}
+
+AMOUNT_MAX = 10**17
+"""Three years in nanoseconds. A larger number is a date, which rounding would make useless."""
+
+
+def with_units(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the fields of a log event for people: `delay_ns=105412404` becomes `delay=105.4ms`."""
+    converted = {}
+    for key, value in fields.items():
+        name, _, unit = key.rpartition("_")
+        is_amount = type(value) in (int, float) and abs(value) < AMOUNT_MAX
+        if is_amount and unit in _FORMATS and name and name not in fields and name not in converted:
+            sign = "-" if value < 0 else ""
+            converted[name] = sign + _FORMATS[unit](round(abs(value)))
+        else:
+            converted[key] = value
+    return converted

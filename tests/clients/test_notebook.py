@@ -124,3 +124,25 @@ def test_what_a_notebook_has_launched_ends_with_it(cell: Cell) -> None:
     os.kill(int(cell("print(os.getpid())")), signal.SIGKILL)
 
     eventually(lambda: not alive(pid))
+
+
+LOUD = """
+from zactor import Actor, method
+class Loud(Actor):
+    @method
+    def fail(self) -> int:
+        print("printed")
+        self.log.info("logged")
+        return {}["x"]
+"""
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("inline", [False, True])
+def test_a_cell_shows_what_an_actor_prints_logs_and_raises(cell: Cell, tmp_path: Path, inline: bool) -> None:
+    (tmp_path / "loud.py").write_text(LOUD)
+    assert cell("from loud import Loud") == ""
+
+    shown = cell(f"async with zactor.launch(Loud, inline={inline}) as run:\n  await run.ask('loud', Loud.fail())")
+
+    assert [shown.count(each) for each in ("printed\n", "] logged\n", 'return {}["x"]')] == [1, 1, 1], shown

@@ -9,8 +9,7 @@ import functools
 import os
 import signal
 import sys
-import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -20,12 +19,14 @@ import typer
 from zactor.cli import meant, terminal
 from zactor.cli.invocation import CURRENT
 from zactor.cli.time_limit import time_limit
+from zactor.debug.runlog import clock_of as clock_of
 from zactor.errors import UserError
 from zactor.home import discovery
 from zactor.home.folders import AlreadyRunning, Home, LockFile, chosen_folder, command_name, home_of
 from zactor.storage.atomic import write_output
 from zactor.topology.model import RECORDS, Topology, file_and_class
-from zactor.units import format_duration, format_size, parse_duration
+from zactor.units import parse_duration
+from zactor.units import with_units as with_units
 from zactor.values.text import harmless, one_line
 from zactor.values.words import to_json as to_json
 
@@ -56,11 +57,6 @@ FILES_NAMED_MAX = 3
 
 STANDARD = Path("-")
 """The name that means standard input or standard output, wherever a file is named."""
-
-UNITS: dict[str, Callable[[int], str]] = {"ns": format_duration, "bytes": format_size}
-
-AMOUNT_MAX = 10**17
-"""Three years in nanoseconds. A larger number is a date, which rounding would make useless."""
 
 TopologyOption = Annotated[
     str | None,
@@ -257,11 +253,6 @@ def catch_signals(caught: Callable[[int], None]) -> None:
             asyncio.get_running_loop().add_signal_handler(number, caught, number)
 
 
-def clock_of(at_ns: int) -> str:
-    """Format nanoseconds since 1970 as the local time of day, with milliseconds."""
-    return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 10**6 % 1000:03d}"
-
-
 def print_json(value: Any) -> None:
     """Write a value to standard output, as one line of JSON."""
     sys.stdout.write(to_json(value) + "\n")
@@ -324,20 +315,6 @@ def lost_line(process: str, count: int) -> str:
 def messages_were(count: int) -> str:
     """Return "1 message was", or the plural with the count."""
     return "1 message was" if count == 1 else f"{count} messages were"
-
-
-def with_units(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert the fields of a log event for people: `delay_ns=105412404` becomes `delay=105.4ms`."""
-    converted = {}
-    for key, value in fields.items():
-        name, _, unit = key.rpartition("_")
-        is_amount = type(value) in (int, float) and abs(value) < AMOUNT_MAX
-        if is_amount and unit in UNITS and name and name not in fields and name not in converted:
-            sign = "-" if value < 0 else ""
-            converted[name] = sign + UNITS[unit](round(abs(value)))
-        else:
-            converted[key] = value
-    return converted
 
 
 def shown(path: Path) -> str:

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
+from zactor.cli.shared_terminal import put_between_nodes, terminal_of
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
 from zactor.errors import UserError
@@ -134,6 +135,7 @@ def run_up(
     consent: Consent = NO_CONSENT,
     watcher: ProjectWatcher | None = None,
     release: LaunchRelease | None = None,
+    is_quiet: bool = False,
 ) -> int:
     """Start a topology, wait until it is down again, and return the exit code.
 
@@ -154,12 +156,17 @@ def run_up(
         if topology.hosts and apart is None:
             announce(f"  hosts  {', '.join(topology.hosts)}; their processes stop {ALONE_S:g} s after this launcher")
         work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent, watcher, release)
-        with asyncio.Runner(loop_factory=NodeLoop) as runner:
+        with (
+            terminal_of(topology, home, run, is_quiet=is_quiet or apart is not None),
+            asyncio.Runner(loop_factory=NodeLoop) as runner,
+        ):
             return runner.run(while_serving(topology.metrics, home, work))
 
 
 def announce(line: str) -> None:
     """Print a line of the launcher on standard output. A failed write is ignored, because the topology must go on."""
+    if put_between_nodes(harmless(line) + "\n"):
+        return
     try:
         sys.stdout.write(harmless(line) + "\n")
         sys.stdout.flush()

@@ -1,36 +1,13 @@
-"""Formats log events as lines or as JSON. A log may have a million events, so each must take only microseconds."""
+"""Writes log events to standard output, as lines or as JSON."""
 
 from __future__ import annotations
 
-import functools
-import re
 import sys
-from json.encoder import encode_basestring
-from typing import Any
 
-from zactor.cli.common import clock_of, print_json, to_json, with_units
-from zactor.cli.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_colours
-from zactor.debug.blame import is_in_hook
+from zactor.cli.common import print_json
+from zactor.cli.terminal import has_colours
+from zactor.debug.event_text import text_of
 from zactor.debug.runlog import Event, time_ns
-from zactor.live.logs import PRINTED
-from zactor.values.event_names import BY_USER, STAMPS, own_name
-from zactor.values.text import harmless
-
-HIDDEN = STAMPS | {"process", "true_ns", BY_USER}
-"""Fields that only `--json` shows."""
-
-LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
-
-_NO_FIELDS = HIDDEN | {"level", "node", "event", "traceback"}
-_NO_FIELDS_OF_PRINTED = _NO_FIELDS | {"text", "goes_on"}
-
-_is_word = re.compile(r'[^ "=\n]+').fullmatch
-_clock_of_second = functools.lru_cache(1)(lambda second: clock_of(second * 10**9)[:-3])
-
-
-def node_of(event: Event) -> str:
-    """Return the node that logged an event, or the process where no node did."""
-    return str(event.get("node") or event.get("process") or "")
 
 
 def show_event(event: Event, as_json: bool) -> None:
@@ -39,57 +16,3 @@ def show_event(event: Event, as_json: bool) -> None:
         print_json({"at_ns": time_ns(event)} | event)
     else:
         sys.stdout.write(text_of(event, has_colours()))
-
-
-def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> str:
-    """Return time, node, level, name and fields of an event as a line, with its traceback below.
-
-    With `has_id`, the last field is the id of the message, which `trace` and `replay` take. A failure always has the
-    id.
-    """
-    name = event.get("event", "")
-    left_out = _NO_FIELDS
-    if name == PRINTED and BY_USER not in event and "text" in event:
-        name = event["text"]
-        left_out = _NO_FIELDS_OF_PRINTED
-    # The common types are tested in line, to save a call for each field.
-    pairs = [
-        f"{key}={value if (kind := value.__class__) is int or (kind is str and _is_word(value)) else _json(value)}"
-        for key, value in event.items()
-        if key not in left_out
-    ]
-    words = " ".join(pairs)
-    if "_ns=" in words or "_bytes=" in words:
-        fields = with_units({key: value for key, value in event.items() if key not in left_out})
-        pairs = [
-            f"{key}={each if isinstance(each, str) and _is_word(each) else _json(each)}" for key, each in fields.items()
-        ]
-        words = " ".join(pairs)
-    if "message_id" in event and (has_id or _is_failure(event)):
-        is_after = is_in_hook(event) and own_name(event) == "handler_failed"
-        pairs.append(f"{'last_message_id' if is_after else 'message_id'}={event['message_id']}")
-        words = " ".join(pairs)
-    second, ms = divmod(time_ns(event) // 10**6, 1000)
-    clock = f"{_clock_of_second(second)}{ms:03d}"
-    node = node_of(event)
-    level = str(event.get("level", ""))
-    if is_coloured:
-        words = " ".join(CYAN + harmless(pair).replace("=", f"{RESET}=", 1) for pair in pairs)
-        head = f"{DIM}{clock}{RESET} {harmless(node):12} [{LEVEL_STYLES.get(level, '')}{harmless(level):7}{RESET}]"
-        line = f"{head} {BOLD}{harmless(str(name))}{RESET} {words}"
-    else:
-        line = f"{clock} {node:12} [{level:7}] {name} {words}"
-        line = line if line.isprintable() else harmless(line)
-    line = line.rstrip().replace("\n", "\n    ") + "\n"
-    if traceback := event.get("traceback"):
-        line += "".join(f"    {harmless(each)}\n" for each in str(traceback).splitlines())
-    return line
-
-
-def _is_failure(event: Event) -> bool:
-    """Whether an event reports a failure. Refusals and failed attempts have a lower level, and the field `error`."""
-    return event.get("level") == "error" or "error" in event
-
-
-def _json(value: Any) -> str:
-    return encode_basestring(value) if value.__class__ is str and value.isascii() else to_json(value)

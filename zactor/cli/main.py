@@ -270,6 +270,7 @@ def run(arguments: list[str]) -> int:
     except Refused as problem:
         return _say(str(problem), FAILED)
     except ZactorError as problem:
+        _show_actors_traceback(problem)
         return _say(f"{type(problem).__name__}: {problem}", FAILED)
     except OSError as problem:
         if problem.filename is None and not _has_folder():
@@ -278,6 +279,13 @@ def run(arguments: list[str]) -> int:
             raise
         return _say(f"{problem.filename}: {problem.strerror}", FAILED)
     return code if isinstance(code, int) else OK
+
+
+def _show_actors_traceback(problem: ZactorError) -> None:
+    from zactor.clients.tracebacks import ActorTraceback
+
+    if isinstance(problem.__cause__, ActorTraceback):
+        sys.stderr.write(problem.__cause__.text)
 
 
 def _has_folder() -> bool:

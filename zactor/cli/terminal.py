@@ -5,20 +5,15 @@ A pipe or a file gets none of this: there each row is one line, so that `grep` a
 
 from __future__ import annotations
 
-import os
 import shutil
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
-DIM = "\033[2m"
-BOLD = "\033[1m"
-CYAN = "\033[36m"
-RED = "\033[31m"
-YELLOW = "\033[33m"
-GREEN = "\033[32m"
-RESET = "\033[0m"
+from zactor.system.terminal import BOLD as BOLD
+from zactor.system.terminal import GREEN, RESET, YELLOW, shows_colours
+from zactor.system.terminal import RED as RED
 
 STATE_COLUMNS = ("STATE", "STATUS", "ROLE")
 STATE_COLOURS = {
@@ -41,7 +36,7 @@ def width() -> int | None:
 
 def has_colours() -> bool:
     """Whether standard output is a terminal, and `NO_COLOR` is not set."""
-    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    return shows_colours(sys.stdout)
 
 
 def painted(text: str, colour: str | None) -> str:

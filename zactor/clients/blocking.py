@@ -35,6 +35,7 @@ from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
+from zactor.errors import ActorFailed
 from zactor.home.folders import Home
 from zactor.kernel.asking.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
@@ -171,7 +172,7 @@ class Client(RunCalls):
         Raises:
             UserError: The topology has no such node, or the key is missing or wrong.
             Refused: The handler has refused the message. `Forbidden` means that the client's key does not allow it.
-            ActorFailed: The handler has raised an exception.
+            ActorFailed: The handler has raised an exception. Python shows its traceback as the cause.
             AskTimeout: No answer came in time. The node may have handled the message.
             ConnectionLost: The node's process has ended. Unless `sent` is False, it may have handled the message.
             OutcomeUnknown: A durable node did not answer in time. It handles the message at most once.
@@ -183,7 +184,11 @@ class Client(RunCalls):
         async def ask() -> A:
             return await self._client.ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key)
 
-        return self._wait(ask)
+        try:
+            return self._wait(ask)
+        except ActorFailed as failure:
+            failure.__traceback__ = None  # so that it ends at the caller's line
+            raise
 
     def stream(self, node: str | Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> BlockingStream[A]:
         """Ask a node for a stream, and return its items. Items come once and in order, then the end or one failure.

@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar
 
 from zactor.clients.aio import AsyncClient, check_usable
 from zactor.clients.connection import CLOSE_S
-from zactor.errors import OutcomeUnknown
+from zactor.errors import ActorFailed, OutcomeUnknown
 
 A = TypeVar("A")
 
@@ -94,6 +94,9 @@ class ClientThread:
                 check_usable(self._pid, self._is_closed)
                 self._soon(call.start)
             return call.result()
+        except ActorFailed as failure:
+            failure.__traceback__ = None  # the frames of the loop say nothing, and a bare `raise` adds none
+            raise
         finally:
             if not call.is_done:  # a Ctrl-C or a timeout of gevent came, so nobody waits for the result
                 with self._lock, contextlib.suppress(RuntimeError):  # the loop is closed

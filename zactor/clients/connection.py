@@ -18,6 +18,7 @@ import msgspec
 from zactor.actor import Actor, Down, Up, on
 from zactor.clients.addresses import node_of
 from zactor.clients.awaitables import with_task_hint
+from zactor.clients.tracebacks import attach_traceback
 from zactor.errors import AskTimeout, Forbidden, OutcomeUnknown
 from zactor.kernel.addresses import instances_of
 from zactor.kernel.caller import Caller
@@ -203,6 +204,8 @@ class RunConnection:
         self.cell.ask_flags = SHIELDED if is_gateway else 0
         self._unsent_tells: Counter[str] = Counter()  # by target
         self._world.hooks.on_unsent_tell = self._note_unsent
+        if not is_gateway:
+            self._world.hooks.on_failure_received = attach_traceback
         self._refs: dict[str, Ref[Any]] = {}
         self._world.use_book(book)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 import os
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Self
@@ -31,7 +32,8 @@ ROTATED = "log_rotated"
 BOOKKEEPING = (ROTATED, "messages_held")
 """The events that only tell commands how complete a log is. People are not shown these events."""
 
-_OPENING, _CLOSING = b"{}"
+_OPENINGS = b"{ "  # a space is the mark of a user's event
+_CLOSING = ord("}")
 
 _NOTED = (*BOOKKEEPING, "lines_lost")
 
@@ -45,6 +47,11 @@ def stamp_of(event: Event) -> int:
 def time_ns(event: Event) -> int:
     """Return an event's time, in nanoseconds since 1970."""
     return stamp_of(event) & ~COUNTER_MASK
+
+
+def clock_of(at_ns: int) -> str:
+    """Format nanoseconds since 1970 as the local time of day, with milliseconds."""
+    return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 10**6 % 1000:03d}"
 
 
 class RunLog:
@@ -114,7 +121,7 @@ class _Tail:
             self.rest = b""
             if may_fit is not None and not may_fit(whole):
                 # Damaged lines and reports of lost lines are never skipped.
-                is_sound = whole[0] == _OPENING and whole[-2] == _CLOSING and b'"lines_lost"' not in whole
+                is_sound = whole[0] in _OPENINGS and whole[-2] == _CLOSING and b'"lines_lost"' not in whole
                 if is_sound:
                     continue
             event = event_in(whole)

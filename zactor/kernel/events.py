@@ -100,10 +100,12 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         event, fields = processed
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text
         fields = fields | {BY_USER: True}
-    if write is None:
-        kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
-    else:  # a replay runs no thread, so the event of a thread is no output
+    if write is not None:  # a replay runs no thread, so the event of a thread is no output
         write(level, event, fields)
+    elif is_own and (log_of_kind := kernel.hooks.log_of_kind) is not None:
+        log_of_kind(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields, cell.kind)
+    else:
+        kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
 
 
 def stamps(hlc: int, mail: Mail) -> dict[str, object]:

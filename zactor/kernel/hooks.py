@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from zactor.errors import Failure
     from zactor.kernel.connections.rights import Rights
     from zactor.tracing.spans import SpanMaker
 
@@ -29,8 +30,14 @@ class OwnerHooks:
     """So many tells for a target never left, since the target's process was away."""
     on_local_mail: Callable[[int, object], None] | None = None
     """A message with this id goes to an actor of the same process, and so is in no frame."""
+    on_failure_received: Callable[[Failure], None] = lambda _failure: None
+    """An ask to another process has ended with this failure, which the asker gets next."""
+    on_unasked_failure: Callable[[str, type[BaseException], str, str], None] = lambda _actor, _kind, _text, _trace: None
+    """An actor's code has failed, and no asker gets that: the class of the exception, its text and its traceback."""
 
     # --- the log
+    log_of_kind: Callable[[str, str, str, dict[str, Any], type], None] | None = None
+    """Takes the events of `self.log` in place of the world's `log`, with the class of the actor."""
     can_be_killed: bool = False
     """Whether the log needs a bound of the unfinished messages: see `delivery/held.py`."""
     logged_hlc: int = 0

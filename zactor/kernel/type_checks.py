@@ -77,6 +77,9 @@ class TypeChecks:
                 _read_message(kind, content, blobs)
         except Exception as problem:  # a message may check itself, with its own code and errors
             self._warn("wrong_type", kind, sender, receiver, problem)
+            what = f"the answer to {kind.__name__}" if self._of_answers else kind.__name__
+            text = f"{sender.name}: wrong_type: {what} for {receiver.name}: {problem}"
+            self._kernel.hooks.on_unasked_failure(sender.name, TypeError, text, "")
 
     def _warn(self, event: str, kind: Any, sender: Cell, receiver: Cell, problem: Exception) -> None:
         """Log a warning. The class is trusted from now on, so that it gets no second one."""

@@ -18,6 +18,7 @@ import os
 import threading
 from collections.abc import Sequence
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 from zactor.actor import Actor
@@ -32,6 +33,8 @@ from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import ReleaseStore
+from zactor.launchers.terminal.node_output import showing_output
+from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live.loop import NodeLoop
 from zactor.moved.main_names import MAIN, present_module
 from zactor.plugins import main_file
@@ -40,6 +43,7 @@ from zactor.topology import build, model, read
 from zactor.topology.hosts import off_hosts
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
+from zactor.values.text import harmless
 
 _log = logging.getLogger("zactor.launch")
 _reading = threading.Lock()
@@ -56,13 +60,15 @@ def launch(
     overrides: Sequence[str] = (),
     folder: str | os.PathLike[str] | None = None,
     timeout_s: float | timedelta = STARTUP_S,
+    quiet: bool = False,
 ) -> Launched:
     """Run a topology for the time of a `with` block, which gives a `Client`. `async with` gives an `AsyncClient`.
 
         with zactor.launch("configs/quickstart.yaml") as client:
             print(client.ask("greeter", Greet(name="world")))
 
-    Nodes that restart or are given up are logged as warnings of the logger `zactor.launch`.
+    What your actors print, log and raise goes to standard error; inline prints stay where `print` writes them. Nodes
+    that restart or are given up are logged as warnings of the logger `zactor.launch`.
 
     Args:
         topology: A topology's file; a Python file with actors, such as `__file__`; one actor class; or a
@@ -71,6 +77,7 @@ def launch(
         overrides: Changes such as `greeter.salutation=Hi`, as `--set` takes them.
         folder: The folder for state and runs. By default it is `.zactor` beside the file, or in the current folder.
         timeout_s: The time in which all nodes must be ready.
+        quiet: Leave the output of the actors to `zactor logs`.
 
     Raises:
         UserError: The topology is wrong. The text has all its errors.
@@ -93,13 +100,14 @@ def launch(
         if warning := main_file.warning_of_arguments():
             _log.warning("%s", warning)
     home = home_of(checked, None if folder is None else Path(folder))
-    return Launched(off_hosts(checked) if home.is_rehearsal else checked, home, to_seconds(timeout_s))
+    return Launched(off_hosts(checked) if home.is_rehearsal else checked, home, to_seconds(timeout_s), quiet=quiet)
 
 
 class Launched:
     """The context manager that `launch` returns. Entering starts the topology, and works only once."""
 
-    def __init__(self, topology: model.Topology, home: Home, timeout_s: float) -> None:
+    def __init__(self, topology: model.Topology, home: Home, timeout_s: float, *, quiet: bool = False) -> None:
+        self._is_quiet = quiet
         self._topology = topology
         self._home = home
         self._timeout_s = timeout_s
@@ -195,8 +203,9 @@ class Launched:
             with (
                 asyncio.Runner(loop_factory=lambda: self._loop) as runner,
                 occupied(self._home, self._topology, is_program=True) as run,
+                showing_output(self._topology, self._home, run, is_quiet=self._is_quiet) as writer,
             ):
-                runner.run(self._serve(run))
+                runner.run(self._serve(run, writer))
         except AlreadyRunning as problem:
             self._problem = _explained(problem)
         except BaseException as problem:  # raised again in the program's thread
@@ -204,7 +213,7 @@ class Launched:
         finally:
             self._settle()
 
-    async def _serve(self, run: str) -> None:
+    async def _serve(self, run: str, writer: TerminalWriter | None) -> None:
         topology = self._topology
         release = None
         if not is_inline(topology):
@@ -213,7 +222,7 @@ class Launched:
             with _reading:
                 topology = with_code(without_revived(with_dropped_of(before, topology), is_imported=True), present.id)
             release = LaunchRelease(present, "zactor.launch")
-        launcher = Launcher(topology, self._home, run, _tell, self._asked, release=release)
+        launcher = Launcher(topology, self._home, run, partial(_tell, writer), self._asked, release=release)
         try:
             if await launcher.start(self._timeout_s):
                 self._settle()
@@ -239,9 +248,12 @@ def _has_kinds_of_script(topology: model.Topology) -> bool:
     return any(home == module or main_file.script_at(Path(topology.folder, home)) for home in homes)
 
 
-def _tell(event: str, name: str, state: str, because: str) -> None:
+def _tell(writer: TerminalWriter | None, event: str, name: str, state: str, because: str) -> None:
     level = logging.INFO if state in _QUIET else logging.WARNING
-    _log.log(level, "%s %s %s: %s", event, name, state, because)
+    if writer is None or level < logging.WARNING or _log.hasHandlers():
+        _log.log(level, "%s %s %s: %s", event, name, state, harmless(because))
+    elif _log.isEnabledFor(level):  # `logging` would write it to standard error, and wait if that is full
+        writer.put(harmless(f"{event} {name} {state}: {because}\n"), is_urgent=True)
 
 
 def _explained(problem: AlreadyRunning) -> AlreadyRunning:

@@ -19,6 +19,7 @@ from zactor.clocks import hlc
 from zactor.debug.runlog import OLDER as OLDER
 from zactor.debug.runlog import ROTATED
 from zactor.live.masking import masked_line, masked_text
+from zactor.values.event_names import PRINTED as PRINTED
 from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
 
@@ -36,8 +37,11 @@ OUTPUT_BYTES = 8 << 20
 
 NEWLINE = ord("\n")
 
-PRINTED = "printed"
-"""The name of the event for a printed line. The field `text` has the line."""
+USER_MARK = b" "
+"""Begins the line of an event that a user's code has logged, unless the console has it already.
+
+The launcher shows these events on its terminal. The mark is white space, so all readers of JSON get the same event.
+"""
 
 TEXT_LENGTH_MAX = 1 << 16
 """Most characters of one printed event. A longer line continues in the next event."""
@@ -84,7 +88,7 @@ class Lines:
         self._size = os.fstat(self._handle).st_size
         self._unseen = LOOK_BYTES  # bytes since the last check of the free space
 
-    def add(self, event: dict[str, Any]) -> None:
+    def add(self, event: dict[str, Any], mark: bytes = b"") -> None:
         """Keep an event for the next write. A value that JSON cannot represent is logged as text."""
         if self.read_at and event["hlc"].__class__ is int and event["hlc"] < self.read_at:
             event["hlc"] = self.read_at
@@ -100,7 +104,7 @@ class Lines:
             if self._speaker is not None:
                 self._end_text(goes_on=True)
             self._stamp = event.get("hlc", 0)
-            self._keep(line + b"\n")
+            self._keep(mark + line + b"\n")
 
     def say(self, event: dict[str, Any], text: str) -> None:
         """Write printed text at once, an event for each line, since the process may be killed right after.

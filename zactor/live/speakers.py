@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from zactor.clocks import hlc
 from zactor.context import with_traceback
 from zactor.debug import capture
-from zactor.debug.capture.listeners import Write
+from zactor.debug.capture.listeners import Write, is_echo
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
 from zactor.live import masking
-from zactor.live.logs import PRINTED, Lines
+from zactor.live.logs import PRINTED, USER_MARK, Lines
 from zactor.tracing.current import entered, outgoing
 from zactor.tracing.w3c import log_fields
 from zactor.values.event_names import with_key
@@ -57,7 +57,7 @@ class Speaker(NamedTuple):
         if lines is not None:
             if self.key and "key" in fields:
                 fields = with_key(self.key, fields)
-            lines.add(self._head(lines, level, event) | fields)
+            lines.add(self._head(lines, level, event) | fields, b"" if is_echo.get() else USER_MARK)
             lines.flush()
 
     def _head(self, lines: Lines, level: str, event: str) -> dict[str, Any]:

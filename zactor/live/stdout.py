@@ -82,6 +82,11 @@ class Beside:
 _is_unread = False
 
 
+def unwrapped(stream: TextIO) -> TextIO:
+    """Return the program's own stream behind a `Beside`, or else the stream itself."""
+    return stream._stream if isinstance(stream, Beside) else stream
+
+
 def speaker() -> tuple[LiveWorld, str] | None:
     """Return the `LiveWorld` and the name of the node that prints now, or None if that is unknown."""
     known = speakers.speaker()

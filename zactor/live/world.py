@@ -20,12 +20,13 @@ from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
+from zactor.live.authors import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
 from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
 from zactor.live.book_server import BookServer
 from zactor.live.calls import SHARED_THREADS, LibraryCalls
-from zactor.live.logs import Lines
+from zactor.live.logs import USER_MARK, Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.system.machine import steady_clock_id
@@ -145,6 +146,7 @@ class LiveWorld:
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
         self._faults: ProcessFaults | None = None
         if log is not None:
+            self.hooks.log_of_kind = self.log
             stdout.listen(self)
 
     @property
@@ -339,7 +341,8 @@ class LiveWorld:
             self._ports.cancel(token)
         self._calls.cancel(token)
 
-    def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
+    def log(self, level: str, node: str, event: str, fields: dict[str, Any], kind: type | None = None) -> None:
+        """Write an event. `kind` is given for `self.log`: the class of the actor."""
         kernel = self.kernel
         if self._lines is None or (level == "debug" and not kernel.log_debug):
             return
@@ -348,7 +351,9 @@ class LiveWorld:
         elif (wall_ns := self.wall_ns()) > kernel.hlc + LATE_NS:  # a handler has worked since the turn was stamped
             self.hooks.logged_hlc = self._lines.read_at = wall_ns & hlc.WALL_MASK
         head = {"level": level, "hlc": kernel.hlc, "node": node, "process": kernel.process, "event": event}
-        self._lines.add(head | fields)
+        author = SHIPPED if kind is None else author_of(kind)
+        is_users = author is USER or (author is BOTH and is_called_by_user())
+        self._lines.add(head | fields, USER_MARK if is_users else b"")
         if event == "handler_failed" and BY_USER not in fields:
             self.has_crash = True
         elif event in BOUNDS and BY_USER not in fields:

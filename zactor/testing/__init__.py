@@ -7,6 +7,7 @@ pytest loads this file in every project, so the kernel is imported only when a t
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import os
 import shlex
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from zactor import moved
+from zactor.testing import unasked
 from zactor.testing.tally import NO_FAULT, PROPERTY, Tally
 
 if TYPE_CHECKING:
@@ -48,7 +50,9 @@ _FOLDERS: pytest.StashKey[pytest.TempPathFactory] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--zactor-seeds` and `--zactor-seed`."""
+    """Add `--zactor-seeds`, `--zactor-seed`, and the setting `zactor_strict`."""
+    strict = "fail a test if a handler raises and nobody asked, or a value of a wrong type is sent within a process"
+    parser.addini("zactor_strict", strict, type="bool", default=False)
     group = parser.getgroup("zactor", "actors in a simulated world")
     group.addoption(
         "--zactor-seeds",
@@ -60,7 +64,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Check the options for seeds, and register the tally of faults."""
+    """Check the options for seeds, read the setting, and register the tally of faults."""
     count = config.getoption("--zactor-seeds")
     seed = config.getoption("--zactor-seed")
     if count is not None and seed is not None:
@@ -70,6 +74,11 @@ def pytest_configure(config: pytest.Config) -> None:
     if seed is not None and seed < 0:
         raise pytest.UsageError(f"--zactor-seed {seed}: expected a number that is not negative")
     config.pluginmanager.register(Tally())
+    config.add_cleanup(functools.partial(setattr, unasked, "is_strict", unasked.is_strict))  # pytest may run in pytest
+    try:
+        unasked.is_strict = config.getini("zactor_strict")
+    except (TypeError, ValueError) as problem:
+        raise pytest.UsageError(f"zactor_strict: expected true or false: {problem}") from None
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -143,6 +152,20 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.Monk
         monkeypatch.setenv(f"AWS_{name}", value)
     yield server
     server.stop()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """With `zactor_strict`, fail a test for the failures that no asker got. Later ones are errors of its teardown."""
+    __tracebackhide__ = True
+    try:
+        yield
+    except BaseException:
+        if _STAGE in item.stash:
+            item.stash[_STAGE]._unasked.forget()
+        raise
+    if _STAGE in item.stash:
+        item.stash[_STAGE]._unasked.check()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -96,6 +96,7 @@ class Answer(Generic[A]):
         __tracebackhide__ = True
         self._stage.until(lambda: self._wait.done, within=None, what="the answer")
         if self._wait.error is not None:
+            self._stage._unasked.note_answer(self._wait.error)
             raise self._wait.error
         value: A = self._wait.value
         return value

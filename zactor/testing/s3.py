@@ -30,7 +30,7 @@ class S3Server:
             "store": Node("files.server", record="off"),
             "s3": Node(KIND, links={"files": "metadata"}, settings={"listen": self.url}, record="off"),
         }
-        launched = launch(Topology(name="s3-server", nodes=nodes), inline=True, folder=self._folder)
+        launched = launch(Topology(name="s3-server", nodes=nodes), inline=True, folder=self._folder, quiet=True)
         self._client = self._running.enter_context(launched)
         self.url = self._ask("Endpoint")
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.clients.tracebacks import attach_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.kernel.addresses import parse_address
@@ -34,6 +35,7 @@ from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.settings import stage_settings
 from zactor.testing.stateful_nodes import staged_entities
 from zactor.testing.story import StageStory
+from zactor.testing.unasked import FailureKind, UnaskedFailures
 from zactor.testing.worlds import StageBackend, VirtualBackend
 from zactor.topics import Interest, Interests
 from zactor.topology.model import Instance, Process
@@ -89,8 +91,10 @@ class Stage(ClientCalls):
         self._escapes: list[str] = []
         self._logs_debug: set[str] = set()  # the nodes whose processes keep debug events
         self._clients: StageClients | None = None  # made on first use, since most tests need no event loop
+        self._unasked = UnaskedFailures()
         self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
+        self._outside._cell().kernel.hooks.on_failure_received = attach_traceback
 
     @property
     def stand_ins(self) -> StandIns:
@@ -238,6 +242,7 @@ class Stage(ClientCalls):
     def fill(self, kernel: Kernel, process: Process) -> None:
         """Add the actors of a process to its new kernel. The world calls this at each start of the process."""
         kernel.tap = self._story
+        kernel.hooks.on_unasked_failure = self._unasked.add
         for instance in process.instances:
             kernel.log_debug |= instance.name in self._logs_debug
             if instance.name in self._kinds:
@@ -500,6 +505,33 @@ class Stage(ClientCalls):
         names = {each.name for each in self._sharded[whole]}
         return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
 
+    def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
+        """Let time pass until a handler has raised and nobody asked, and return the text of that failure.
+
+            virtual.tell(shop, Sell(item="unknown"))
+            assert "unknown" in virtual.expect_failure(KeyError, shop)
+
+        Each call takes one failure, also an earlier one. The arguments are those of `allow_failures`, which this calls.
+
+        Raises:
+            AssertionError: There was no such failure in `within` virtual seconds.
+        """
+        __tracebackhide__ = True
+        name = None if node is None else name_of(node)
+        self._unasked.allow(kind, name)
+        what = f"no failure {getattr(kind, '__name__', repr(kind))} that nobody asked for"
+        self.until(partial(self._unasked.has_allowed, kind, name), within, what)
+        return self._unasked.take(kind, name).text
+
+    def allow_failures(self, kind: FailureKind = Exception, node: Any = None) -> None:
+        """Let failures pass that nobody asked for, although the setting `zactor_strict` is on. They need not happen.
+
+        Args:
+            kind: A class of exceptions, or a part of the failure's text, such as `"wrong_type"`.
+            node: Only the failures of this node, or of this entity.
+        """
+        self._unasked.allow(kind, None if node is None else name_of(node))
+
     def tally(self) -> tuple[int, int] | None:
         """Return None, since this stage draws no faults. `Simulated.tally` counts them."""
         return None
@@ -547,6 +579,8 @@ class Stage(ClientCalls):
             self._guard.__exit__(kind, error, place)
         if error is not None:  # a user without the fixture gets no report of pytest
             error.add_note(f"what happened:\n{self.story()}")
+        else:
+            self._unasked.check()
 
 
 def in_virtual_time() -> Stage:

@@ -258,7 +258,7 @@ class _Client(LiveWorld):
         await super().close()
         self._recorder.close()
 
-    def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
+    def log(self, level: str, node: str, event: str, fields: dict[str, Any], _kind: type | None = None) -> None:
         super().log(level, node, event, fields)
         self._on_log(level, node, event, fields)
 

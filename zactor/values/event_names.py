@@ -19,6 +19,9 @@ STAMPS = frozenset({"hlc", "message_id", "cause", "root_id"})
 BY_USER = "by_user"
 """The field that marks a user's event with the name of one of zactor's events."""
 
+PRINTED = "printed"
+"""The name of the event for a printed line. The field `text` has the line."""
+
 OWN_FIELDS = STAMPS | {"level", "node", "process", "event", "at_ns", "true_ns", BY_USER}
 """The fields that zactor adds to an event, in a log or in `--json`. An event of an entity also has `key`."""
 
@@ -28,7 +31,7 @@ FAILURE_EVENTS = frozenset({"handler_failed", "on_stop_failed", "on_stop_cut_off
 OWN_EVENTS = frozenset(
     {
         *FAILURE_EVENTS,
-        *("refused", "handler_cut_off", "supervised", "printed", "fault_begun", "fault_ended"),
+        *("refused", "handler_cut_off", "supervised", PRINTED, "fault_begun", "fault_ended"),
         *("dead_letter", "dead_letters", "books", "peer_lost", "jobs_held", "messages_held"),
         *("message_set_aside", "message_given_back", "message_dropped"),
         *("process_ends", "process_restarting", "process_waiting", "process_gone", "process_stopped", "process_killed"),

@@ -27,11 +27,11 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.gaps import say_holes, say_starts
-from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
 from zactor.cli.selection import RunTimes, TimeSpan, check_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
+from zactor.debug.event_text import HIDDEN, node_of, text_of
 from zactor.debug.runlog import Event, RunLog
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError

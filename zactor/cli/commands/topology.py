@@ -137,6 +137,7 @@ def up(
     hold: Annotated[
         bool, typer.Option("--hold", help="Start without due work, plain actors and apps, until `hold release`.")
     ] = False,
+    quiet: Annotated[bool, typer.Option("-q", "--quiet", help="Do not show what actors print, log and raise.")] = False,
 ) -> None:
     """Start a topology, or apply the file's changes if it is running.
 
@@ -202,11 +203,13 @@ def up(
         from zactor.cli.watch.watcher import ProjectWatcher
 
         order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout, http_port=http)
-        watcher = ProjectWatcher(order, wanted.topology, began_ns)
+        watcher = ProjectWatcher(order, wanted.topology, began_ns, is_quiet=quiet)
     flags = starting.UpFlags(
         file, consent, dropped, startup_s, limit_s, began_s, is_whole=code or watch, is_dry=dry_run, yes=yes, hold=hold
     )
-    launch = functools.partial(run_up, home=home, prepared=prepared, apart=apart, consent=consent, watcher=watcher)
+    launch = functools.partial(
+        run_up, home=home, prepared=prepared, apart=apart, consent=consent, watcher=watcher, is_quiet=quiet
+    )
     if take:
         raise typer.Exit(_take_over(wanted, home, flags, launch))
     if lock is None:

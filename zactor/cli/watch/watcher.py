@@ -17,6 +17,7 @@ import msgspec
 
 from zactor.cli.common import FAILED, OK, shown
 from zactor.cli.launch import announce
+from zactor.cli.shared_terminal import terminal_of
 from zactor.cli.watch.files import ProjectFiles
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.errors import UserError
@@ -35,10 +36,12 @@ class ProjectWatcher:
     Files that changed after `since_ns` count as saved. Raises `UserError` for an inline topology.
     """
 
-    def __init__(self, order: ReloadOrder, topology: Topology, since_ns: int) -> None:
+    def __init__(self, order: ReloadOrder, topology: Topology, since_ns: int, *, is_quiet: bool = False) -> None:
         if is_inline(topology):
             raise UserError(f"--watch restarts processes, and {topology.name} runs inline; give its nodes processes")
         self._order = order
+        self._topology = topology
+        self._is_quiet = is_quiet
         self._folder = Path(topology.folder)
         self._has_durable_nodes = any(node.durable or node.sharding for node in topology.nodes.values())
         self._since_ns = since_ns
@@ -66,14 +69,15 @@ class ProjectWatcher:
         """Watch and reload files for a topology that another command has launched. Return the exit code at its end."""
         announce(f"{home.name} runs already, so Ctrl-C ends only the watch")
         self._unloaded.add(self._order.file)  # its nodes may run older code than the files have
-        self.start()
-        try:
-            while (lock := home.running()) is not None and lock.run == run:
-                time.sleep(LOOK_S)
-                if not self._thread.is_alive():
-                    return FAILED
-        finally:
-            self.stop()
+        with terminal_of(self._topology, home, run, is_quiet=self._is_quiet):
+            self.start()
+            try:
+                while (lock := home.running()) is not None and lock.run == run:
+                    time.sleep(LOOK_S)
+                    if not self._thread.is_alive():
+                        return FAILED
+            finally:
+                self.stop()
         announce(f"{home.name}: stopped")
         return OK
 

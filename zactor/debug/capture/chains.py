@@ -162,12 +162,15 @@ def _end(
         return rendered
     if echoes and not _structlog.is_configured():
         fields.pop("timestamp", None)
-    write(*event_of(number_of(method), {"logger": getattr(logger, "name", None) or _callers_module()} | fields, name))
+    event = event_of(number_of(method), {"logger": getattr(logger, "name", None) or _callers_module()} | fields, name)
+    if is_console and echoes and isinstance(rendered, str | bytes):
+        with listeners.echoing():
+            write(*event)
+            getattr(logger, method)(rendered)
+    else:
+        write(*event)
     if not is_console:
         return rendered
-    if echoes and isinstance(rendered, str | bytes):
-        with listeners.echoing():
-            getattr(logger, method)(rendered)
     raise _structlog.DropEvent
 
 

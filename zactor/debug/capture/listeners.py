@@ -39,7 +39,7 @@ class LogListener(Protocol):
 present: list[LogListener] = []
 
 is_echo: ContextVar[bool] = ContextVar("is_echo", default=False)
-"""True while a text goes to the console whose event is already in the log."""
+"""True while an event goes both to the log and, as a text, to the console."""
 
 
 class LogDestination(NamedTuple):

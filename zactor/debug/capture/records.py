@@ -110,10 +110,12 @@ def hook() -> None:
         passed: Any = handler.filter(record)
         if passed:
             record = passed if isinstance(passed, logging.LogRecord) else record
-            delivery.take(record, handler.formatter)
             if delivery.echoes and not delivery.is_extra:
                 with listeners.echoing():
+                    delivery.take(record, handler.formatter)
                     handler.emit(record)
+            else:
+                delivery.take(record, handler.formatter)
         return passed
 
     logging.Logger.callHandlers = deliver  # type: ignore[method-assign, assignment]

@@ -38,6 +38,7 @@ from zactor.kernel.actors.timing import label_of, time_handlers_of
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
+from zactor.kernel.formats.wire import JOB
 from zactor.kernel.tracing import report_handler_failure
 from zactor.message import NAME_LENGTH_MAX, Keyed, Ref, format_id
 from zactor.supervision import Restarts, Supervision
@@ -410,6 +411,8 @@ class Lifecycle:
     def _on_stop_failed(self, cell: Cell, error: BaseException) -> None:
         fields = {"error": Secret.masked(repr(error)) + _advice(error), "traceback": _rendered(error)}
         self._kernel.log("error", cell, "on_stop_failed", fields)
+        text = f"{cell.name}: its on_stop raised {fields['error']}"
+        self._kernel.hooks.on_unasked_failure(cell.name, type(error), text, fields["traceback"])
         if cell in self._kernel.stopping.stops:
             self.leaving[cell] = f"{UNFINISHED}its on_stop raised {readable(fields['error'])}"
 
@@ -499,8 +502,13 @@ class Lifecycle:
             return
         self._supervise(cell, mail, error, starting=where == "on_start")
 
-    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "") -> ActorFailed:
-        """Log an exception of a handler, and return the failure for the asker. `name` is given for an entity."""
+    def report(
+        self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "", is_asked: bool | None = None
+    ) -> ActorFailed:
+        """Log an exception of a handler, and return the failure for the asker. `name` is given for an entity.
+
+        A durable actor gives `is_asked`, since its tells may travel as asks, and its asks as tells.
+        """
         text = readable(f"{one_line(name) or cell.name}: {type(error).__name__}: {_text(error)}{_advice(error)}")
         rendered = _rendered(error)
         cell.last_error = text
@@ -512,6 +520,8 @@ class Lifecycle:
         self._kernel.log("error", cell, "handler_failed", fields | {"error": text, "traceback": rendered})
         if where != "child":  # the child has reported that failure
             report_handler_failure(cell, mail, error, where)
+            if where != "handler" or not all(_is_awaited(each, is_asked) for each in batch):
+                self._kernel.hooks.on_unasked_failure(name or cell.name, type(error), text, rendered)
         return ActorFailed(text, self._kernel.hooks.failure_detail(rendered))
 
     def report_undone(self, name: str, error: BaseException) -> None:
@@ -634,6 +644,13 @@ def _check_awaitable(result: object, hook: str) -> None:
     """Raise TypeError if a hook that may be async has returned a generator."""
     if not inspect.isawaitable(result):
         check_result(result, hook)
+
+
+def _is_awaited(mail: Mail, is_asked: bool | None) -> bool:
+    """Return whether a message was asked. A balancer also asks for the messages that were told to it."""
+    if mail.ask is not None and mail.ask.flags & JOB:
+        return False
+    return mail.ask is not None if is_asked is None else is_asked
 
 
 def _is_told_by_another(cell: Cell, mail: Mail) -> bool:

@@ -338,7 +338,9 @@ class IncomingMail:
     def _on_error(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         wait = self._kernel.pending.get(letter.id)
         if wait is not None and wait.target is not None and wait.target.peer is link:
-            self._kernel.settle(wait, None, Failure.from_wire(*_error(letter.body)))
+            failure = Failure.from_wire(*_error(letter.body))
+            self._kernel.hooks.on_failure_received(failure)
+            self._kernel.settle(wait, None, failure)
 
     # --- clients with limited rights
     def take_allowed(self, link: PeerLink, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:

@@ -324,7 +324,7 @@ class DurableContext:
         mail = self._kernel.current
         if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.name):
             return error
-        return kernel.life.report(self.cell, mail, error, where, self.name)
+        return kernel.life.report(self.cell, mail, error, where, self.name, self.is_asked)
 
     # --- the context of the actor
     def transaction(self) -> Self:

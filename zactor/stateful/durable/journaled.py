@@ -220,6 +220,7 @@ class JournaledActor(DurableContext):
         self._has_handled = True
         if handler.mode & WITH_ENVELOPE or message.__class__ is DurableAsk:
             return super().handle(handler, message, is_asked=is_asked)
+        self.is_asked = is_asked
         return self._transact(handler.function, (message,), handler.message if is_asked else None)
 
     def _failed(self, error: BaseException, where: str) -> Failure:

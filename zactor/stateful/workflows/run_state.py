@@ -7,6 +7,7 @@ truth, and the execution is a cache. Whoever doubts the execution calls `unload`
 from __future__ import annotations
 
 import hashlib
+import traceback
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import describe
@@ -163,6 +164,14 @@ class RunState:
         self.context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
         self.context.effect(self.context.wake_askers)
         self.context.cell.measured().count(f"runs_{PARKED}", 1)
+        self._note_unasked(error)
+
+    def _note_unasked(self, error: BaseException | None) -> None:
+        """Tell a test of a parked run. A run has no asker of its own, so the test knows whether it has heard of it."""
+        name = self.context.name
+        trace = "" if error is None else Secret.masked("".join(traceback.format_exception(error)))
+        kind = Exception if error is None else type(error)
+        self.context.cell.kernel.hooks.on_unasked_failure(name, kind, f"{name} is parked: {self.header.error}", trace)
 
     def park_for(self, differs: RunDiffers) -> None:
         """Park the run for a difference between code and history."""

@@ -1,0 +1,172 @@
+"""Shows what the nodes of a run print, log and raise on standard error, for `zactor up` and `zactor.launch`.
+
+Nothing is sent for this: a thread reads the logs that the processes write anyway. So no node waits for the terminal,
+and secrets are masked already. `tails.py` chooses the lines, and `writer.py` writes them in a second thread. The first
+thread never waits for the terminal either, so it can count the lines that are left out before a log is rotated.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import re
+import shlex
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from zactor.debug.event_text import text_of
+from zactor.debug.runlog import Event, stamp_of
+from zactor.errors import UserError
+from zactor.home.folders import Home, command_name
+from zactor.launchers.processes import file_stem
+from zactor.launchers.remote.connection import is_this_computer
+from zactor.launchers.run_log import LOG
+from zactor.launchers.terminal.tails import UNFINISHED_S, LineAllowance, LogTail
+from zactor.launchers.terminal.writer import TerminalWriter
+from zactor.system.folder_watch import FolderWatch
+from zactor.system.terminal import RESET, is_service, shows_colours
+from zactor.topology.model import Topology
+from zactor.topology.placement import is_inline
+from zactor.values.event_names import PRINTED, own_name
+from zactor.values.text import harmless
+
+END_S = 1.0
+"""The longest wait for the last lines, when the topology has stopped."""
+
+PAUSE_S = 0.05
+"""Seconds between two readings of busy logs."""
+
+_LOG_NAME = re.compile(r"(.+?)(?:\.out)?(?:\.older)?\.jsonl")
+
+_COLOUR = r"(?:[34]8;5;\d{1,3}|[34]8;2(?:;\d{1,3}){3}|0?[0-4]|2[2-4]|[34][0-79]|(?:9|10)[0-7])"
+_ESCAPED_COLOURS = re.compile(rf"\\x1b(\[(?:{_COLOUR}(?:;{_COLOUR}){{0,8}})?m)")
+"""A sequence that sets only colours, weight, italics or underlining (ECMA-48, 8.3.117), as `harmless` escapes it."""
+
+
+@contextlib.contextmanager
+def showing_output(topology: Topology, home: Home, run: str, *, is_quiet: bool) -> Iterator[TerminalWriter | None]:
+    """Show the output that the nodes of a run write during the block. Yields None if quiet, or in a service."""
+    if is_quiet or sys.stderr is None or is_service():
+        yield None
+        return
+    output = NodeOutput(topology, home, run)
+    atexit.register(output.close)  # a program may never leave the block
+    try:
+        yield output.writer
+    finally:
+        atexit.unregister(output.close)
+        output.close()
+
+
+class NodeOutput:
+    """Follows the logs of a run's local processes from their present ends, until `close`."""
+
+    def __init__(self, topology: Topology, home: Home, run: str) -> None:
+        self._home = home
+        self._run = run
+        self._folder = home.run_folder(run)
+        self._is_inline = is_inline(topology)
+        self._has_hosts = bool(topology.hosts) and not self._is_inline
+        self._local: tuple[int, set[str]] = (0, set())  # the time of `run.json`, and its local processes
+        self._tails: dict[int, LogTail] = {}  # by inode, since names change
+        self._allowances: dict[str, tuple[LineAllowance, LineAllowance]] = {}  # by process
+        self._pid = os.getpid()
+        self._closed = threading.Event()
+        self._watch = FolderWatch(self._folder)
+        logs = harmless(f"{command_name()} logs -r {shlex.quote(_shown(self._folder))}")
+        self.writer = TerminalWriter(logs)
+        if self._has_hosts and (others := sorted(topology.hosts.keys() - _local_hosts(topology))):
+            follow = f"{command_name()} logs -f -t {topology.name}"
+            self.writer.put(
+                f"zactor: the output of the nodes on {', '.join(others)} is not shown here; see: {follow}\n"
+            )
+        self._open_new()
+        for tail in self._tails.values():
+            tail.skip()
+        self._thread = threading.Thread(target=self._follow, name="zactor output", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Show the last lines, and wait at most `END_S` for that."""
+        if self._closed.is_set() or self._pid != os.getpid():
+            return
+        deadline_s = time.monotonic() + END_S
+        self._closed.set()
+        self._watch.interrupt()
+        self._thread.join(END_S)
+        if not self._thread.is_alive():
+            self._watch.close()
+        self.writer.close(deadline_s)
+
+    def _follow(self) -> None:
+        while not self._closed.is_set():
+            is_due = any(tail.has_unshown_rest for tail in self._tails.values())
+            self._watch.wait(UNFINISHED_S if is_due else None)
+            self._show_new(is_last=False)
+            self._closed.wait(PAUSE_S)
+        self._show_new(is_last=True)
+        for tail in self._tails.values():
+            tail.close()
+
+    def _show_new(self, *, is_last: bool) -> None:
+        self._open_new()
+        events: list[Event] = []
+        for tail in list(self._tails.values()):
+            with contextlib.suppress(OSError):  # the disk fails; the next reading tries again
+                events += tail.read(is_last=is_last)
+                self.writer.leave_out(tail.left_out)
+            if tail.is_removed:
+                self._tails.pop(tail.inode).close()
+        is_coloured = shows_colours(sys.stderr)
+        for event in sorted(events, key=stamp_of):
+            is_failure = event.get("level") == "error" or "traceback" in event
+            self.writer.put(_line_of(event, is_coloured), is_urgent=is_failure)
+
+    def _open_new(self) -> None:
+        """Open the logs that are not open yet. After an error, such as a rotation just now, the next call goes on."""
+        with contextlib.suppress(OSError, UserError, msgspec.MsgspecError), os.scandir(self._folder) as entries:
+            for entry in entries:
+                named = _LOG_NAME.fullmatch(entry.name)
+                if named is None or entry.name == LOG or entry.inode() in self._tails or not self._is_local(named[1]):
+                    continue
+                allowances = self._allowances.setdefault(named[1], (LineAllowance(), LineAllowance()))
+                # The prints of inline nodes are on the program's own streams already.
+                tail = LogTail(Path(entry.path), allowances, shows_prints=not self._is_inline)
+                if self._tails.setdefault(tail.inode, tail) is not tail:
+                    tail.close()
+
+    def _is_local(self, stem: str) -> bool:
+        """Return whether a process writes its log here. The logs of other hosts are copied here now and then."""
+        if not self._has_hosts:
+            return True
+        changed_ns = (self._folder / "run.json").stat().st_mtime_ns
+        if changed_ns != self._local[0]:
+            topology = self._home.read_run(self._run)
+            hosts = _local_hosts(topology)
+            self._local = (changed_ns, {file_stem(each.name) for each in topology.processes if each.host in hosts})
+        return stem in self._local[1]
+
+
+def _local_hosts(topology: Topology) -> set[str]:
+    """Return the hosts whose processes write into the launcher's own folder."""
+    return {"", *(name for name, host in topology.hosts.items() if is_this_computer(host) and not host.folder)}
+
+
+def _line_of(event: Event, is_coloured: bool) -> str:
+    """Return an event as `zactor logs` shows it. On a terminal, printed text keeps its colours."""
+    line = text_of(event, is_coloured)
+    if is_coloured and own_name(event) == PRINTED and "\x1b" in str(event.get("text")):
+        return _ESCAPED_COLOURS.sub("\x1b\\1", line.removesuffix("\n")) + RESET + "\n"
+    return line
+
+
+def _shown(folder: Path) -> str:
+    with contextlib.suppress(OSError, ValueError):  # it is not below the current folder
+        return str(folder.relative_to(Path.cwd()))
+    return str(folder)

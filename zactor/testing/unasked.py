@@ -1,0 +1,88 @@
+"""Collects the failures of a stage that no asker gets. With the setting `zactor_strict`, they fail the test."""
+
+from __future__ import annotations
+
+from typing import NamedTuple, TypeAlias
+
+LISTED_MAX = 3
+"""The most failures that an error shows with their tracebacks."""
+
+KEPT_MAX = 10_000
+"""The most failures that a stage keeps. A handler may fail in an endless loop."""
+
+is_strict = False
+"""The setting `zactor_strict` of the present run of pytest. It also holds for a stage that a test makes itself."""
+
+FailureKind: TypeAlias = type[BaseException] | str
+"""A class of exceptions, or a part of the text of a failure."""
+
+
+class UnaskedFailure(NamedTuple):
+    """A failure of an actor or entity. `text` is one line, and `kind` is the class of its exception."""
+
+    actor: str
+    kind: type[BaseException]
+    text: str
+    traceback: str
+
+    def fits(self, kind: FailureKind, node: str | None) -> bool:
+        """Return whether the failure is of that kind, and of that node or its replicas, entities or children."""
+        if node is not None and self.actor != node and not self.actor.startswith((f"{node}/", f"{node}:", f"{node}#")):
+            return False
+        return kind in self.text if isinstance(kind, str) else issubclass(self.kind, kind)
+
+
+class UnaskedFailures:
+    """The failures of one stage that the test has not expected."""
+
+    def __init__(self) -> None:
+        self._failures: list[UnaskedFailure] = []
+        self._allowed: list[tuple[FailureKind, str | None]] = []
+        self._allowed_failures: list[UnaskedFailure] = []  # `take` still finds them
+
+    def add(self, actor: str, kind: type[BaseException], text: str, traceback: str) -> None:
+        """Note a failure: the kernel's hook `on_unasked_failure`."""
+        failure = UnaskedFailure(actor, kind, text, traceback)
+        is_allowed = any(failure.fits(*each) for each in self._allowed)
+        kept = self._allowed_failures if is_allowed else self._failures
+        if len(kept) < KEPT_MAX:
+            kept.append(failure)
+
+    def allow(self, kind: FailureKind, node: str | None) -> None:
+        """Let the earlier and later failures that fit pass. Raises TypeError."""
+        if not isinstance(kind, str) and not (isinstance(kind, type) and issubclass(kind, BaseException)):
+            raise TypeError(f"expected a class of exceptions such as KeyError, or a text; found {kind!r}")
+        self._allowed.append((kind, node))
+        self._allowed_failures += [each for each in self._failures if each.fits(kind, node)]
+        self._failures = [each for each in self._failures if not each.fits(kind, node)]
+
+    def has_allowed(self, kind: FailureKind, node: str | None) -> bool:
+        """Return whether `take` would find a failure."""
+        return any(each.fits(kind, node) for each in self._allowed_failures)
+
+    def take(self, kind: FailureKind, node: str | None) -> UnaskedFailure:
+        """Remove and return the oldest allowed failure that fits."""
+        found = next(each for each in self._allowed_failures if each.fits(kind, node))
+        self._allowed_failures.remove(found)
+        return found
+
+    def note_answer(self, error: BaseException) -> None:
+        """Forget the failure of a parked run, if this error has told the test of it."""
+        self._failures = [each for each in self._failures if not str(error).startswith(f"{each.actor} is parked")]
+
+    def forget(self) -> None:
+        """Forget the failures so far, since the test has failed or was skipped for another reason."""
+        self._failures = []
+
+    def check(self) -> None:
+        """Raise AssertionError for the failures since the last check, if the setting `zactor_strict` is on."""
+        __tracebackhide__ = True
+        failures = self._failures
+        self._failures = []
+        if not (failures and is_strict):
+            return
+        lines = [f"{len(failures)} {'failure' if len(failures) == 1 else 'failures'} that no asker got (zactor_strict)"]
+        for each in failures[:LISTED_MAX]:
+            lines += [each.text, *(f"    {line}" for line in each.traceback.splitlines())]
+        lines.append("if that is intended, call expect_failure(...) or allow_failures(...) of the stage")
+        raise AssertionError("\n".join(lines))
