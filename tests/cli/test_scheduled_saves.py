@@ -14,13 +14,15 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from tests.kubernetes.exported import Project
-from tests.launchers.virtual_runs import settled, virtual
+from tests.launchers.virtual_runs import built, node, settled, virtual
 from zactor.errors import UserError
 from zactor.home.folders import Home
-from zactor.kubernetes import saves
+from zactor.kubernetes import image, saves
 from zactor.launchers.backup.schedule import schedule_of
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.live.http import listening, serving
 
 GREETER = "name: t\nnodes: {greeter: {kind: hello.greeter}}"
@@ -74,7 +76,85 @@ def test_the_timer_starts_a_save_whose_keys_only_its_user_can_read(project: Proj
     assert project.holders("planted-key") == {("units/zactor-t.save.env", 0o600)}
     assert "OnCalendar=*-*-* 03:00:00" in Path("units/zactor-t.save.timer").read_text()
     (line,) = re.findall("^ExecStart=(.*)", Path("units/zactor-t.save.service").read_text(), re.MULTILINE)
-    assert shlex.split(line)[4:8] == ["save", "zactor://100%%/saves/", "-t", str(project.folder / "t.yaml")]
+    assert shlex.split(line)[4:8] == ["save", "zactor://100%%/saves/", "-t", "t"]
+
+
+def setting(unit: str, name: str) -> str:
+    (value,) = re.findall(f"^{name}=(.*)", Path("units", unit).read_text(), re.MULTILINE)
+    return value
+
+
+def test_the_timer_saves_only_its_own_topology_of_a_file_also_while_that_is_down(project: Project) -> None:
+    def has_run(stage: str) -> None:
+        project.put(f".zactor/shop-{stage}/state/greeter/log", stage)
+        topology = replace(built(node("greeter")), name=f"shop-{stage}")
+        ReleaseStore(Home(Path(".zactor", topology.name), topology.name), pytest.fail).accept(topology)
+
+    project.put("t.yaml", GREETER.replace("name: t", "name: shop-${stage}\nvars: {stage: test}"))
+    project.zactor(*shlex.split("export systemd t.yaml --set stage=prod -o units --save-to saves"))
+    save = shlex.split(setting("zactor-shop-prod.save.service", "ExecStart"))[4:]
+
+    has_run("test")
+    assert project.zactor(*save).code == 5
+    has_run("prod")
+    project.put("t.yaml", "an edit that is not finished")
+    assert project.zactor(*save).out.startswith("shop-prod: saved")
+
+
+@pytest.mark.parametrize("every", ["1m", "15m", "1d"])
+def test_a_save_waits_for_the_network_and_is_repeated_a_few_times_before_the_next(project: Project, every: str) -> None:
+    project.zactor(
+        *shlex.split(f"export systemd t.yaml --system nobody -o units --save-to zactor://s --save-every {every}")
+    )
+    pause_s, attempts, window_s = (
+        int(setting("zactor-t.save.service", name))
+        for name in ("RestartSec", "StartLimitBurst", "StartLimitIntervalSec")
+    )
+
+    assert setting("zactor-t.save.service", "Wants") == "network-online.target"
+    assert setting("zactor-t.save.service", "Restart") == "on-failure"
+    assert 0 < pause_s * attempts < window_s < 60 * schedule_of("saves", every).minutes
+
+
+@pytest.mark.parametrize(("flags", "least_s"), [((), 600), (("--timeout", "1h"), 3600)])
+def test_up_has_the_time_of_its_unit_and_gives_up_first(project: Project, flags, least_s: int) -> None:
+    project.zactor("export", "systemd", "t.yaml", "-o", "units", *flags)
+
+    for command in ("ExecStart", "ExecReload"):
+        (timeout_s,) = re.findall(r"--timeout=(\d+)s", setting("zactor-t.service", command))
+        assert least_s < int(timeout_s) < int(setting("zactor-t.service", "TimeoutStartSec"))
+
+
+@pytest.mark.parametrize(("every", "hours"), [("15m", 1), ("6h", 6), ("1d", 13)])
+def test_a_job_that_never_starts_ends_so_that_later_ones_begin(project: Project, every: str, hours: int) -> None:
+    project.export("t.yaml", "--save-to", "s3://nightly/t", "--save-every", every)
+
+    assert (
+        project.objects()["CronJob", "t-save"]["spec"]["jobTemplate"]["spec"]["activeDeadlineSeconds"] == 3600 * hours
+    )
+
+
+@pytest.mark.parametrize(
+    ("more", "imports", "flags", "packages"),
+    [
+        ("", "import msgspec, uvicorn", (), ""),
+        ("env: {OTEL_TRACES_EXPORTER: otlp}", "", (), "'opentelemetry-sdk opentelemetry-exporter-otlp-proto-http'"),
+        ("", "def later():\n    import pydantic_ai", (), "pydantic-ai-slim"),
+        ("", "", ("--save-to", "sftp://backup/t"), "'fsspec paramiko'"),
+    ],
+)
+def test_an_export_names_the_packages_that_the_image_lacks(project: Project, more, imports, flags, packages) -> None:
+    project.put("own.py", f"from zactor import Actor\n{imports}\nclass Own(Actor): ...\n")
+    project.put("t.yaml", f"name: t\n{more}\nnodes: {{own: {{kind: ./own.py:Own}}}}")
+
+    said = project.export("t.yaml", *flags)
+
+    assert said.code == 0
+    assert [line.partition("PACKAGES=")[2] for line in said.err if "PACKAGES" in line] == [packages] * bool(packages)
+
+
+def test_the_advice_knows_the_extras_of_the_image() -> None:
+    assert f'"/source[{",".join(image.EXTRAS)}]"' in (Path(__file__).parents[2] / "configs/Containerfile").read_text()
 
 
 @pytest.mark.extra

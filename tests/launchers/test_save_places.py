@@ -435,19 +435,55 @@ def test_an_account_that_may_only_write_saves_and_does_not_replace_a_save_that_i
     assert Bucket.objects == {"b/x": b"first"}
 
 
-def test_the_parts_of_a_long_upload_grow(monkeypatch) -> None:
+@pytest.mark.parametrize("seed", range(20))
+def test_all_parts_of_an_upload_but_the_last_have_one_size_of_which_few_enough_suffice(monkeypatch, seed) -> None:
+    rng = random.Random(seed)
+    pieces = [rng.randbytes(rng.choice((0, 1, 512, 1024, rng.randrange(9000)))) for _ in range(rng.randrange(3, 40))]
     sizes = []
     upload = Upload._upload_chunk
-    monkeypatch.setattr(places, "PARTS_OF_A_SIZE", 2)
+    monkeypatch.setattr(places, "PARTS_PLANNED", 7)
     monkeypatch.setattr(
         Upload, "_upload_chunk", lambda self, final: (sizes.append(self.buffer.tell()), upload(self, final))[1]
     )
 
-    with places.writing("bucket://b/x") as write:
-        for _ in range(15):
-            write(bytes(1024))
+    with places.writing("bucket://b/x", lambda: sum(map(len, pieces))) as write:
+        for piece in pieces:
+            write(piece)
 
-    assert [size // 1024 for size in sizes] == [1, 1, 2, 2, 4, 4, 1]
+    *full, last = sizes
+    assert len(set(full)) <= 1
+    assert last < max(full, default=math.inf)
+    assert len(list(filter(None, sizes))) <= 7
+    assert Bucket.objects["b/x"] == b"".join(pieces)
+
+
+def test_the_parts_follow_the_size_of_the_state(monkeypatch) -> None:
+    sizes = []
+    upload = Upload._upload_chunk
+    monkeypatch.setattr(places, "PARTS_PLANNED", 3)
+    monkeypatch.setattr(
+        Upload, "_upload_chunk", lambda self, final: (sizes.append(self.buffer.tell()), upload(self, final))[1]
+    )
+
+    assert len(stream()) > 10 * places.PART_SIZE
+    assert 1 < len(sizes) <= 3
+
+
+@pytest.mark.parametrize(
+    ("with_total", "size"), [(True, 3 + 2 * transfer.FILE_OVERHEAD), (False, transfer.UNKNOWN_SIZE)]
+)
+def test_a_host_tells_the_size_of_its_state_unless_it_is_of_0_4(with_total, size) -> None:
+    home = home_with(Path("host"), {"a/file": b"123", "a/empty": b""})
+    request = transfer.TransferRequest(with_sizes=True, with_total=with_total)
+    asked = io.BytesIO()
+    answer = io.BytesIO()
+    transfer.Frames(answer, asked).say(transfer.msgspec.json.encode(request))
+    transfer.serve(home, io.BytesIO(asked.getvalue()), answer)
+    remote = transfer.RemoteState("a", [], request)
+    remote._frames = transfer.Frames(io.BytesIO(answer.getvalue()), asked)
+
+    assert remote.expected_size() == size
+    assert {path: b"".join(pieces) for path, pieces in remote.files()} == {"a/file": b"123", "a/empty": b""}
 
 
 def test_a_failed_save_removes_its_file_from_a_place_that_writes_at_once(monkeypatch) -> None:

@@ -237,13 +237,10 @@ def given_timeout_s() -> float | None:
 
 def with_stops(timeout_s: float, running: Topology, names: Collection[str] | None = None) -> float:
     """Return `timeout_s`, raised so that it covers the `stop_timeout` and handovers of these nodes, or of all nodes."""
-    from zactor.topology.stopping import stop_seconds
+    from zactor.topology.stopping import change_seconds
 
     chosen = [each for each in running.processes if names is None or any(one.name in names for one in each.instances)]
-    # One process after the other hands over its shards and takes them back. Each handover waits for running steps.
-    copied = [each for each in chosen if any(one.sharding and one.sharding.copies > 1 for one in each.instances)]
-    handovers_s = sum(2 * each.stop_timeout_ns / 1e9 for each in copied)
-    return max(timeout_s, timeout_s / 2 + stop_seconds(chosen) + handovers_s)
+    return max(timeout_s, timeout_s / 2 + change_seconds(chosen))
 
 
 def catch_signals(caught: Callable[[int], None]) -> None:

@@ -48,6 +48,9 @@ AWAY_S = 120.0
 SAVE_S_MAX = 12 * 3600
 """Seconds after which a save is ended. A target that hangs would otherwise prevent all later saves."""
 
+JOB_S_MIN = 3600
+"""The least seconds for a job. Otherwise a job has until the next one is due, or a little more than `SAVE_S_MAX`."""
+
 
 # --- the manifests
 def add_cron_job(files: dict[str, list[dict[str, Any]]], schedule: SaveSchedule, keys: str) -> str:
@@ -80,10 +83,12 @@ def add_cron_job(files: dict[str, list[dict[str, Any]]], schedule: SaveSchedule,
     shared = {key: pod[key] for key in ("automountServiceAccountToken", "enableServiceLinks", "securityContext")}
     # The pod has none of the topology's labels: it is no member, and needs only the status port.
     template = {"spec": {**shared, "restartPolicy": "Never", "containers": [container]}}
+    # A pod that never starts has not failed, so only a deadline lets the later jobs begin.
+    deadline_s = max(JOB_S_MIN, min(60 * schedule.minutes, SAVE_S_MAX + JOB_S_MIN))
     spec = {
         "schedule": schedule.cron,
         "concurrencyPolicy": "Forbid",
-        "jobTemplate": {"spec": {"backoffLimit": 2, "template": template}},
+        "jobTemplate": {"spec": {"backoffLimit": 2, "activeDeadlineSeconds": deadline_s, "template": template}},
     }
     metadata = {key: value for key, value in launcher["metadata"].items() if key != "annotations"} | {"name": name}
     files[JOB_FILE] = [{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": spec}]

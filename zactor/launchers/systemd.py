@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import pwd
 import re
@@ -22,7 +23,7 @@ from zactor.launchers.remote.sources import gathered_in
 from zactor.topology.compose import VARIABLE, Overrides, as_text, escaped
 from zactor.topology.model import Topology
 from zactor.topology.resources import resources_of
-from zactor.topology.stopping import stop_seconds
+from zactor.topology.stopping import change_seconds, stop_seconds
 
 WEIGHT_MIN = 100
 WEIGHT_MAX = 10_000
@@ -34,8 +35,8 @@ GRACE_S = 10
 LAUNCHER_BYTES = 128 << 20
 """The memory of a launcher and its fork server, in addition to the memory of the nodes."""
 
-START_S = 90
-"""Seconds for a start or a reload (systemd's default), in addition to the time for nodes to stop."""
+START_S = 600
+"""Seconds for a start or a reload by default, in addition to the time for nodes to stop. A cold disk is slow."""
 
 _FILE_AT = r"^(@)(.+)"
 _FILE_KEY = r"""(\bfile['"]?\s*:\s*)['"]?([^'",}]*[^'",}\s])['"]?"""
@@ -177,12 +178,14 @@ class SystemdService:
         quoted = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in self.variables.items()}
         return "".join(f'{name}="{value}"\n' for name, value in quoted.items())
 
-    def unit(self, flags: Sequence[str], environment_file: Path) -> str:
+    def unit(self, flags: Sequence[str], environment_file: Path, start_s: float = START_S) -> str:
         """Return the text of the unit file. `flags` are for the start, and not for a reload. Raises `UserError`."""
         topology = self._topology
         user = self._user
         up = [sys.executable, "-P", "-m", "zactor.cli.main", "up", file_of(topology), f"--dir={self._folder}"]
-        up += self._flags
+        # `up` gives up before systemd does, and so can say which node was late.
+        timeout_s = math.ceil(start_s + change_seconds(topology.processes))
+        up += [f"--timeout={timeout_s}s", *self._flags]
         asked = resources_of(topology, [each for each in topology.processes if each.host in ("", *self._here)])
         weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))
         stop_s = stop_seconds(topology.processes)
@@ -205,7 +208,7 @@ class SystemdService:
             "# SIGTERM is for the launcher, which stops its processes in order. Those of hosts outlive its crash.",
             f"KillMode={'process' if topology.hosts else 'mixed'}",
             f"TimeoutStopSec={int(stop_s) + GRACE_S}",
-            f"TimeoutStartSec={int(stop_s) + START_S}",
+            f"TimeoutStartSec={timeout_s + int(stop_s) + GRACE_S}",
             "Restart=on-failure",
             # A launcher on none of the hosts may fail by a refused key, and sshd would shut it out for quick retries.
             f"RestartSec={3 if self._here or not topology.hosts else 20}",

@@ -5,7 +5,7 @@ A node that works off its mail may still send. So a process stops only after the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from zactor.kernel.actors.stopping import waves
 from zactor.topology.model import Instance, Process
@@ -56,3 +56,10 @@ def _receivers(instance: Instance) -> Iterator[str]:
     yield from instance.topics.subscribers
     if instance.sharding:  # its processes need each other
         yield instance.node
+
+
+def change_seconds(processes: Sequence[Process]) -> float:
+    """Return the seconds that the stops and the handovers of a restart of these processes may take."""
+    # One process after the other hands over its shards and takes them back. Each handover waits for running steps.
+    copied = [each for each in processes if any(one.sharding and one.sharding.copies > 1 for one in each.instances)]
+    return stop_seconds(processes) + sum(2 * each.stop_timeout_ns / 1e9 for each in copied)

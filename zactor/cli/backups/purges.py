@@ -23,7 +23,7 @@ _BEGAN_ANEW = "has begun empty, and does not go on from the restored save"
 
 def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> PurgeLists:
     """Return the lists in the save that `--purges` names. `head` is that of the restored save. Raises `UserError`."""
-    with places.as_folder(source, scratch) as folder:
+    with places.as_folder(source, scratch, say) as folder:
         later, files = read_save(folder)
         if later.time < head.time:
             raise UserError(f"--purges names a save of {later.time}, which is older than that of {head.time}")

@@ -5,9 +5,8 @@ from __future__ import annotations
 import tempfile
 import time
 from collections import deque
-from collections.abc import Collection
-from contextlib import ExitStack
-from functools import partial
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,11 +18,11 @@ from zactor.errors import UserError
 from zactor.home.folders import CLUSTER, Home, command_name
 from zactor.launchers.backup import places
 from zactor.launchers.backup.ages import note_save
-from zactor.launchers.backup.archive import STATE, SaveHead, SaveWriter, counted, head_of, new_save
+from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save
 from zactor.launchers.backup.forms import has_shards, sharded_saves
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.tarstream import TarSaveWriter
-from zactor.launchers.backup.transfer import sources
+from zactor.launchers.backup.transfer import Source, sources
 from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.state.files import states_in
@@ -53,21 +52,32 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
     head = head_of(topology, home)
     known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
     left_out: dict[str, str] = {}
+    read: list[Source] = []
     with ExitStack() as opened:
         writer: SaveWriter | TarSaveWriter
         if is_stream:
             state = Path(opened.enter_context(tempfile.TemporaryDirectory()))
-            writer = TarSaveWriter(opened.enter_context(places.writing(target)), head, outline=state)
+            write = opened.enter_context(
+                places.writing(target, lambda: sum(each.expected_size() for each in read), say)
+            )
+            writer = TarSaveWriter(write, head, outline=state)
         else:
             state = Path(target, STATE)
             writer = opened.enter_context(new_save(Path(target), head))
         with ExitStack() as reading:
-            copy = partial(_copy, topology, home, head, writer, reading, left_out)
+
+            def copy(image: int, is_there: IsThere) -> None:
+                with _unless_lost(is_there):
+                    read[:] = map(reading.enter_context, sources(topology, home, image, left_out, is_url(target)))
+                    _copy(read, writer, instances_in(topology, left_out), is_there)
+
             if is_running:
                 with_image(home, copy, left_out)
             else:
                 left_out |= free_hosts(topology, home, with_state=known)
                 copy(0, lambda _wait_s: True)
+        if topology.hosts and head.cluster:
+            writer.add(CLUSTER, [head.cluster.encode()])
         gaps = _gaps_of(state, topology, known, has_rows=not is_stream)
         if gaps.faults:
             writer.mark(gaps.faults, gaps.missing)
@@ -115,32 +125,27 @@ def _gaps_of(state: Path, topology: Topology, known: list[str], *, has_rows: boo
     return _SaveGaps(faults, missing, notes)
 
 
-def _copy(
-    topology: Topology,
-    home: Home,
-    head: SaveHead,
-    writer: SaveWriter | TarSaveWriter,
-    opened: ExitStack,
-    left_out: Collection[str],
-    image: int,
-    is_there: IsThere,
-) -> None:
-    """Copy the state from all hosts into a save. Stop if the state snapshot `image` is lost: the launcher says why."""
-    owners: dict[str, object] = {}
-    skipped = tuple(f"{name}/" for name in instances_in(topology, left_out))
+@contextmanager
+def _unless_lost(is_there: IsThere) -> Iterator[None]:
+    """End the block without its error if the snapshot of the state is lost: the launcher says why."""
     try:
-        for place in [opened.enter_context(each) for each in sources(topology, home, image, left_out)]:
-            for path, pieces in place.files():
-                if not is_there(0.0):
-                    return
-                # After a restore each host has the journals of a process that the topology no longer has.
-                is_second = path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place
-                if is_second or path.startswith(skipped):
-                    deque(pieces, 0)
-                else:
-                    writer.add(path, pieces)
+        yield
     except (FileNotFoundError, UserError):
         if is_there(LOST_S):
             raise
-    if topology.hosts and head.cluster:
-        writer.add(CLUSTER, [head.cluster.encode()])
+
+
+def _copy(read: list[Source], writer: SaveWriter | TarSaveWriter, left_out: list[str], is_there: IsThere) -> None:
+    """Copy the state from all hosts into a save, but for the instances that are `left_out`."""
+    owners: dict[str, object] = {}
+    skipped = tuple(f"{name}/" for name in left_out)
+    for place in read:
+        for path, pieces in place.files():
+            if not is_there(0.0):
+                return
+            # After a restore each host has the journals of a process that the topology no longer has.
+            is_second = path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place
+            if is_second or path.startswith(skipped):
+                deque(pieces, 0)
+            else:
+                writer.add(path, pieces)

@@ -30,6 +30,7 @@ from zactor.cli.common import (
     home_for,
     load_file,
     say,
+    seconds,
     shown,
 )
 from zactor.cli.exportfiles import ManifestFiles, write_all
@@ -39,6 +40,7 @@ from zactor.home import client_keys
 from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers
 from zactor.kubernetes.checks import of_quorums, problems
+from zactor.kubernetes.image import advice_on_image
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.layout import LAUNCHER, name_of
@@ -158,7 +160,8 @@ def kubernetes(
     files = made.files(keys)
     if schedule is not None:
         secret = add_cron_job(files, schedule, made.name(KEYS))
-        notes.append(f"saves need the packages for their URL in the image, and its variables in the Secret {secret}")
+        notes.append(f"saves need the variables for their URL in the Secret {secret}")
+    notes += advice_on_image(topology, "" if schedule is None else schedule.url)
     objects = [each for some in files.values() for each in some]
     texts = {name: as_yaml(some) for name, some in files.items()}
     place = ManifestFiles(topology.name, kept, output)
@@ -303,9 +306,13 @@ def systemd(
     folder: DirOption = None,
     save_to: SaveToOption = None,
     save_every: SaveEveryOption = "1d",
+    timeout: Annotated[
+        str, typer.Option("--timeout", metavar="DURATION", help="The time that the nodes have for a start or a reload.")
+    ] = f"{units.START_S // 60}m",
 ) -> None:
     """Write a systemd unit that runs a topology as a service, and with --save-to a timer for its saves."""
     hide_overrides()
+    start_s = seconds(timeout)
     output = _folder(output)
     schedule = schedule_of(save_to, save_every)
     if schedule is not None:
@@ -328,7 +335,7 @@ def systemd(
     _refuse(found)
     name = units.name_of(topology)
     place = (home.folder if output is None else output).absolute() / units.environment_of(topology)
-    text = service.unit([] if metrics is None else [f"--metrics={metrics}"], place)
+    text = service.unit([] if metrics is None else [f"--metrics={metrics}"], place, start_s)
     secret = {place.name: service.environment_file()} if service.variables else {}
     if output is None:
         if secret:

@@ -110,7 +110,7 @@ def restore(
         raise UserError("only one save, or the topology, can come from standard input; name a file for the others")
     if check:
         wanted = _topology_to_restore(topology) if topology else stopped_topology(None)
-        with _interruptible(), places.as_folder(source, None) as unpacked:
+        with _interruptible(), places.as_folder(source, None, say) as unpacked:
             check_save(unpacked, wanted, later)
         return
     if source != places.STANDARD and not is_url(source) and (Path(source).is_dir() or not Path(source).exists()):
@@ -124,7 +124,7 @@ def restore(
         wanted = off_hosts(wanted)
     else:
         _check_real_place(wanted, home)
-    with _interruptible(), places.as_folder(source, home.folder) as unpacked:
+    with _interruptible(), places.as_folder(source, home.folder, say) as unpacked:
         restore_state(unpacked, wanted, home, later, yes=yes, discard=discard_state or (), is_rehearsal=rehearsal)
 
 

@@ -8,7 +8,10 @@ zactor replaces and deletes no save. It removes only the upload that it has begu
 
 from __future__ import annotations
 
+import importlib
+import math
 import os
+import posixpath
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -30,10 +33,13 @@ from zactor.values.urls import is_url, masked
 STANDARD = "-"
 
 PART_SIZE = 16 << 20
-"""Bytes in one request to an object store. s3fs holds about three parts in memory, and its own default is 50 MiB."""
+"""The least bytes in one request to an object store. s3fs holds about three parts in memory."""
 
-PARTS_OF_A_SIZE = 1000
-"""After so many parts their size doubles, since S3 takes at most 10,000 parts."""
+PARTS_PLANNED = 5000
+"""The most parts that the expected bytes fill. S3 takes 10,000, and some stores want all but the last of one size."""
+
+SILENCE_S_MAX = 300
+"""Seconds for which a web server may send nothing. By default, aiohttp ends each download after this time."""
 
 NAMED_MAX = 3
 """The most saves that an error lists."""
@@ -42,6 +48,11 @@ _LOCAL = ("file://", "local://")
 
 _S3 = ("s3://", "s3a://")
 
+_SFTP = ("sftp://", "ssh://")
+
+_WITH_FOLDERS = (*_SFTP, "ftp://", "smb://")
+"""The protocols in which a file needs its folder."""
+
 _OBJECT_STORES = (*_S3, "gs://", "gcs://", "az://", "abfs://")
 """The protocols in which an upload has no name until it is committed."""
 
@@ -49,6 +60,11 @@ _PACKAGES = {"s3": "s3fs", "s3a": "s3fs", "gs": "gcsfs", "gcs": "gcsfs", "sftp":
 _PACKAGES |= dict.fromkeys(("az", "abfs", "adl"), "adlfs") | dict.fromkeys(("http", "https"), "aiohttp requests")
 
 Write: TypeAlias = Callable[[bytes], None]
+Warn: TypeAlias = Callable[[str], None]
+
+
+def _warn(text: str) -> None:
+    print(text, file=sys.stderr)
 
 
 def named(target: str, topology: str) -> str:
@@ -73,9 +89,10 @@ def title_of(place: str) -> str:
 
 # --- writing
 @contextmanager
-def writing(target: str) -> Iterator[Write]:
+def writing(target: str, expected_size: Callable[[], int] = lambda: 0, warn: Warn = _warn) -> Iterator[Write]:
     """Yield a function that writes to `-` or to a URL. The bytes count when the block has ended without an error.
 
+    An upload calls `expected_size` at its first write, to choose the size of its parts.
     Raises `UserError` for a target that cannot hold a new save, and `Refused` if the target is full or unreachable.
     """
     path = local_path(target)
@@ -86,7 +103,7 @@ def writing(target: str) -> Iterator[Write]:
     elif path is not None:
         yield from _writing_file(path, target)
     else:
-        yield from _uploading(target)
+        yield from _uploading(target, expected_size, warn)
 
 
 def _write_out(content: bytes) -> None:
@@ -113,9 +130,9 @@ def _writing_file(path: Path, url: str) -> Iterator[Write]:
                 raise _taken(url) from None
 
 
-def _uploading(url: str) -> Iterator[Write]:
+def _uploading(url: str, expected_size: Callable[[], int], warn: Warn) -> Iterator[Write]:
     reaching = partial(_reaching, f"the save to {masked(url)} failed", url)
-    system, path = _file_system(url, reaching)
+    system, path = _file_system(url, reaching, warn)
 
     def check_free() -> None:
         system.invalidate_cache()
@@ -124,19 +141,27 @@ def _uploading(url: str) -> Iterator[Write]:
 
     with reaching():
         check_free()
+        if url.startswith(_WITH_FOLDERS):
+            with suppress(OSError):  # an account that may only write sees no folder; `open` names any other cause
+                system.makedirs(posixpath.dirname(path), exist_ok=True)
         is_s3 = url.startswith(_S3)
         file = system.open(path, "xb" if is_s3 else "wb", block_size=PART_SIZE, autocommit=not is_s3)
     size = 0
-    doubles_at = PARTS_OF_A_SIZE * PART_SIZE
+    part_size = 0
 
     def write(content: bytes) -> None:
-        nonlocal size, doubles_at
-        with reaching():
-            file.write(content)
-        size += len(content)
-        if size >= doubles_at and hasattr(file, "blocksize"):
-            file.blocksize *= 2
-            doubles_at += PARTS_OF_A_SIZE * file.blocksize
+        """Fill each part exactly: a file of fsspec sends all that it has, when it has a part or more."""
+        nonlocal size, part_size
+        if not part_size:
+            part_size = PART_SIZE * max(1, math.ceil(expected_size() / (PARTS_PLANNED * PART_SIZE)))
+            if hasattr(file, "blocksize"):
+                file.blocksize = part_size
+        while content:
+            room = part_size - size % part_size
+            with reaching():
+                file.write(content[:room])
+            size += min(room, len(content))
+            content = content[room:]
 
     try:
         yield write
@@ -192,7 +217,7 @@ def _taken(url: str) -> UserError:
 
 # --- reading
 @contextmanager
-def as_folder(source: str, scratch: Path | None) -> Iterator[Path]:
+def as_folder(source: str, scratch: Path | None, warn: Warn = _warn) -> Iterator[Path]:
     """Yield the folder of a save, which a stream, a tar file or a URL first gets below `scratch` or in `TMPDIR`.
 
     Raises `UserError` if the source is no save, `Refused` if it cannot be reached, and OSError.
@@ -212,7 +237,7 @@ def as_folder(source: str, scratch: Path | None) -> Iterator[Path]:
             with path.open("rb") as file:
                 folder = unpack(file, source, temporary)
         else:
-            folder = _download(source, temporary)
+            folder = _download(source, temporary, warn)
         try:
             yield folder
         except UserError as problem:  # the temporary folder means nothing to the user
@@ -241,18 +266,27 @@ class _RemoteFile:
     """Reads a file of fsspec. Its errors become `Refused`, so that they differ from those of the local disk."""
 
     def __init__(self, file: IO[bytes], reaching: Callable[[], Any]) -> None:
-        self.read: Callable[[int], bytes] = reaching()(file.read)
+        self._read: Callable[[int], bytes] = reaching()(file.read)
+
+    def read(self, size: int) -> bytes:
+        """Return `size` bytes, or the rest. A stream of HTTP gives only what has arrived."""
+        pieces = []
+        while size > 0 and (piece := self._read(size)):
+            pieces.append(piece)
+            size -= len(piece)
+        return b"".join(pieces)
 
 
-def _download(url: str, folder: Path) -> Path:
+def _download(url: str, folder: Path, warn: Warn) -> Path:
     """Fetch a tar, or the files of a save's folder that another program has uploaded. Return the save's folder."""
     reaching = partial(_reaching, f"{masked(url)} cannot be read", url)
-    system, path = _file_system(url, reaching)
+    system, path = _file_system(url, reaching, warn)
 
     @contextmanager
     def opened(name: str) -> Iterator[IO[bytes]]:
         with reaching():
-            file = system.open(name, "rb", block_size=PART_SIZE)
+            # Without blocks, a web server gets one request, and need not know ranges.
+            file = system.open(name, "rb", block_size=0 if _is_http(system) else PART_SIZE)
         with file:
             yield cast("IO[bytes]", _RemoteFile(file, reaching))
 
@@ -280,6 +314,14 @@ def _download(url: str, folder: Path) -> Path:
 
 
 # --- fsspec
+def packages_for(url: str) -> list[str]:
+    """Return the packages that a URL needs, as far as its protocols are known here."""
+    return [
+        "fsspec",
+        *(name for link in url.split("::") for name in _PACKAGES.get(link.partition("://")[0], "").split()),
+    ]
+
+
 def check_packages(url: str) -> None:
     """Raise `UserError` if a package for a URL is missing, or if the URL is in memory. Nothing is reached."""
     if local_path(url) is not None:
@@ -302,14 +344,26 @@ def check_packages(url: str) -> None:
                 raise UserError(f"fsspec knows no {protocol}://; correct the URL, or install its package") from None
 
 
-def _file_system(url: str, reaching: Callable[[], Any]) -> tuple[Any, str]:
+def _file_system(url: str, reaching: Callable[[], Any], warn: Warn) -> tuple[Any, str]:
     """Return the file system of a URL, and the path there. Raises `UserError` for a missing package."""
     check_packages(url)
     import fsspec
 
+    if any(link.startswith(_SFTP) for link in url.split("::")):
+        from zactor.launchers.backup import sftp
+
+        sftp.register(warn)
     with reaching():
         system, path = fsspec.core.url_to_fs(url)
+    if _is_http(system):
+        aiohttp = importlib.import_module("aiohttp")
+        timeout = aiohttp.ClientTimeout(total=None, connect=SILENCE_S_MAX, sock_read=SILENCE_S_MAX)
+        system.client_kwargs = {"timeout": timeout} | system.client_kwargs
     return system, path
+
+
+def _is_http(system: Any) -> bool:
+    return "http" in system.protocol
 
 
 @contextmanager

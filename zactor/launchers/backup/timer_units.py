@@ -7,7 +7,6 @@ import shlex
 import sys
 from pathlib import Path
 
-from zactor.home.folders import file_of
 from zactor.launchers import systemd
 from zactor.launchers.backup.places import local_path
 from zactor.launchers.backup.schedule import SaveSchedule
@@ -19,8 +18,12 @@ CREDENTIALS = ("AWS_", "AZURE_STORAGE_", "FSSPEC_", "GOOGLE_APPLICATION_CREDENTI
 SAVE_S_MAX = 12 * 3600
 """Seconds after which systemd ends a save. A target that hangs would otherwise prevent all later saves."""
 
+ATTEMPTS = 5
+PAUSE_S_MAX = 300
+"""A save that fails is begun so often, with at most this pause. The bound is needed, since a failed save may stay."""
+
 _SURROUNDINGS = ("WorkingDirectory=", "Environment=", "EnvironmentFile=")
-"""The lines of the topology's unit that the save of a stopped topology needs, to read the topology's file."""
+"""The lines of the topology's unit that a save needs, to reach the same hosts in the same way."""
 
 
 class SaveUnits(systemd.SystemdService):
@@ -72,19 +75,29 @@ class SaveUnits(systemd.SystemdService):
         of_system = [f"User={self._user}", systemd.OF_THE_SYSTEM]
         of_system += [f"ReadWritePaths={systemd._quoted('-' + each)}" for each in written]
         save = [sys.executable, "-P", "-m", "zactor.cli.main", "save", self._schedule.url]
-        save += ["-t", file_of(self._topology), f"--dir={self._folder}"]
+        save += ["-t", self._topology.name, f"--dir={self._folder}"]  # one file may make several topologies
+        needs_network = self._local is None or bool(self._topology.hosts)
+        period_s = 60 * self._schedule.minutes
         lines = [
             "# Written by `zactor export systemd`.",
             "[Unit]",
             f"Description=A save of the topology {self._topology.name} of zactor",
             "# The save of a stopped topology keeps it from starting.",
             f"After={systemd.name_of(self._topology)}",
+            # The manager of a user does not know this target.
+            *(["Wants=network-online.target", "After=network-online.target"] if self._user and needs_network else []),
+            "# The attempts of one save do not count against the next save.",
+            f"StartLimitIntervalSec={period_s // 2}",
+            f"StartLimitBurst={ATTEMPTS}",
             "\n[Service]",
             "Type=oneshot",
             *(line for line in of_topology.splitlines() if line.startswith(_SURROUNDINGS)),
             f"EnvironmentFile=-{systemd._pattern(str(credentials))}",
             f"ExecStart={systemd._command(save)}",
             f"TimeoutStartSec={SAVE_S_MAX}",
+            "# At a boot, the network or the target may come later.",
+            "Restart=on-failure",
+            f"RestartSec={min(PAUSE_S_MAX, period_s // (2 * ATTEMPTS + 2))}",
             "# SIGINT lets a save remove what it has begun.",
             "KillSignal=SIGINT",
             f"\n{systemd.HARDENING}",

@@ -43,6 +43,12 @@ HAS_STATE = b"it has state"
 TAKES_JOBS = b"it takes jobs"
 SENDS_SIZES = b"it sends sizes"
 
+FILE_OVERHEAD = 2048
+"""Bytes that a file takes in a tar beside its content, with a long name and its line in the list."""
+
+UNKNOWN_SIZE = 160 << 30
+"""The bytes that are expected of a host up to 0.4.0, which does not tell its size."""
+
 _LENGTH = struct.Struct(">I")
 
 
@@ -50,7 +56,8 @@ class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first frame to a host: replace its state, read the snapshot `image` (0: as it is now), or do a `StateJob`.
 
     `without` are nodes that now run on other hosts, so that their old state on this host is useless. With
-    `with_sizes`, a host that answers `SENDS_SIZES` sends the size of each file as the file's first piece.
+    `with_sizes`, a host that answers `SENDS_SIZES` sends the size of each file as the file's first piece. With
+    `with_total`, the size of its whole state follows on these words.
     """
 
     replace: bool = False
@@ -58,6 +65,7 @@ class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     without: tuple[str, ...] = ()
     job: StateJob | None = None
     with_sizes: bool = False
+    with_total: bool = False
 
 
 class Frames:
@@ -102,6 +110,9 @@ class Source(Protocol):
     def files(self) -> Files:
         """Yield each file's path, with its content in pieces. Read each file completely before the next."""
 
+    def expected_size(self) -> int:
+        """Return about how many bytes the files will take in a tar, and rather more."""
+
 
 class ReplaceableState(Protocol):
     """A place whose whole state can be replaced; see `Replacement`."""
@@ -135,6 +146,15 @@ class LocalState:
 
     def __exit__(self, *_error: object) -> None:
         self._opened.close()
+
+    def expected_size(self) -> int:
+        """Return the bytes of all files as they are now. That includes what a snapshot keeps of changed files."""
+        size = 0
+        for folder, _, names in os.walk(self._home.state, followlinks=True):
+            for name in names:
+                with suppress(FileNotFoundError):
+                    size += os.stat(os.path.join(folder, name)).st_size + FILE_OVERHEAD
+        return size
 
     def files(self) -> Files:
         """Yield the files of the state, without those that describe only this place, such as stamps."""
@@ -196,8 +216,11 @@ class RemoteState:
         except (EOFError, BrokenPipeError):
             raise UserError(f"host {self._name}: {self._pipes.failure()}") from None
 
+    def expected_size(self) -> int:
+        return int(self._begun().removeprefix(SENDS_SIZES) or UNKNOWN_SIZE)
+
     def files(self) -> Files:
-        has_sizes = self._begun() == SENDS_SIZES
+        has_sizes = self._begun().startswith(SENDS_SIZES)
         with self._there():
             for path, frames in self._frames.files():
                 pieces = self._pieces(frames)
@@ -303,7 +326,8 @@ def _read(home: Home, frames: Frames, task: TransferRequest) -> None:
     elsewhere = tuple(f"{node}/" for node in task.without)
     try:
         with LocalState(home, task.image) as state:
-            frames.say(SENDS_SIZES if task.with_sizes else b"")
+            total = b" %d" % state.expected_size() if task.with_total else b""
+            frames.say(SENDS_SIZES + total if task.with_sizes else b"")
             for path, pieces in state.files():
                 if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
                     assert isinstance(pieces, SizedPieces), "a snapshot knows the sizes of its files"
@@ -328,11 +352,12 @@ def _replace(home: Home, frames: Frames) -> None:
 
 
 def sources(
-    topology: Topology, home: Home, image: int, left_out: Collection[str] = ()
+    topology: Topology, home: Home, image: int, left_out: Collection[str] = (), with_total: bool = False
 ) -> Sequence[AbstractContextManager[Source]]:
     """Return the places from which to read a topology's state: the snapshot `image`, or with 0 the present state.
 
-    A host whose processes are all `left_out` is not asked, since that host may be gone.
+    A host whose processes are all `left_out` is not asked, since that host may be gone. Only `with_total` do
+    hosts tell their `expected_size`.
     """
     if not topology.hosts:
         return [LocalState(home, image)]
@@ -345,7 +370,10 @@ def sources(
             home,
             name,
             TransferRequest(
-                image=image, without=tuple(node for node in living if living[node] != name), with_sizes=True
+                image=image,
+                without=tuple(node for node in living if living[node] != name),
+                with_sizes=True,
+                with_total=with_total,
             ),
         )
         for name in topology.hosts
