@@ -108,7 +108,7 @@ class RunCalls:
         return status
 
     def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
-        """Let a parked run go on, and return its status. A run that is not parked stays. Raises `NoSuchEntity`."""
+        """Let a parked run go on, or a step's next attempt begin now. Return the status. Raises `NoSuchEntity`."""
         status: RunStatus = self.ask(run, _messages().retry(), timeout_s)
         return status
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Iterable
+from itertools import islice
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -15,6 +17,7 @@ from zactor.stateful.durable.store import drop_former_values
 from zactor.stateful.limits.ledger import LedgerHolder, PermitLedger
 from zactor.stateful.limits.messages import (
     ExchangePermits,
+    FindLimitKey,
     GetLimitPause,
     LimitPause,
     PauseLimit,
@@ -40,6 +43,9 @@ SKEW_NS = 5_000_000_000
 
 PAUSES = "pauses"
 """The attribute with the table of pauses and holds. A limit that never had one lacks the attribute."""
+
+COMPARED_KEYS_MAX = 1000
+"""The most keys that are compared with a mistyped one, since no permit is granted meanwhile."""
 
 HOLDS_SHOWN = 20
 """The most held keys that `ps` shows: a service may refuse the calls of thousands of tenants."""
@@ -155,6 +161,15 @@ class StepLimiter(Actor, durable=True):
     def look_at_pause(self, message: GetLimitPause) -> LimitPause:
         """Say which workers may still begin an attempt."""
         return self._pause_of(self._take_ledger(), message.key)
+
+    @on
+    def find_key(self, message: FindLimitKey) -> list[str]:
+        """Help an operator who may have mistyped a key. The limit forgets a key soon after its last step."""
+        ledger = self._ledger()
+        has_waiters = message.key in ledger.pauses.rows and ledger.waiting_count_of(message.key) > 0
+        if has_waiters or message.key in ledger.order.keys:
+            return [message.key]
+        return difflib.get_close_matches(message.key, islice(ledger.order.keys, COMPARED_KEYS_MAX), 1)
 
     def _announce(self, ledger: PermitLedger, event: str, key: str | None) -> None:
         """Log a change of a pause, and have all holders ask now."""

@@ -13,7 +13,7 @@ from tests.stateful.limits.restarts import restart_within_process
 from tests.stateful.limits.test_limit import Site, each_worker, site
 from zactor import AskTimeout, Limit, Refused, RetryAfter, UserError, Workflow
 from zactor.clients.run_calls import AsyncRunCalls, RunCalls
-from zactor.stateful.limits import lines
+from zactor.stateful.limits import cli, lines
 from zactor.stateful.limits.client import next_look
 from zactor.stateful.limits.messages import GetLimitPause, LimitPause
 from zactor.stateful.limits.pauses import LimitPauses
@@ -47,6 +47,23 @@ def test_no_attempt_begins_after_a_pause_has_returned_until_the_resume(site):
     site.stage.resume_limit("crm")
     site.finish(24, within=2)
     assert sorted(outside.names()) == names
+
+
+@pytest.mark.parametrize(("key", "said"), [("acme", ""), ("amce", "Did you mean 'acme'?"), ("zenith", "seen no step")])
+def test_the_pause_of_a_key_that_no_step_has_says_so(site, capsys, key, said):
+    async def ask(node, message, _timeout_s):
+        return site.stage.ask(node, message)
+
+    site.begin(at_once=1)
+    site.submit("long", takes_s=20, tenant="other")
+    site.submit("waits", tenant="acme")
+    site.stage.run(1)
+    site.stage.pause_limit("crm", key)
+
+    asyncio.run(cli._warn_of_unknown_key(SimpleNamespace(ask=ask), "crm", key, 5))
+
+    warning = capsys.readouterr().err
+    assert (said in warning, f"workflow resume crm:{key}" in warning) == (True, bool(said))
 
 
 def test_a_pause_does_not_wait_for_attempts_that_run_and_these_keep_their_permits(site):

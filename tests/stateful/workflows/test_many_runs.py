@@ -13,6 +13,7 @@ from zactor.cli.selection import TimeSpan
 from zactor.stateful.limits import cli as limits_cli
 from zactor.stateful.workflows import cli, cli_many
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWork
+from zactor.stateful.workflows.cli_runs import show_run
 from zactor.stateful.workflows.messages import RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 
@@ -114,7 +115,7 @@ def test_the_age_counts_from_the_start(jobs, capsys):
     assert wanted(until="1h").started.last_ns < wanted(since="59m").started.first_ns
 
 
-def test_a_cancel_leaves_a_later_run_of_the_key_alone_says_what_stays_parked_and_can_be_repeated(jobs, capsys):
+def test_a_cancel_leaves_a_later_run_of_the_key_alone_ends_a_parked_one_and_can_be_repeated(jobs, capsys):
     stage = jobs.stage
 
     def start_again():
@@ -124,14 +125,10 @@ def test_a_cancel_leaves_a_later_run_of_the_key_alone_says_what_stays_parked_and
     assert act(StagedClient(stage, start_again), CANCEL, wanted()) == OK
     said = capsys.readouterr()
     assert said.err.splitlines()[0].endswith("3 runs to cancel")
-    assert "1 cancelled; 1 erased or replaced meanwhile, and left alone; 1 parked, to take" in said.err
-    assert "jobs:parked: parked and cancelled at" in said.out
+    assert "2 cancelled; 1 erased or replaced meanwhile, and left alone" in said.err
+    assert "jobs:parked: cancelled" in said.out
     assert not stage.status("jobs:waits").is_cancelled
 
-    assert act(jobs, CANCEL, wanted(error="down")) == OK
-    assert act(jobs, RETRY, wanted(sql="is_cancelled")) == OK
-    assert stage.status("jobs:parked").status == "cancelled"
-    capsys.readouterr()
     assert act(jobs, CANCEL, wanted(error="down")) == OK
     assert "no run of jobs is running or parked and fits the filter" in capsys.readouterr().err
 
@@ -159,13 +156,62 @@ def test_an_error_ends_the_command_with_the_count_of_what_is_left(jobs, capsys):
     assert "3 not confirmed: repeat the command" in capsys.readouterr().err
 
 
-def test_a_retry_takes_only_parked_runs_and_fails_if_one_is_parked_again(jobs, capsys, monkeypatch):
+def test_a_retry_takes_no_run_that_just_waits_and_fails_if_one_is_parked_again(jobs, capsys, monkeypatch):
     monkeypatch.setattr(Work, "run", lambda self, job: _raise())
     jobs.stage.start("jobs:bug", Job(tenant="acme"))
 
     assert act(jobs, RETRY, wanted(prefix="bug")) == FAILED
-    assert act(jobs, RETRY, wanted(prefix="fails")) == OK
-    assert "no run of jobs is parked and fits the filter" in capsys.readouterr().err
+    assert act(jobs, RETRY, wanted(prefix="waits")) == OK
+    assert "no run of jobs is between two attempts or parked and fits the filter" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_retry_lets_a_step_make_its_next_attempt_now(jobs, capsys, is_named):
+    async def status(address, timeout_s):
+        return jobs.stage.status(address)
+
+    def retry(*, is_dry):
+        if is_named:
+            return asyncio.run(cli._retry(jobs, "jobs:fails", None, 5, as_json=False, is_dry=is_dry))
+        return act(jobs, RETRY, wanted(), is_dry_run=is_dry) == OK
+
+    jobs.status = status
+    broken.clear()
+    for is_dry, waits_for in ((True, "call"), (False, "receive Finish")):
+        assert retry(is_dry=is_dry)
+        jobs.stage.run(1)
+        assert jobs.stage.status("jobs:fails").waits_for == waits_for
+    assert "jobs:waits" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("retries", [0, 99], ids=["parked", "failing"])
+def test_a_filter_sees_the_whole_error_or_says_that_it_is_cut(jobs, capsys, retries):
+    for key, tenant in {"long": "x" * 9000, "endless": "x" * 12_000}.items():
+        broken.add(tenant)
+        jobs.stage.start(f"jobs:x-{key}", Job(tenant=tenant, retries=retries))
+    jobs.stage.run(1)
+
+    act(jobs, CANCEL, wanted(prefix="x", error="x is down"), is_dry_run=True)
+
+    said = capsys.readouterr()
+    assert said.out == "jobs:x-long\n"
+    assert "--error may have missed runs of jobs: 1 have errors that are cut" in said.err
+
+
+def test_an_error_that_0_4_has_cut_is_no_sure_miss():
+    for status in (RunStatus("running", last_error="x" * 300), RunStatus("parked", error="x" * 1000)):
+        assert wanted(error="refused").may_fit("1", status)
+    assert not wanted(error="refused").may_fit("1", RunStatus("running", last_error="timeout"))
+
+
+@pytest.mark.parametrize(("next_ns", "text"), [(1, "attempt 2 runs, or waits for its turn"), (1 << 62, "is due at")])
+def test_only_an_attempt_that_lies_ahead_is_due_at_a_time(capsys, next_ns, text):
+    show_run(
+        "jobs:1", RunStatus("running", attempt=2, last_error="x" * 5000 + "why", next_attempt_ns=next_ns), as_json=False
+    )
+
+    line = capsys.readouterr().out
+    assert (text in line, line.endswith("why\n"), len(line) < 1200) == (True, True, True)
 
 
 async def _raise():
@@ -209,7 +255,7 @@ def test_bad_filters_are_refused_with_what_is_known(jobs):
     with pytest.raises(UserError, match="is one run"):
         cli._names_runs(jobs, ["jobs:1"], wanted(), CANCEL, is_all=True)
     with pytest.raises(UserError, match="retry is for runs that are parked"):
-        cli._names_runs(jobs, ["jobs"], wanted(status="running"), RETRY, is_all=False)
+        cli._names_runs(jobs, ["jobs"], wanted(status="done"), RETRY, is_all=False)
 
 
 @pytest.mark.parametrize(("ending", "has_hint"), [("refused", True), ("done", False)])
@@ -219,5 +265,5 @@ def test_a_retry_of_a_refused_run_says_what_a_new_start_repeats(capsys, ending, 
 
     assert not asyncio.run(cli._retry(SimpleNamespace(status=status), "jobs:1", None, 5, as_json=False))
     said = capsys.readouterr().err
-    assert f"jobs:1 is not parked: it is {ending}" in said
+    assert f"jobs:1 is not parked, and no step waits for its next attempt: it is {ending}" in said
     assert ("`workflow start --again` repeats all its asks and steps" in said) == has_hint

@@ -91,7 +91,7 @@ def test_a_cancel_takes_only_the_named_runs_and_none_if_one_name_is_wrong(comman
     cli.cancel(["jobs:waits"])
     assert (commands.cancelled(), capsys.readouterr().err) == (["waits"], "")
     cli.cancel(["jobs:parked"])
-    assert "is cancelled, and stays parked" in capsys.readouterr().err
+    assert capsys.readouterr() == ("jobs:parked: cancelled\n", "")
     assert commands.cancelled() == ["parked", "waits"]
 
 
@@ -215,7 +215,7 @@ def test_a_copy_of_a_run_the_viewer_and_sql_show_the_failing_step_and_the_cancel
     rows = [row_of(runs[key]) for key in KEYS]
     assert [(row.attempt, row.is_troubled, row.is_cancelled) for row in rows] == [
         (2, True, False),
-        (0, True, True),
+        (0, False, True),
         (0, False, False),
     ]
     assert {"attempt", "last_error", "next_attempt"} <= described(runs["fails"]).keys() - described(runs["waits"])

@@ -35,6 +35,8 @@ from zactor.topology.model import NodeSpec
 
 app = Commands(no_args_is_help=True)
 
+LIMIT_KIND = "entities.limit"
+
 ROWS_MAX = 200
 """The most rows of one node in the table. The counts, and `--json`, have all."""
 
@@ -80,6 +82,8 @@ def list_(
 
 
 async def _due_work(client: TopologyClient, spec: NodeSpec, timeout_s: float) -> AsyncIterator[DueWork]:
+    if spec.kind == LIMIT_KIND:  # its only timer forgets dead workers, which is no work of the user
+        return
     if spec.durable or spec.sharding:
         for address in spec.addresses():
             async for each in DUE_WORK.get("the work of a durable node")(client, address, timeout_s):

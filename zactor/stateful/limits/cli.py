@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Annotated
 
 import typer
@@ -12,7 +13,7 @@ from zactor.cli.flags import ONLY, TopologyFlags
 from zactor.errors import Unhandled, UserError
 from zactor.stateful.entities.cli_shards import check_started
 from zactor.stateful.limits.client import resume_of, too_old
-from zactor.stateful.limits.messages import GetLimitPause
+from zactor.stateful.limits.messages import FindLimitKey, GetLimitPause
 from zactor.values.text import did_you_mean, one_line
 
 KIND = "entities.limit"
@@ -29,7 +30,7 @@ def pause(address: LimitArgument, timeout: TimeoutOption = "60s", flags: Topolog
 
     The command returns when the workers have given back their unused permits. For a worker that does not answer, that
     takes about 35 s. The pause lasts until `resume`, through restarts, `up` and failovers, and `ps` shows it. `crm:`
-    means the steps without a key.
+    means the steps without a key. A key that no step has at present is paused, too, with a warning.
     """
     timeout_s = seconds(timeout)
 
@@ -39,6 +40,8 @@ def pause(address: LimitArgument, timeout: TimeoutOption = "60s", flags: Topolog
         running = (await client.ask(node, GetLimitPause(key=key), timeout_s)).running
         still = {0: "", 1: "; 1 attempt still runs"}.get(running, f"; {running:,} attempts still run")
         typer.echo(f"{one_line(address)}: paused{still}")
+        if key is not None:
+            await _warn_of_unknown_key(client, node, key, timeout_s)
 
     run(work, *flags)
 
@@ -64,6 +67,16 @@ def resume(address: LimitArgument, timeout: TimeoutOption = "30s", flags: Topolo
             say(one_line(f"these keys are still paused: {', '.join(after.paused_keys[:KEYS_SHOWN])}{more}"))
 
     run(work, *flags)
+
+
+async def _warn_of_unknown_key(client: TopologyClient, node: str, key: str, timeout_s: float) -> None:
+    try:
+        found = await client.ask(node, FindLimitKey(key=key), timeout_s)
+    except Unhandled:  # a limit of 0.4.0 cannot tell
+        return
+    if found != [key]:
+        undo = f"If it is a typo: zactor workflow resume {shlex.quote(f'{node}:{key}')}"
+        say(one_line(f"{node} has seen no step with the key {key!r} lately.{did_you_mean(key, found)} {undo}"))
 
 
 def _limit_at(client: TopologyClient, address: str) -> tuple[str, str | None]:

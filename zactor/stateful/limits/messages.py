@@ -125,6 +125,12 @@ class GetLimitPause(Message[LimitPause], wire=f"{BUILT_IN}GetLimitPause"):
     key: str | None = None
 
 
+class FindLimitKey(Message[list[str]], wire=f"{BUILT_IN}FindLimitKey"):
+    """Asks a limit for `key` if steps have that key at present, and else for the most similar keys that steps have."""
+
+    key: str
+
+
 class PermitsWait(Message[None], wire=f"{BUILT_IN}PermitsWait"):
     """Has the holders of an actor ask a limit now. A broken connection that loses this message wakes them, too."""
 

@@ -8,7 +8,7 @@ row key. Older versions wrote small numbers there, which count as early.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -26,6 +26,11 @@ class Arrived(msgspec.Struct, frozen=True, gc=False):
     at_ns: int
     arrival: RunArrival
     has_waited: bool = False
+
+
+def has_cancellation(table: Mapping[int, bytes]) -> bool:
+    """Return whether a cancellation is among the stored arrivals of a run."""
+    return any(isinstance(read_arrival(row), CancelArrival) for row in table.values())
 
 
 class Backlog(deque[Arrived]):

@@ -165,7 +165,8 @@ def cancel(
 
     Name the runs, or give a filter as for `list`. With a filter or `--all`, the command says first how many runs it has
     found, and cancels only these: a run that starts meanwhile is left alone, also under the same key. After an
-    interruption, repeat the command. A parked run takes its cancellation when it is retried.
+    interruption, repeat the command. A parked run ends, too, unless its history does not fit the code, or its
+    compensation fails.
     """
     timeout_s = seconds(timeout)
     wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
@@ -178,7 +179,7 @@ def cancel(
             found = await (client.status if is_dry_run else client.cancel)(each, timeout_s)
             _show(each, found, as_json)
             if found.status == PARKED and found.is_cancelled:
-                ways = "it takes that at `workflow retry`; `state erase` gives it up without compensation"
+                ways = "correct the cause and call `workflow retry`; `state erase` gives it up without compensation"
                 say(f"{one_line(each)} is cancelled, and stays parked: {ways}")
         return OK
 
@@ -240,15 +241,18 @@ def retry(
     since: StartedSinceOption = None,
     until: StartedUntilOption = None,
     sql: SqlOption = None,
-    is_all: Annotated[bool, typer.Option("--all", help="Name nodes instead: retry all their parked runs.")] = False,
+    is_all: Annotated[
+        bool, typer.Option("--all", help="Name nodes instead: retry all their parked and failing runs.")
+    ] = False,
     is_dry_run: DryRunOption = False,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Retry parked runs, and show their status. A run that fails again stays parked.
+    """Retry parked runs and failing steps now, and show their status. A run that fails again stays parked.
 
-    Name the runs, or give a filter or `--all`, as for `cancel`.
+    Name the runs, or give a filter or `--all`, as for `cancel`. A step that waits for its next attempt makes that
+    attempt now, or as soon as its limit allows. `--status parked` leaves such steps alone.
 
     If the exception came from a step, or from the failed handler of a durable actor, the retry repeats that step or
     ask, and the other failed calls of that line. After a timeout of `receive` or `ask`, it takes a signal or an answer
@@ -272,9 +276,7 @@ def retry(
             parked |= {each.target: each.id for each in found if each.message == ResumeRun.__name__}
         has_failed = False
         for address in dict.fromkeys(named):
-            if is_dry_run and address in parked:
-                _show(address, await client.status(address, timeout_s), as_json)
-            elif not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json):
+            if not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json, is_dry=is_dry_run):
                 has_failed = True
         return FAILED if has_failed else OK
 
@@ -300,7 +302,8 @@ def _names_runs(
         if ":" not in each:
             if addresses:
                 _check_node(client, each)
-            ways = f"give a filter such as --error or --sql, or add --all for all {' and '.join(action.statuses)} runs"
+            which = "parked and failing" if action is RETRY else "running and parked"
+            ways = f"give a filter such as --error or --sql, or add --all for all {which} runs"
             raise UserError(f"a run has a key: write {each}:KEY, {ways}")
         _check_run(client, each)
     return True
@@ -315,22 +318,27 @@ def _started_nodes(client: TopologyClient, nodes: list[str] | None) -> list[str]
     return chosen
 
 
-async def _retry(client: TopologyClient, address: str, parked: str | None, timeout_s: float, *, as_json: bool) -> bool:
-    """Retry a run by the id of its `parked` message, and show the run. Return whether the run is no longer parked."""
+async def _retry(
+    client: TopologyClient, address: str, parked: str | None, timeout_s: float, *, as_json: bool, is_dry: bool = False
+) -> bool:
+    """Retry a run by the id of its `parked` message, or else its failing step. Show it, and return if it goes on."""
     try:
-        if parked is not None:
+        if parked is not None and not is_dry:
             await give_back(client, parked, timeout_s)
         found = await client.status(address, timeout_s)
+        is_failing = parked is None and found.attempt > 0
+        if is_failing and not is_dry:
+            found = await client.ask(address, RETRY.message(found.started_ns // 1000), timeout_s)
     except Refused as problem:
         say(f"{one_line(address)}: {problem}")
         return False
-    if parked is None:
-        say(f"{one_line(address)} is not parked: it is {found.status}")
+    if parked is None and not is_failing:
+        say(f"{one_line(address)} is not parked, and no step waits for its next attempt: it is {found.status}")
         if found.status == REFUSED:
             say("it has ended; `workflow start --again` repeats all its asks and steps, with new idempotency keys")
         return False
     _show(address, found, as_json)
-    return found.status != PARKED
+    return is_dry or found.status != PARKED
 
 
 @app.command()

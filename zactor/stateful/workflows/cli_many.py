@@ -1,7 +1,7 @@
 """Cancels or retries all runs that fit a filter, for `workflow cancel` and `workflow retry`.
 
 The search and the calls are not one moment: a key may get a new run in between. So each call names the start of the run
-that was found. Both calls change nothing the second time, so an interrupted command can simply be repeated.
+that was found. An interrupted command can simply be repeated, which costs a failing step at most one more attempt.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class RunAction(NamedTuple):
 
 
 CANCEL = RunAction("cancel", (RUNNING, PARKED), lambda started_us: CancelFoundRun(started_us=started_us))
-RETRY = RunAction("retry", (PARKED,), lambda started_us: RetryFoundRun(started_us=started_us))
+RETRY = RunAction("retry", (PARKED, RUNNING), lambda started_us: RetryFoundRun(started_us=started_us))
 
 
 class OtherWork:
@@ -101,13 +101,13 @@ class ManyRuns:
     async def run(self, nodes: Collection[str], wanted: RunSelection, *, is_dry_run: bool) -> int:
         """Find the runs of all nodes, say how many they are, and then act on them. Return the exit code."""
         statuses = [each for each in wanted.statuses if each in self._action.statuses]
-        searched = wanted._replace(statuses=statuses)
+        searched = wanted._replace(statuses=statuses, only_failing=self._action is RETRY)
         search_s = max(self._timeout_s, SEARCH_S_MIN)
         found: list[FoundRun] = []
         for node in nodes:
             found += await find_runs(self._client, node, searched, search_s, will_act=not is_dry_run)
         if not found:
-            say_no_match(nodes, statuses, wanted)
+            say_no_match(nodes, statuses, searched)
             return OK
         say(f"{counted_runs(len(found))} to {self._action.verb}{'; nothing was changed' if is_dry_run else ''}")
         if is_dry_run:
@@ -182,7 +182,7 @@ class ManyRuns:
         outcomes = self._outcomes
         words = {_GONE: "erased or replaced meanwhile, and left alone"}
         if self._action is CANCEL:
-            words |= {RUNNING: "cancelled and still running", PARKED: "parked, to take the cancellation at a retry"}
+            words |= {RUNNING: "cancelled and still running", PARKED: "cancelled, and parked again"}
         parts = [f"{count:,} {words.get(name, name)}" for name, count in sorted(outcomes.items())]
         if left := total - outcomes.total():
             parts.append(f"{left:,} not confirmed: repeat the command")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import heapq
+import time
 from collections import Counter
 from collections.abc import Collection
 from operator import itemgetter
@@ -23,8 +24,11 @@ from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import ResumeRun, RunStatus
 from zactor.stateful.workflows.run_filter import STATUSES as STATUSES
-from zactor.stateful.workflows.run_filter import RunSelection, find_runs
+from zactor.stateful.workflows.run_filter import RunSelection, find_runs, say_cut_errors
 from zactor.values.text import one_line
+
+SHOWN_LENGTH_MAX = 1000
+"""The most characters of an error in the line of a run."""
 
 
 async def count_runs(
@@ -59,7 +63,7 @@ def show_counts(counts: list[dict[str, Any]], *, as_json: bool) -> None:
         print_table(("RUNS", "STATUS", "LINE", "WAITS FOR", "EXAMPLE"), lines)
         for each in counts:
             if "error" in each:
-                print(one_line(f"{each['example']} is parked at {each['place']}: {each['error']}"))
+                print(one_line(f"{each['example']} is parked at {each['place']}: {_shortened(each['error'])}"))
 
 
 async def keys_of_runs(
@@ -79,6 +83,7 @@ async def statuses_of_runs(
     by_sql = set(await find_runs(client, node, wanted, timeout_s)) if wanted.sql else None
     found: list[tuple[str, RunStatus]] = []
     count = 0
+    cut_count = 0
     async for runs in stored_runs(client, node, timeout_s, damage):
         for run in runs:
             address = f"{node}:{run.key}"
@@ -89,8 +94,11 @@ async def statuses_of_runs(
             if wanted.fits(run.key, status := run.status()):
                 found.append((address, status))
                 count += 1
+            elif wanted.may_fit(run.key, status):
+                cut_count += 1
         if len(found) > 2 * limit:
             found = heapq.nsmallest(limit, found, key=itemgetter(0))
+    say_cut_errors(node, cut_count)
     return sorted(found, key=itemgetter(0))[:limit], count
 
 
@@ -108,10 +116,18 @@ def show_run(address: str, found: RunStatus, *, as_json: bool) -> None:
     if found.place:
         line += f" at {found.place}"
     if found.error:
-        line += f": {found.error.removeprefix('Refused: ')}"
+        line += f": {_shortened(found.error.removeprefix('Refused: '))}"
     if found.attempt:
-        line += f"; attempt {found.attempt} is due at {moment(found.next_attempt_ns)}, after {found.last_error}"
+        is_ahead = found.next_attempt_ns > time.time_ns()
+        when = f"is due at {moment(found.next_attempt_ns)}" if is_ahead else "runs, or waits for its turn"
+        line += f"; attempt {found.attempt} {when}, after {_shortened(found.last_error)}"
     typer.echo(one_line(line))
+
+
+def _shortened(error: str) -> str:
+    """Return both ends of a long error, since the cause often comes last. `--json` has the whole."""
+    half = SHOWN_LENGTH_MAX // 2
+    return error if len(error) <= SHOWN_LENGTH_MAX else f"{error[:half]} ... {error[-half:]}"
 
 
 def counted_runs(count: int) -> str:
@@ -121,8 +137,9 @@ def counted_runs(count: int) -> str:
 
 def say_no_match(nodes: Collection[str], statuses: Collection[str], wanted: RunSelection) -> None:
     """Say that a command has found no run."""
-    parts = [] if len(statuses) == len(STATUSES) else [f"is {' or '.join(statuses)}"]
-    if wanted._replace(statuses=STATUSES, is_given=False) != RunSelection():
+    words = ["between two attempts" if each == RUNNING and wanted.only_failing else each for each in statuses]
+    parts = [] if len(statuses) == len(STATUSES) else [f"is {' or '.join(words)}"]
+    if wanted._replace(statuses=STATUSES, is_given=False, only_failing=False) != RunSelection():
         parts.append("fits the filter")
     say(f"no run of {', '.join(nodes) or 'any workflow'} {' and '.join(parts)}")
 

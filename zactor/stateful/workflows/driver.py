@@ -6,7 +6,7 @@ half of a turn's messages. Four rules prevent that:
 
 - Arrivals, awaited signals and due times become turns earliest first: see `backlog.py`.
 - A turn that raises, or that differs from the history, is neither stored nor done. The run is parked and keeps the
-  event.
+  event. If a cancellation waits, that goes first instead.
 - While a run has a step that a crash could lose, or waits for a time, the run's timer is set early enough.
 - A result is taken only for a command that is open, by idempotency key and attempt.
 
@@ -18,10 +18,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.errors import Forbidden, Overloaded, Refused
+from zactor.errors import Cancelled, Forbidden, Overloaded, Refused
 from zactor.kernel.cell import sender_name
 from zactor.message import Message, Ref
-from zactor.replication.former_rules import replays_rules_of_0_3
+from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.stateful.durable.durable_asks import failure_of, wrapped
 from zactor.stateful.durable.entries import FEED
 from zactor.stateful.durable.lost_steps import EXCUSED
@@ -41,13 +41,13 @@ from zactor.stateful.workflows.arrivals import (
     StepArrival,
 )
 from zactor.stateful.workflows.awaiting import CommandPromise
-from zactor.stateful.workflows.backlog import Arrived, Backlog
+from zactor.stateful.workflows.backlog import Arrived, Backlog, has_cancellation
 from zactor.stateful.workflows.callers import answer_askers
 from zactor.stateful.workflows.capacity import ARRIVALS_SIZE_MAX, FULL, SIGNALS_SIZE_MAX, HistoryFull, TurnFull
 from zactor.stateful.workflows.effects import RunEffects
 from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.execution import Execution, UnreadableRun
-from zactor.stateful.workflows.failing import note_failing
+from zactor.stateful.workflows.failing import keeps_whole_error, note_failing, shorten_pauses
 from zactor.stateful.workflows.history import (
     ALL_STEPS,
     ARRIVALS,
@@ -74,7 +74,7 @@ from zactor.stateful.workflows.history import (
     next_seed,
     stored,
 )
-from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunEnded
+from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunEnded, RunParked
 from zactor.stateful.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
 from zactor.stateful.workflows.retention import RETAINED, expiry_ns
 from zactor.stateful.workflows.retrying import (
@@ -84,6 +84,7 @@ from zactor.stateful.workflows.retrying import (
     place_of_failure,
     reopen,
     take_back_error,
+    whole_error,
 )
 from zactor.stateful.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
 from zactor.stateful.workflows.run_state import RunState, new_execution
@@ -144,6 +145,9 @@ class RunDriver:
         if type(message) not in run.entity._first:
             expected = " or ".join(each.__name__ for each in run.entity._first) or "no message, since it has no `run`"
             raise Refused(f"a run of {type(run.entity).__name__} begins with {expected}, not {type(message).__name__}")
+        if again and run.header.status == PARKED and run.header.is_cancelled and not self._has_rules_of_0_4():
+            ways = "correct it and retry it, or give it up with `zactor state erase`"
+            raise RunParked(f"nothing was started: the cancelled run {run.context.name} cannot end; {ways}")
         if run.header.status != UNSTARTED and not (again and run.header.status in ENDED):
             return False
         body = stored_value(message, type(message).__name__)
@@ -189,17 +193,25 @@ class RunDriver:
             run.attributes[HEADER] = stored(header)
 
     def cancel(self) -> None:
-        """Raise `Cancelled` in the run, unless that was done before."""
+        """Raise `Cancelled` in the run, unless that was done before. A parked run goes on for that."""
         run = self.run
         run.check_started()
         header = run.header
-        if header.status in ENDED or header.is_cancelled:
+        is_repeated = header.is_cancelled
+        if self._has_rules_of_0_4():
+            goes_on = not is_repeated and header.error.startswith(FULL) and bool(run.attributes[HISTORY])
+        else:  # a run that has got its cancellation is parked in its compensation, which only a retry repeats
+            goes_on = not is_repeated or has_cancellation(run.attributes.get(ARRIVALS, {}))
+        if header.status in ENDED or (is_repeated and not (header.status == PARKED and goes_on)):
             return
         header.is_cancelled = True
-        if header.status == PARKED and header.error.startswith(FULL) and run.attributes[HISTORY]:
-            run.context.unpark(ResumeRun)  # no retry could get it further, and its cancellation has a reserve
+        if header.status == PARKED and goes_on:
+            run.context.unpark(ResumeRun)
             run.unpark()
-        self.take(CancelArrival())
+        self.take(None if is_repeated else CancelArrival())
+
+    def _has_rules_of_0_4(self) -> bool:
+        return replays_rules_of_0_4(Disk(self.run.context.cell))
 
     def erase(self) -> bool:
         """Give the run up, without calling the user's code. Return whether anything was stored."""
@@ -269,7 +281,7 @@ class RunDriver:
                 raise run.failure
 
     def retry(self) -> None:
-        """Go on with a parked run for a client. A run that fails again is parked again."""
+        """Go on with a parked run, or end the pauses of its steps. A run that fails again is parked again."""
         run = self.run
         if run.header.status == PARKED:
             run.context.unpark(ResumeRun)
@@ -277,6 +289,11 @@ class RunDriver:
             run.log("info", "run_retried", by=sender_name(run.context.cell.kernel.current))
             self._is_retry = True
             self.take(is_watchdog=True)
+        elif run.header.status == RUNNING and FAILING in run.attributes and not self._has_rules_of_0_4():
+            execution = run.load()
+            if execution is not None and shorten_pauses(run, execution):
+                run.log("info", "run_retried", by=sender_name(run.context.cell.kernel.current))
+            self.take()
 
     def excuse(self, attempts: dict[str, int]) -> None:
         """Note attempts that a stop has left, or that have given up. The watchdog repeats such attempts."""
@@ -380,7 +397,10 @@ class RunDriver:
         """Return the turn for an arrival, or None if the arrival is outdated."""
         run = self.run
         if isinstance(arrival, StepArrival):
-            return step_turn(execution, arrival.message, run.now_ns)
+            turn = step_turn(execution, arrival.message, run.now_ns)
+            if turn is not None and turn.event == RETRYING and keeps_whole_error(run, execution):
+                turn.body = whole_error(execution, arrival.message.body).encode()
+            return turn
         if isinstance(arrival, BeginArrival):
             return RunTurn(run.now_ns, STARTED, 0, arrival.body)
         if isinstance(arrival, CancelArrival):
@@ -449,7 +469,7 @@ class RunDriver:
         run.values.note_turn(turn, has_failed=main.error is not None)
         execution.size += len(row)
         if turn.event == RETRYING or FAILING in run.attributes:
-            note_failing(run, execution, turn)
+            note_failing(run, execution, turn, None if arrived is None else arrived.arrival)
         if LOSSES in run.attributes:
             self._effects.forget_losses(execution)
         if signal is not None:
@@ -566,9 +586,12 @@ class RunDriver:
         cause = execution.call_of_error(error)
         is_reopened = cause is not None and reopen(execution, cause, run.attributes[HISTORY], self._arrivals)
         is_full = isinstance(error, HistoryFull | TurnFull)
+        may_cancel = is_full if self._has_rules_of_0_4() else run.header.is_cancelled
         if isinstance(error, HandlerFull):
             run.unload()
-        elif (is_full and turn.event not in (STARTED, CANCELLED) and self._arrivals.advance_cancellation()) or (
+        elif turn.event == STARTED and run.header.is_cancelled and not self._has_rules_of_0_4():
+            self._end_unstarted(turn)
+        elif (may_cancel and turn.event not in (STARTED, CANCELLED) and self._arrivals.advance_cancellation()) or (
             is_reopened and (has_waited or self._is_retry)
         ):
             self._reload()
@@ -581,6 +604,13 @@ class RunDriver:
                 run.context.effect(run.context.step_runner().withdraw_waiting, run.context.name)
             step_key = "" if cause is None else cause.key
             run.park(error, failure_text(execution, error), place_of_failure(execution, turn, error), step_key)
+
+    def _end_unstarted(self, first: RunTurn) -> None:
+        """End a cancelled run whose first turn fails. Its code has had no effect, so nothing needs a compensation."""
+        turn = RunTurn(first.at_ns, STARTED, 0, first.body)
+        self.run.attributes[HISTORY][0] = stored(turn)
+        self.run.values.note_turn(turn, has_failed=False)
+        self._end(Cancelled(), has_got_cancel=True)
 
     def _reload(self) -> None:
         """Go on in this handler, with a replay."""

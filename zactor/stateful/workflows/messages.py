@@ -92,6 +92,8 @@ class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
       catches `Cancelled` and then returns or continues as new.
     - An awaited ask takes effect, before all later messages to that target.
     - An awaited `receive` takes no signal.
+    - A parked run goes on, and gets `Cancelled` at the await at which it has failed. It stays parked only if its
+      history does not fit the code, or its compensation fails.
     - A cancellation that comes after the code has returned changes nothing.
     """
 
@@ -133,7 +135,7 @@ class StartScheduledRun(Message[None], wire=f"{BUILT_IN}StartScheduledRun"):
 
 
 class RetryRun(Message[RunStatus], wire=f"{BUILT_IN}RetryRun"):
-    """Lets a parked run go on, as `zactor lost retry` does. A client needs only the right `ask` for that."""
+    """Lets a parked run go on, or ends the pauses of its steps. A client needs only the right `ask` for that."""
 
     _former_answer_mark: ClassVar[str] = FORMER_STATUS_MARK
 

@@ -41,7 +41,7 @@ from zactor.stateful.workflows.history import (
 from zactor.values.secret import BLANK, Secret
 
 ERROR_LENGTH_MAX = 300
-"""Characters of the error in the row of a failed attempt."""
+"""Characters of the error in the row of a failed attempt. `failing.py` keeps the whole of the last one."""
 
 _UNDONE = (ActorFailed.wire, Unhandled.wire)
 """The failures of an ask whose handler has had no effect."""
@@ -49,8 +49,13 @@ _UNDONE = (ActorFailed.wire, Unhandled.wire)
 
 def failed_attempt(execution: Execution, at_ns: int, number: int, error: bytes, pause_ns: int) -> RunTurn:
     """Return the turn of an attempt on which another one follows."""
-    text = without_secrets(execution, error_text(error))  # first: nobody could find a secret that is cut in two
+    text = whole_error(execution, error)  # first: nobody could find a secret that is cut in two
     return RunTurn(at_ns, RETRYING, number, text[:ERROR_LENGTH_MAX].encode(), pause_ns)
+
+
+def whole_error(execution: Execution, error: bytes) -> str:
+    """Return all the text that is stored of an attempt's error, without secrets."""
+    return without_secrets(execution, error_text(error))
 
 
 def without_secrets(execution: Execution, text: str) -> str:

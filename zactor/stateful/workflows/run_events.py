@@ -48,12 +48,13 @@ def log_refusal(run: RunState, error: BaseException) -> None:
 
 
 def note_ignored_start(run: RunState, message: Message[object]) -> None:
-    """Count and log a first message for a run that has ended, such as that of a schedule with a fixed key.
+    """Count and log a first message for a run that has ended or is cancelled, as by a schedule with a fixed key.
 
     An asker gets the old result, so only a told message is a warning. The event does not pass the tap: whether it is
     logged depends on other runs, which a replay lacks.
     """
-    if run.header.status not in ENDED:
+    has_ended = run.header.status in ENDED
+    if not (has_ended or run.header.is_cancelled):
         return
     context = run.context
     cell = context.cell
@@ -71,6 +72,8 @@ def note_ignored_start(run: RunState, message: Message[object]) -> None:
         "because": "the run of this key has ended, and is kept for its retention",
         "fix": "give each run its own key, or send start_of(message, again=True)",
     }
+    if not has_ended:
+        fields |= {"because": "the run of this key is cancelled, and has not ended", "fix": "start again after its end"}
     kernel.world.log(level, cell.name, "start_ignored", stamps(kernel.hlc, kernel.current) | fields)
 
 

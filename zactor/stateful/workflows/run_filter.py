@@ -12,8 +12,11 @@ from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
+from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX
 from zactor.stateful.workflows.history import ENDED, PARKED, RUNNING
 from zactor.stateful.workflows.messages import RunStatus
+from zactor.stateful.workflows.retrying import ERROR_LENGTH_MAX as ATTEMPT_LENGTH_MAX
+from zactor.stateful.workflows.run_state import ERROR_LENGTH_MAX
 
 STATUSES = (RUNNING, PARKED, *ENDED)
 
@@ -37,15 +40,31 @@ class RunSelection(NamedTuple):
     started: TimeSpan = TimeSpan()
     sql: str = ""
     is_given: bool = False
+    only_failing: bool = False
+    """Whether a running run has to have a step that is tried again. Only `find_runs` looks at this."""
 
     def fits(self, key: str, status: RunStatus) -> bool:
         """Return whether a run meets all conditions but `sql`."""
-        if status.status not in self.statuses or not key.startswith(self.prefix):
-            return False
         has_error = (
             not self.error or self.error in status.error.casefold() or self.error in status.last_error.casefold()
         )
-        return has_error and self.started.has(status.started_ns)
+        return has_error and self._fits_but_for_error(key, status)
+
+    def may_fit(self, key: str, status: RunStatus) -> bool:
+        """Return whether a run that does not fit might do so, if the end of its error were known."""
+        has_old_length = len(status.last_error) == ATTEMPT_LENGTH_MAX or len(status.error) == ERROR_LENGTH_MAX
+        is_cut = has_old_length or status.error.endswith(CUT) or status.last_error.endswith(CUT)
+        return is_cut and self._fits_but_for_error(key, status)
+
+    def _fits_but_for_error(self, key: str, status: RunStatus) -> bool:
+        return status.status in self.statuses and key.startswith(self.prefix) and self.started.has(status.started_ns)
+
+
+def say_cut_errors(node: str, count: int) -> None:
+    """Say that `--error` could not judge some runs."""
+    if count:
+        because = f"they have over {TEXT_LENGTH_MAX:,} characters, or an earlier zactor has stored them"
+        say(f"--error may have missed runs of {node}: {count:,} have errors that are cut, since {because}")
 
 
 def selection_of(
@@ -80,13 +99,20 @@ async def find_runs(
     errors = "error, last_error" if wanted.error else "null, null"
     statuses = ", ".join(f"'{each}'" for each in wanted.statuses)
     condition = f" and (\n{wanted.sql}\n)" if wanted.sql else ""  # the line breaks end a comment
+    if wanted.only_failing:
+        condition += f" and (status != '{RUNNING}' or attempt > 0)"
     sql = f'select key, status, started, {errors} from "{node}" where status in ({statuses}){condition}'  # noqa: S608
     found = []
+    cut_count = 0
     rows, is_doubted = await _rows(client, sql, timeout_s)
     for key, status, started, error, last_error in rows:
         started_us = (started - _EPOCH) // timedelta(microseconds=1)
-        if wanted.fits(key, RunStatus(status, "", "", 1000 * started_us, 0, error or "", last_error=last_error or "")):
+        run = RunStatus(status, "", "", 1000 * started_us, 0, error or "", last_error=last_error or "")
+        if wanted.fits(key, run):
             found.append(FoundRun(f"{node}:{key}", started_us))
+        elif wanted.may_fit(key, run):
+            cut_count += 1
+    say_cut_errors(node, cut_count)
     if will_act and wanted.sql and is_doubted and found:
         ways = "correct --sql; or, if the condition is right, name the runs that --dry-run prints"
         raise UserError(f"nothing was changed, since the condition has a warning: {ways}")

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
+from zactor.replication.former_rules import replays_rules_of_0_4
 from zactor.stateful.durable.context import NoRoom
 from zactor.stateful.durable.entries import FEED, RUN_TRACE
-from zactor.stateful.durable.stored_errors import error_text
+from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX, error_text
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.writing import begin_anew
 from zactor.stateful.limits.queued_in_runs import awaited_limit, unqueue_all
@@ -44,6 +45,7 @@ from zactor.stateful.workflows.history import (
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunStatus
 from zactor.stateful.workflows.run_traces import RunTrace, enter_trace, read_trace, report_parking
 from zactor.stateful.workflows.run_values import RunValues
+from zactor.storage.disk import Disk
 from zactor.table import Table
 from zactor.values.copying import copied
 from zactor.values.secret import Secret
@@ -57,7 +59,10 @@ DIFFERS = "the run "
 """The beginning of the error of a run that is parked for a difference between code and history."""
 
 ERROR_LENGTH_MAX = 1000
-"""Characters of an error in a header or in the log."""
+"""Characters of an error in the log, and among the parked messages."""
+
+WHOLE_LENGTH_MAX = TEXT_LENGTH_MAX + ERROR_LENGTH_MAX
+"""Characters of an error in a header: the stored text of an exception, with its class and advice."""
 
 _NOT_FAILING = FailingStep()
 
@@ -152,16 +157,20 @@ class RunState:
         self.unload()
         self.failure = error
         header.status = PARKED
-        header.error = readable(Secret.masked(because))[:ERROR_LENGTH_MAX]
+        whole = readable(Secret.masked(because))
+        short = whole[:ERROR_LENGTH_MAX]
+        header.error = whole if len(whole) <= WHOLE_LENGTH_MAX else whole[:WHOLE_LENGTH_MAX] + CUT
+        if replays_rules_of_0_4(Disk(self.context.cell)):
+            header.error = short
         header.place = place
         self.set_alarm(0)
         unqueue_all(self)
         self.attributes.pop(LOSSES, None)
         is_own = not isinstance(error, RunDiffers)
         more = {"exc_info": error} if is_own and error is not None else {}
-        self.log("error", "run_parked", error=header.error, place=place, **more)
+        self.log("error", "run_parked", error=short, place=place, **more)
         report_parking(self, error, step_key)
-        self.context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
+        self.context.park(ResumeRun(), f"{place}: {short}" if place and is_own else short)
         self.context.effect(self.context.wake_askers)
         self.context.cell.measured().count(f"runs_{PARKED}", 1)
         self._note_unasked(error)
