@@ -21,6 +21,8 @@ from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.launchers.state.files import FoundState, StateFiles, StateSurvey
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, write_memory
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:

@@ -83,6 +83,9 @@ class RunCalls:
 
         Returns:
             The status of the key's run. Its `is_new` says whether this call has started the run.
+
+        Raises:
+            RunParked: With `again`, if the last run is cancelled, and is parked before its end.
         """
         start = _messages().start(message, again=again)
         status: RunStatus = self.ask(run, start, timeout_s, idempotency_key=idempotency_key)
