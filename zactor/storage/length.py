@@ -6,6 +6,9 @@ record. It is written after each sync and before any acknowledgement, and gets n
 
 Invariant: the file never names more bytes than are durable. The length is exact after a stop or a kill. After a power
 failure, the length may be as old as the system's last writeback. A missing or damaged file counts as a length of 0.
+
+A doubt about the end must outlive a torn write of the file, since a repair makes the journal look whole. So while there
+is a doubt, the file `length.doubt` has a copy, which replaces a damaged file.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from zactor.storage.disk import Disk
 from zactor.system.checksum import crc32c
 
 LENGTH = "length"
+LENGTH_IN_DOUBT = "length.doubt"
 
 VERSIONS_WITHOUT = ("", "0.1.0", "0.2.0")
 """The versions of zactor without a length file. A replay of their recordings must not read or write the file."""
@@ -104,7 +108,7 @@ class LengthFile:
         return self._overwrite is not None
 
     async def read(self) -> None:
-        """Read the journal's synced length into `known`, and its `EndDoubt` into `doubt`. Remove a damaged file."""
+        """Read the journal's synced length into `known`, and its `EndDoubt` into `doubt`. Repair a damaged file."""
         if self._is_disabled:
             return
         for _ in range(READS):
@@ -112,9 +116,40 @@ class LengthFile:
             parsed = parse_length(content)
             if parsed is not None or not content:
                 break
-        self.known, self.doubt = parsed or (JournalLength(), EndDoubt.NONE)
         if parsed is None and content:
+            parsed = await self._repair()
+        self.known, self.doubt = parsed or (JournalLength(), EndDoubt.NONE)
+
+    async def _repair(self) -> tuple[JournalLength, EndDoubt] | None:
+        """Replace a damaged file by the copy that `begin_doubt` wrote, and return its content. Else remove the file."""
+        copy = await self._disk.read(LENGTH_IN_DOUBT)
+        parsed = parse_length(copy)
+        if parsed is None:
             await self._disk.remove(LENGTH)  # the damaged file may be longer than the content that will overwrite it
+            return None
+        with suppress(DiskFull):  # the next start finds the same two files
+            await self._disk.write(LENGTH, 0, copy)
+            await self._disk.truncate(LENGTH, len(copy))
+            await self._disk.synced()
+        return parsed
+
+    async def begin_doubt(self, doubt: EndDoubt) -> None:
+        """Write a doubt down durably: first into the copy, so that one of the two files is always whole."""
+        self.doubt = doubt
+        if not self._is_disabled:
+            with suppress(DiskFull):
+                await self._disk.write(LENGTH_IN_DOUBT, 0, self._content())
+                await self._disk.synced()
+                await self._disk.sync_folder()
+        await self.write(self.known)
+        await self._disk.synced()
+
+    def end_doubt(self) -> None:
+        """Note that the doubt is settled. If a crash undoes that, the peers are only asked once more."""
+        self.doubt = EndDoubt.NONE
+        self.note(self.known)
+        if not self._is_disabled:
+            self._disk.remove(LENGTH_IN_DOUBT)
 
     async def write(self, length: JournalLength) -> None:
         """Set `known`, and write it to the file, which the next sync makes durable. A full disk is no error here."""

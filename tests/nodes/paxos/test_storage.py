@@ -319,6 +319,16 @@ def test_an_acceptor_that_has_lost_its_end_promises_more_than_it_ever_did_and_ke
         assert (found.promised > HIGH, found.values, peer.storage.doubt) == (True, ((1, b"a"),), EndDoubt.LOST)
 
 
+def test_a_damaged_length_does_not_end_the_doubt() -> None:
+    peer = with_cut_end(is_synced=True)
+    run(peer.start())
+    peer.disk.write("length", 0, b"torn")
+
+    run(peer.start())
+
+    assert peer.storage.doubt is EndDoubt.LOST
+
+
 def test_a_torn_end_costs_no_promise_that_was_given() -> None:
     peer = with_cut_end(is_synced=False)
 

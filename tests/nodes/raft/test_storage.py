@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import product
 from random import Random
 
 import pytest
@@ -16,6 +17,7 @@ from tests.nodes.raft.disks import FOLDER, Crash, StepDisk, run
 from tests.nodes.raft.group import entry
 from tests.nodes.raft.stories import MACHINE, MEMBERS, Peer, State, happen
 from zactor.errors import Corrupt, DiskFull
+from zactor.sim.heap import IntegerRng
 from zactor.storage.journal import HEADER, Journal, origin_of, record, scan
 from zactor.storage.length import EndDoubt
 from zactor.world import Sync
@@ -665,6 +667,32 @@ def test_a_snapshot_is_durable_when_it_is_written_or_adopted(is_own: bool) -> No
     assert (peer.found.head.index, peer.found.damaged) == (2, [])
 
 
+def test_a_power_failure_that_tears_the_length_during_a_repair_keeps_the_debt(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RaftStorage, "ahead", 0)
+    damaged = saved()
+    run(done(damaged.disk.truncate("journal.1", records_of(damaged, "journal.1")[2][0])))
+    files = damaged.disk.machine.copy()
+    owing = run(damaged.start()).hard_state
+    assert owing.owed_index
+
+    for steps, seed in product(range(24), range(8)):
+        peer = Peer()
+        machine = peer.disk.machine
+        machine.put_back(files)
+        machine.rng = IntegerRng(Random(seed))
+        for _ in range(2):
+            peer.disk.steps = peer.disk.done + steps
+            with suppress(Crash):
+                run(peer.start())
+            machine.lose_power()
+        peer.disk.steps = None
+
+        assert (run(peer.start()).hard_state, peer.storage.doubt) == (owing, EndDoubt.LOST), (steps, seed)
+
+    peer.storage.end_doubt()
+    assert "length.doubt" not in [name for _, name in peer.disk.machine.files]
+
+
 def test_a_power_failure_during_the_repair_of_a_lost_end_keeps_the_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RaftStorage, "ahead", 0)
     damaged = saved()
@@ -672,7 +700,7 @@ def test_a_power_failure_during_the_repair_of_a_lost_end_keeps_the_doubt(monkeyp
     files = damaged.disk.machine.copy()
     of_journal = Sync(FOLDER, ("journal.1",))
 
-    for steps in range(16):
+    for steps in range(20):
         peer = Peer()
         machine = peer.disk.machine
         machine.put_back(files)
