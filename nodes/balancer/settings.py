@@ -99,7 +99,7 @@ def _idle_weights(placed: NodeConfig) -> Iterator[str]:
     linked = placed.links.get("workers", ())
     known = [*linked, *(name.partition("/")[0] for name in linked)]
     for name, weight in weights.items():
-        idle = f"its weight for {name} has no effect"
+        idle = f"{name} in its weights has no effect"
         if name not in known and not placed.settings["listen"]:
             yield f"{idle}: no worker has that name.{did_you_mean(name, known)}"
         elif weight and policy in BY_NAME and policy not in WEIGHTED:
