@@ -21,9 +21,13 @@ sim:
   clients: 4
   settings: {rest_ms: 200}
   replicas: {kv: 3..7}
+  operators: {kv: [discard]}
+  operators_every: 20s
   sometimes:
     [became_leader, values_adopted, gap_filled, preempted, acceptors_changed, snapshot_taken, snapshot_installed,
-    journal_cut, log_full, log_writable, lease_lost, lease_gone, lock_lost, lock_abandoned, write_fenced]
+    journal_cut, log_full, log_writable, lease_lost, lease_gone, lock_lost, lock_abandoned, write_fenced,
+    group_replaced, watch_compacted]
   judges:
-    [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases]
+    [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
+    kv.lease_ids]
   settles: [paxos.agree, kv.leases_end]

@@ -21,9 +21,13 @@ sim:
   clients: 4
   settings: {rest_ms: 200}
   replicas: {kv: 3..7}
+  operators: {kv: [discard]}
+  operators_every: 20s
   sometimes:
     [became_leader, log_cut, snapshot_taken, snapshot_installed, transfer_begun, members_changed, peer_promoted,
-    journal_cut, log_full, log_writable, lease_lost, lease_gone, lock_lost, lock_abandoned, write_fenced]
+    journal_cut, log_full, log_writable, lease_lost, lease_gone, lock_lost, lock_abandoned, write_fenced,
+    group_replaced, watch_compacted]
   judges:
-    [linearizable, raft.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases]
+    [linearizable, raft.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
+    kv.lease_ids]
   settles: [raft.agree, kv.leases_end]

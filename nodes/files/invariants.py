@@ -39,6 +39,7 @@ class IsSound:
 
     def __init__(self) -> None:
         self._metadata: Metadata | None = None
+        self._origin = 0
         self._index = 0
         self._held: dict[str, _ServerState] = {}
         self._actors: Actors = {}
@@ -53,6 +54,10 @@ class IsSound:
             self._servers = _servers(actors)
             self._replicas = [actor for actor in actors.values() if isinstance(actor, Metadata)]
         applied = [replica.applied for replica in self._replicas]
+        origin = max([replica.sessions.origin for replica in self._replicas], default=0)
+        if origin not in (0, self._origin):  # the file system was begun anew
+            self._origin = origin
+            self._index = 0
         index = max(applied, default=-1)
         if index < self._index:
             return None
@@ -91,6 +96,7 @@ class KeepsCopies:
     """
 
     def __init__(self) -> None:
+        self._origin = 0
         self._index = 0
         self._next_inode = 0
         self._chunks: dict[int, Chunk] = {}
@@ -110,6 +116,10 @@ class KeepsCopies:
                 self._states[name] = state
                 self._held[name] = {*_held_by(server), *server.damaged()}
                 is_changed = True
+        if metadata is not None and metadata.sessions.origin not in (0, self._origin):  # it was begun anew
+            self._origin = metadata.sessions.origin
+            self._index = 0
+            self._next_inode = 0
         if metadata is None or metadata.applied < self._index or not metadata.is_serving:
             return None  # during a restore, the servers go back before the names do
         if metadata.applied > self._index:

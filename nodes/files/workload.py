@@ -107,6 +107,7 @@ class FilesWorkload(Workload):
 
     model = "names"
 
+    _origin: int | None = None
     _puts = 0
     _own = 0  # counts the private operations, and makes their paths unique
 
@@ -119,6 +120,9 @@ class FilesWorkload(Workload):
             for _ in range(FOR_GOOD):
                 await self._put_permanent_file()
         while True:
+            if self._is_replaced:
+                self.log.info("group_replaced")
+                await self._make_folders()
             dice = self.rng.getrandbits(8)
             folder = f"/{self.rng.getrandbits(16) % self.folders}"
             name, other = ("a", "b") if self.rng.getrandbits(1) else ("b", "a")
@@ -154,6 +158,11 @@ class FilesWorkload(Workload):
                     await self._fill_session_window()
             await self.sleep((self.rng.getrandbits(16) * self.rest_ms >> 16) / 1000)
 
+    @property
+    def _is_replaced(self) -> bool:
+        """Whether the file system was begun anew since this user has made the folders. Then any file may be gone."""
+        return self._origin != self._files.origin
+
     async def _make_folders(self) -> None:
         for index in range(self.folders):
             while True:
@@ -163,6 +172,8 @@ class FilesWorkload(Workload):
                     await self.sleep(LOOK_S)
                 else:
                     break
+            if index == 0:
+                self._origin = self._files.origin
 
     async def _end_session(self) -> None:
         """End the client's session, so that the next operation opens a new session."""
@@ -297,7 +308,7 @@ class FilesWorkload(Workload):
         try:
             await self._private_folder_steps(first, f"{first}-moved")
         except Refused as error:
-            if isinstance(error, NEVER_OF_ONES_OWN):
+            if isinstance(error, NEVER_OF_ONES_OWN) and not self._is_replaced:
                 self.bad_answer(f"{first}: nobody else is there, and yet {type(error).__name__}: {error}")
         except Failure as error:
             self.log.info("house_left", path=first, because=str(error))
@@ -313,6 +324,8 @@ class FilesWorkload(Workload):
             missing = await slips.missing_files(self._files, top, contents)
         except Failure as error:
             self.log.info("slip_left", path=top, because=str(error))
+            return
+        if self._is_replaced:
             return
         if missing:
             self.bad_answer(f"{name} has lost {', '.join(missing)}")
@@ -340,7 +353,10 @@ class FilesWorkload(Workload):
         await files.symlink(f"{first}/link", "file")
         await files.rename(first, then)
         found = {item.name: (item.kind, item.size) async for item in files.list(then)}
-        if {name: kind for name, (kind, _) in found.items()} != {"file": "file", "link": "link"}:
+        if {name: kind for name, (kind, _) in found.items()} != {
+            "file": "file",
+            "link": "link",
+        } and not self._is_replaced:
             self.bad_answer(f"{then} has {found}, and nobody else was there")
         content = await files.read(f"{then}/link")
         self._check(f"{then}/link", size, 0, size, content)

@@ -40,6 +40,7 @@ JUDGES = {
     "kv.locks": "nodes.kv.judges:judge_locks",
     "kv.once": "nodes.kv.judges:judge_once",
     "kv.leases": "nodes.kv.leasejudge:judge_leases",
+    "kv.lease_ids": "nodes.kv.revisions:judge_lease_ids",
     "kv.revisions": "nodes.kv.revisions:judge_revisions",
 }
 INVARIANTS = {"kv.leases_end": "nodes.kv.invariants:leases_end"}

@@ -6,6 +6,9 @@ The backlog is part of every snapshot, so all replicas can answer the same watch
 
 A change is the `Item` that the put has made, or a tombstone. The object is shared with the store's items, and so costs
 only a reference. The backlog has either all changes of a revision, or none.
+
+A single revision may be larger than the whole backlog. The next batch would drop it before any watcher has read it. So
+a replica keeps such changes until the next compaction, outside of the replicated state (`Backlog.spilled`).
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ class Backlog:
     """The last changes of a store, in the order of their revisions.
 
     `compacted` is the last revision whose changes were dropped. `first` is the number of all dropped changes.
+    `spilled` has the changes of the last compaction, if that has dropped more than half of a full backlog.
     """
 
     def __init__(self, changes: Iterable[Item] = (), compacted: int = 0, first: int = 0) -> None:
@@ -40,6 +44,7 @@ class Backlog:
         self.compacted = compacted
         self.first = first
         self.size = _size(self.changes)
+        self.spilled: Backlog | None = None
         self._is_frozen = False  # a caller of `freeze` reads the list
 
     @property
@@ -67,6 +72,8 @@ class Backlog:
             end = self.revision_end(min(gone + STRIDE, len(self.changes)) - 1)
             size -= _size(self.changes[gone:end])
             gone = end
+        is_large = gone > CHANGES_MAX // 2 or self.size - size > CHANGES_SIZE_MAX // 2
+        self.spilled = Backlog(self.changes[:gone], self.compacted, self.first) if is_large else None
         self.compacted = self.changes[gone - 1].modified
         if self._is_frozen:
             self.changes = self.changes[gone:]

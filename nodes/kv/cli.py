@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
+import warnings
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
 from pathlib import Path
@@ -138,9 +139,9 @@ def get(
     """
 
     async def work(kv: KvClient) -> int:
-        item = await kv.get(key.encode(), level=_level(read), bound_s=seconds(bound))
+        item = await kv.get(cli_text.typed(key), level=_level(read), bound_s=seconds(bound))
         if item is None:
-            say(f"there is no key {key}")
+            say(f"there is no key {cli_text.text(cli_text.typed(key))}")
             return FAILED
         if as_json:
             print_json(cli_text.as_object(item))
@@ -166,12 +167,12 @@ def put(
     """Set the value of a key, and show the revision."""
     if not key:
         raise UserError("a key has at least one character")
-    content = sys.stdin.buffer.read(op.VALUE_SIZE_MAX + 1) if value == "-" else value.encode()
+    content = sys.stdin.buffer.read(op.VALUE_SIZE_MAX + 1) if value == "-" else cli_text.typed(value)
     if value == "-" and len(content) > op.VALUE_SIZE_MAX:
         raise op.value_too_large("more")
 
     async def work(kv: KvClient) -> None:
-        written = await kv.put(key.encode(), content, lease=lease)
+        written = await kv.put(cli_text.typed(key), content, lease=lease)
         typer.echo(f"revision {written.revision}")
 
     _run(work, flags, flags.timeout)
@@ -353,10 +354,10 @@ def elect(
 
     async def work(kv: KvClient) -> int:
         if value is not None:
-            return await _hold(kv, name, value.encode(), ttl, wait, command, "leads")
+            return await _hold(kv, name, cli_text.typed(value), ttl, wait, command, "leads")
         if not follow:
-            return _show_leader(await holder(kv, name.encode()), as_json)
-        async for item in observe(kv, name.encode()):
+            return _show_leader(await holder(kv, cli_text.typed(name)), as_json)
+        async for item in observe(kv, cli_text.typed(name)):
             _show_leader(item, as_json)
             sys.stdout.flush()
         return OK
@@ -378,16 +379,17 @@ async def _hold(
 ) -> int:
     """Hold a lock while a command runs, or until Ctrl-C. Return the exit code."""
     ttl_s = seconds(ttl)
+    shown = cli_text.text(cli_text.typed(name))
     wait_s = None if wait is None else seconds(wait)
 
     def begun(token: int) -> None:
         if not command:
-            typer.echo(f"{verb} {name}, token {token}; Ctrl-C ends it")
+            typer.echo(f"{verb} {shown}, token {token}; Ctrl-C ends it")
             sys.stdout.flush()
 
-    code = await hold(kv, name.encode(), value, ttl_s, wait_s, command or [], begun)
+    code = await hold(kv, cli_text.typed(name), value, ttl_s, wait_s, command or [], begun)
     if code is None:
-        say(f"{name} was not acquired within {wait_s:g} s")
+        say(f"{shown} was not acquired within {wait_s:g} s")
         return DEADLINE
     return code
 
@@ -621,8 +623,8 @@ def _level(read: str) -> Level:
 
 def _range_of(key: str, end: str | None, prefix: bool) -> tuple[bytes, bytes | None]:
     if prefix:
-        return key.encode(), op.prefix_end(key.encode())
-    return key.encode(), None if end is None else end.encode()
+        return cli_text.typed(key), op.prefix_end(cli_text.typed(key))
+    return cli_text.typed(key), None if end is None else cli_text.typed(end)
 
 
 def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT, *, may_wait: bool = False) -> None:
@@ -646,4 +648,6 @@ def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT, *, 
         finally:
             await kv.close()
 
-    run(joined, flags.topology, flags.folder)
+    with warnings.catch_warnings():  # the client warns of a range that can hold no key
+        warnings.showwarning = lambda message, *_place, **_more: say(f"warning: {message}")
+        run(joined, flags.topology, flags.folder)

@@ -121,10 +121,11 @@ async def _hold(
                 return None
         finally:
             acquiring.cancel()
-        begun(lock.token)
+        token = lock._token
+        begun(token)
         if not command:
             await keeping
-        return await _while_held(command, lock.token, keeping, signals)
+        return await _while_held(command, token, keeping, signals)
     finally:
         keeping.cancel()
         if lock.lease.left_s:

@@ -13,6 +13,11 @@ from zactor.values.text import harmless
 from . import operations as op
 
 
+def typed(word: str) -> bytes:
+    """Return the bytes of a word of the command line, also if they are no UTF-8."""
+    return word.encode("utf-8", "surrogateescape")
+
+
 def text(content: bytes) -> str:
     """Decode a key or a value. Bytes that are not UTF-8 are shown as escapes."""
     return content.decode("utf-8", "backslashreplace")
@@ -63,23 +68,23 @@ def parse_condition(written: str) -> op.Condition:
     is_number = expected.isascii() and expected.isdigit()
     if target != "value" and not is_number:
         raise UserError(f"{expected!r} in {written!r} is no number, which a {target} is")
-    value = expected.encode() if target == "value" else int(expected)
-    return op.Condition(key.encode(), cast("op.Target", target), cast("op.Relation", relation), value)
+    value = typed(expected) if target == "value" else int(expected)
+    return op.Condition(typed(key), cast("op.Target", target), cast("op.Relation", relation), value)
 
 
 def parse_step(written: str) -> op.Step:
     """Parse a step: `put KEY VALUE`, `delete KEY [END]`, `get KEY` or `range KEY END`. Raises `UserError`."""
     match _split(written):
         case ["put", key, value]:
-            return op.Put(key.encode(), value.encode())
+            return op.Put(typed(key), typed(value))
         case ["delete", key]:
-            return op.Delete(key.encode())
+            return op.Delete(typed(key))
         case ["delete", key, end]:
-            return op.Delete(key.encode(), end.encode())
+            return op.Delete(typed(key), typed(end))
         case ["get", key]:
-            return op.Get(key.encode())
+            return op.Get(typed(key))
         case ["range", key, end]:
-            return op.Range(key.encode(), end.encode())
+            return op.Range(typed(key), typed(end))
     raise UserError(f"{written!r} is no step; there are: put KEY VALUE, delete KEY [END], get KEY, range KEY END")
 
 

@@ -12,10 +12,12 @@ and so sees the client's own writes without asking the leader. Locks and electio
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
+import warnings
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
 from itertools import groupby
 from typing import Any, Generic, TypeVar
 
+from zactor.actor import Actor
 from zactor.errors import Failure
 from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
@@ -24,8 +26,9 @@ from zactor.replication.messages import Level, Rewind, Unavailable
 from zactor.units import TimeSpan, to_seconds
 
 from . import operations as op
-from .limits import check_encoded, check_limits
+from .limits import check_encoded, check_limits, empty_range
 from .lockkeys import LockKeys
+from .watcher import Watcher, begun_anew
 
 T = TypeVar("T")
 
@@ -54,8 +57,21 @@ class KvClient:
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self.door = door
         self.targets: tuple[Ref[Any], ...] = tuple(targets) if isinstance(targets, Sequence) else (targets,)
-        self.revision = 0  # the highest revision of any answer so far
         self._session = SessionClient(door, self.targets, give_up_s)
+
+    @property
+    def revision(self) -> int:
+        """The highest revision of any answer of the present store."""
+        return self._session._seen
+
+    @revision.setter
+    def revision(self, revision: int) -> None:
+        self._session._seen = revision
+
+    @property
+    def origin(self) -> int | None:
+        """A number that changes when the client finds the store begun anew; None before the first answer."""
+        return self._session.origin
 
     # --- changes
     def put(self, key: bytes, value: bytes, *, lease: int = 0, previous: bool = False) -> Awaitable[op.Written]:
@@ -69,6 +85,7 @@ class KvClient:
         self, key: bytes, end: bytes | None = None, *, limit: int = 0, previous: bool = False
     ) -> Awaitable[op.Deleted]:
         """Delete `key`, or the keys from `key` up to `end`. With a `limit`, delete only so many first keys."""
+        self._warn_if_empty(key, end)
         return self.change(op.Delete(key, end, limit, previous))
 
     def compare_and_set(
@@ -96,8 +113,8 @@ class KvClient:
     def _outcome(self, body: bytes) -> Any:
         """Decode the answer to a change, and note its revision. Raises the refusal that a `Denied` has."""
         outcome = op.decode_outcome(body)
-        if outcome.revision > self.revision:
-            self.revision = outcome.revision
+        if outcome.revision > self._session._seen:
+            self._session._seen = outcome.revision
         if outcome.__class__ is op.Denied:
             raise Failure.from_wire(outcome.error, outcome.text, "")
         return outcome
@@ -118,6 +135,7 @@ class KvClient:
         bound_s: TimeSpan = 0.0,
     ) -> Awaitable[op.Page]:
         """Return a page with the first items of a range. The page says whether there are `more`."""
+        self._warn_if_empty(key, end)
         return self.question(op.Range(key, end, limit, keys_only), level=level, bound_s=bound_s)
 
     async def scan(
@@ -136,27 +154,28 @@ class KvClient:
     async def copy(self, key: bytes = b"", end: bytes | None = b"") -> tuple[int, list[op.Item]]:
         """Return a revision, and all items of a range as of that revision, however many pages the range has.
 
-        A watch finds the changes that were made between the pages. Raises `Compacted` if there were too many changes.
+        A watch finds the changes that were made between the pages. Raises `Compacted` if there were too many changes,
+        or if the store was begun anew meanwhile.
         """
         page = await self.range(key, end)
-        first_revision = page.revision
+        origin = self.origin
+        watch = op.WatchFrom(key, end, page.revision + 1)
         items = {item.key: item for item in page.items}
         while page.more:
             page = await self.range(_key_after(page), end)
             items.update({item.key: item for item in page.items})
-        if page.revision > first_revision:
-            await self._catch_up(items, op.WatchFrom(key, end, first_revision + 1), page.revision)
+        if self.origin != origin:
+            raise begun_anew()
+        await self._catch_up(items, watch, page.revision)
         return page.revision, [items[each] for each in sorted(items)]
 
     async def _catch_up(self, items: dict[bytes, op.Item], watch: op.WatchFrom, revision: int) -> None:
         """Apply the changes from `watch.start` up to `revision` to `items`, whose pages are of various revisions."""
-        start = watch.start
-        while start <= revision:
-            asked = encode(op.WatchFrom(watch.key, watch.end, start))
-            answer = await self._session.watch(asked, at_least=revision, wait_s=0.0)
-            if not answer:
+        watcher = Watcher(self._session, watch)
+        while watcher.start <= revision:
+            changes = await watcher.poll(0.0, revision)
+            if changes is None:
                 return
-            changes: op.Changes = op.decode_changes(answer)
             for item in changes.items:
                 if item.modified > revision:
                     return
@@ -164,7 +183,6 @@ class KvClient:
                     items.pop(item.key, None)
                 elif item.key not in items or items[item.key].modified < item.modified:
                     items[item.key] = item
-            start = changes.revision + 1
 
     def question(
         self,
@@ -177,53 +195,48 @@ class KvClient:
         """Send any query, such as a `Get` or a `Range`, and return its answer as converted by `take`."""
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
-        at_least = self.revision if level == "session" else 0
+        at_least = self._session._seen if level == "session" else 0
         asked = self._session.query(encode(question), level, at_least=at_least, bound_s=bound_s)
         return _Answer(asked, lambda body: take(self._note_revision(op.decode_answer(body))))
 
     def _note_revision(self, answer: Any) -> Any:
-        if answer.revision > self.revision:
-            self.revision = answer.revision
+        if answer.revision > self._session._seen:
+            self._session._seen = answer.revision
         return answer
 
-    # --- watches
-    async def watch(
-        self, key: bytes, end: bytes | None = None, *, start: int = 0, wait_s: TimeSpan = WATCH_WAIT_S
-    ) -> AsyncIterator[op.Changes]:
-        """Yield the changes of a key or a range from the revision `start` on, each revision once and in order.
+    def _warn_if_empty(self, key: bytes, end: bytes | None) -> None:
+        because = empty_range(key, end)
+        if because and isinstance(self.door, Actor):
+            cell = self.door._cell  # a user's setting may hide `log`
+            cell.kernel.log("warning", cell, "empty_range", {"because": because})
+        elif because:
+            warnings.warn(because, stacklevel=3)
 
-        With `start` 0 the watch begins now. To miss nothing after a read, start at the read's revision plus 1. The
-        watch goes on when replicas die.
+    # --- watches
+    def watch(
+        self, key: bytes, end: bytes | None = None, *, start: int = 0, wait_s: TimeSpan = WATCH_WAIT_S
+    ) -> AsyncGenerator[op.Changes]:
+        """Yield the changes of a key or a range from the revision `start` on, each revision once, whole and in order.
+
+        With `start` 0 the watch begins with this call. It has no change that was answered before, and each change that
+        this client begins later. To miss nothing after a read, start at the read's revision plus 1. The watch goes on
+        when replicas die.
 
         Raises `Compacted` if the store no longer has the changes since `start`: the client came too late or is too
-        slow, or the store was restored or recovered.
+        slow, or the store was restored, recovered or begun anew.
         """
-        while True:
-            answer = await self._poll(op.WatchFrom(key, end, start), wait_s)
-            if answer is None:
-                continue
-            for revision, items in groupby(answer.items, key=_modified):
-                yield op.Changes(revision, tuple(items))
-            start = answer.revision + 1
-
-    async def _poll(self, watch: op.WatchFrom, wait_s: TimeSpan) -> op.Changes | None:
-        """Send a watch once. Return its answer, or None if there was no answer within `wait_s`."""
-        check_limits(watch)
-        # A replica that is behind first waits for all revisions before `start`, or it could miss changes.
-        at_least = watch.start - 1 if watch.start else self.revision
-        answer = await self._session.watch(encode(watch), at_least=at_least, wait_s=wait_s)
-        return self._note_revision(op.decode_changes(answer)) if answer else None
+        self._warn_if_empty(key, end)
+        watch = op.WatchFrom(key, end, start)
+        return _revisions(watch, Watcher(self._session, watch), to_seconds(wait_s))
 
     async def changed(self, watch: op.WatchFrom, wait_s: TimeSpan) -> bool:
         """Wait up to `wait_s` for a change of the watched keys from `watch.start` on, and return whether there is one.
 
         The refusal `Compacted` counts as a change.
         """
-        try:
-            answer = await self._poll(watch, wait_s)
-        except op.Compacted:
-            return True
-        return answer is not None and bool(answer.items)
+        check_limits(watch)
+        self._warn_if_empty(watch.key, watch.end)
+        return await Watcher(self._session, watch).changed(to_seconds(wait_s))
 
     # --- leases
     async def grant(self, ttl_s: TimeSpan) -> int:
@@ -280,12 +293,15 @@ class HeldLease:
     keeping = asyncio.create_task(lease.keep())     # in an actor: a handler with interleave=True
     """
 
+    _origin: int | None = None  # of the store that has granted the lease
+
     def __init__(self, client: KvClient, number: int, ttl_s: float, begun_ns: int) -> None:
         self.client = client
         self.id = number
         self.ttl_s = ttl_s
         self._begun_ns = begun_ns
         self._is_over = False
+        self._origin = client.origin
         self.lock_keys = LockKeys()
 
     @property
@@ -295,7 +311,7 @@ class HeldLease:
         The TTL counts from the *request* of the last renewal, since the answer may have been delayed. The TTL is also
         shortened, since the log's time runs fast while it is drawn towards the time of day.
         """
-        if self._is_over:
+        if self._is_over or self._origin not in (None, self.client.origin):
             return 0.0
         sure_s = self.ttl_s * DRAWN / (DRAWN + 1)
         passed_s = (self.client.door.now_ns() - self._begun_ns) / 1e9
@@ -353,6 +369,15 @@ class _Answer(Generic[T]):
     def cancel(self) -> None:
         """Discard the answer: nobody will await it."""
         forget(self._answer)
+
+
+async def _revisions(watch: op.WatchFrom, watcher: Watcher, wait_s: float) -> AsyncGenerator[op.Changes]:
+    check_limits(watch)
+    while True:
+        answer = await watcher.poll(wait_s)
+        if answer is not None:
+            for revision, items in groupby(answer.items, key=_modified):
+                yield op.Changes(revision, tuple(items))
 
 
 def _key_after(page: op.Page) -> bytes:

@@ -9,10 +9,11 @@ rebuilds a part of the log, against which reads and watches are checked.
 | `kv.session` | A `session` read is not older than anything that its client has read or written before. |
 | `kv.bounded` | A `bounded` read is not older than anything that any client had seen, the bound before the request. |
 | `kv.eventual` | Each read, of any level, shows the value that the key had at the read's revision. |
-| `kv.watches` | A watch shows all changes, each once and in order. |
+| `kv.watches` | A watch shows all changes of one store, each once and in order, from where it should begin. |
 | `kv.locks` | Each holder has a higher token than all earlier holders, and no two are sure of a lock at once. |
 | `kv.once` | Each put is applied once: the version of a client's private key counts the client's puts. |
 | `kv.leases` | A lease lives for its TTL at least, and leases expire in order: `leasejudge.py`. |
+| `kv.lease_ids` | No lease has the id of another, even of a store that was discarded: `revisions.py`. |
 | `kv.revisions` | No revision or token is given twice, even after `recover` and `restore`: `revisions.py`. |
 """
 
@@ -26,12 +27,12 @@ from typing import Any, NamedTuple
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
 
-from .models import WEAK
+from .models import GOES_ON, WATCHES, WEAK
 
 DRIFT = 1_001, 1_000
 """The ratio by which a node's clock may run slower than the history's clock, as numerator and denominator."""
 
-REVISED = frozenset({"get", "list", "put", "delete", "cas", "txn", "watch", *WEAK})
+REVISED = frozenset({"get", "list", "put", "delete", "cas", "txn", *WATCHES, *WEAK})
 """The operations whose answer begins with a revision."""
 
 Name = tuple[str, str]
@@ -70,8 +71,8 @@ def judge_eventual(operations: Sequence[Operation]) -> Verdict:
 
 
 def judge_watches(operations: Sequence[Operation]) -> Verdict:
-    """Judge whether watches show each change once, in order."""
-    return _verdict(operations, "watch", lambda operations: KnownChanges(operations).check_watches(operations))
+    """Judge whether watches show each change once and in order, and begin at the right place."""
+    return _verdict(operations, "watch", _check_watches)
 
 
 def judge_locks(operations: Sequence[Operation]) -> Verdict:
@@ -220,9 +221,9 @@ class KnownChanges:
 
     def check_watches(self, operations: Sequence[Operation]) -> None:
         """Check that each answer to a watch has exactly the changes of its revisions, in order."""
-        for watch in _answered(operations, "watch"):
-            start = watch.call.arguments[0]
+        for watch in _answered(operations, *WATCHES):
             last, events = watch.call.result
+            start = watch.call.arguments[0] if watch.call.arguments else last
             revisions = [revision for revision, _, _ in events]
             shown = {(revision, name) for revision, name, _ in events}
             if revisions != sorted(revisions) or len(shown) < len(events):
@@ -264,7 +265,7 @@ def _asked(operation: Operation) -> Iterator[tuple[Name, Any]]:
 def _changes(operation: Operation) -> Iterator[tuple[Name, ValueChange]]:
     """Yield the changes that an operation's answer proves."""
     function = operation.call.function
-    if function == "watch":
+    if function in WATCHES:
         _, events = operation.call.result
         for revision, name, value in events:
             yield (operation.call.key, name), ValueChange(revision, value, operation)
@@ -277,6 +278,46 @@ def _changes(operation: Operation) -> Iterator[tuple[Name, ValueChange]]:
 def _has_changed(operation: Operation) -> bool:
     """Return whether the answer to a `delete`, `cas` or `txn` says that the operation took effect."""
     return bool(operation.call.result[1])
+
+
+# --- the places of watches
+def _check_watches(operations: Sequence[Operation]) -> None:
+    KnownChanges(operations).check_watches(operations)
+    _check_places(operations)
+    own: defaultdict[tuple[str, str], list[Operation]] = defaultdict(list)  # the changes, by client and group
+    for each in _answered(operations, "put", "delete", "cas", "txn"):
+        if next(_changes(each), None) is not None:
+            own[each.client, each.call.key].append(each)
+    _check_beginnings(operations, own)
+    for asked in _answered(operations, "changed"):
+        for change in () if asked.call.result else own[asked.client, asked.call.key]:
+            if (change.completed or 0) < asked.invoked and revision_of(change) >= asked.call.arguments[0]:
+                raise Wrong(f"`changed` has missed the client's change at {revision_of(change)}", asked, change)
+
+
+def _check_places(operations: Sequence[Operation]) -> None:
+    """Check that a watch goes on only from a place of this store. A timeline has no answers of a discarded store."""
+    places: set[tuple[str, str, int]] = set()
+    for each in _answered(operations, "list", "watch"):
+        if GOES_ON in each.call.arguments and (each.client, each.call.key, each.call.arguments[0]) not in places:
+            raise Wrong("a watch went on from a place that this store has never given", each)
+        places.add((each.client, each.call.key, revision_of(each) + 1))
+
+
+def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, str], list[Operation]]) -> None:
+    """Check that a watch from now has no change that was answered before, and each later change of its client."""
+    newest: Operation | None = None
+    for _, each, begins in _events(operations):
+        if not begins and (newest is None or revision_of(each) > revision_of(newest)):
+            newest = each
+        if not begins or each.call.function != "watch_now" or each.completed is None:
+            continue
+        first = revision_of(each)
+        if newest is not None and first <= revision_of(newest):
+            raise Wrong(f"a watch from now has revision {first}, which was answered before it began", each, newest)
+        for change in own.get((each.client, each.call.key), ()):
+            if change.invoked > each.invoked and revision_of(change) < first:
+                raise Wrong(f"a watch from now lacks the client's later change at {revision_of(change)}", each, change)
 
 
 # --- locks and counters

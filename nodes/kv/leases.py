@@ -25,7 +25,7 @@ class StoredLease(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class LeaseTable:
-    """All leases and their keys. A lease's id is the revision of its grant. `weight` is the share in the digest."""
+    """All leases and their keys. Ids grow with each grant. `weight` is the share in the digest."""
 
     def __init__(self, held: Iterable[StoredLease] = ()) -> None:
         self.by_id: dict[int, StoredLease] = {each.lease: each for each in held}

@@ -27,6 +27,15 @@ def check_limits(request: Any) -> None:
         _check_fields(request)
 
 
+def empty_range(key: bytes, end: bytes | None) -> str:
+    """Return a warning if a range can hold no key, and else ""."""
+    if end is None and not key:
+        return "no key is empty, so this range can hold none; for all keys, give an empty end, too"
+    if end and end <= key:
+        return f"the range from {key!r} up to {end!r} can hold no key: its end must sort behind its first key"
+    return ""
+
+
 def check_encoded(body: bytes) -> None:
     """Raise `TooMuch` for an encoded change beyond `BODY_SIZE_MAX`. Only a transaction can be so large."""
     if (size := len(body)) > BODY_SIZE_MAX:

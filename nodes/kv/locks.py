@@ -24,6 +24,7 @@ from zactor.units import TimeSpan, to_seconds
 
 from . import operations as op
 from .client import WATCH_WAIT_S, HeldLease, KvClient, LeaseLost
+from .watcher import Watcher
 
 SEPARATOR = b"\0"
 """Separates a lock's name from the rest of a key. With etcd's slash, the lock `a` would see the keys of `a/b`."""
@@ -43,14 +44,14 @@ class Lock:
 
     Each task makes its own `Lock`. Locks with the same name exclude each other, even if they have the same lease.
 
-    `token` is the fencing token, and is 0 while the lock is not held. To be sure of the lock, check `lease.left_s`, or
-    make changes under `condition`.
+    To be sure of the lock, check `lease.left_s`, or make changes under `condition`.
     """
+
+    _token = 0  # the create revision of this handle's key, from the acquisition until the release
 
     def __init__(self, name: bytes, lease: HeldLease) -> None:
         self.name = name
         self.lease = lease
-        self.token = 0
         self._client = lease.client
         self._first_key = name + SEPARATOR + b"%016x" % lease.id
         self._key = self._first_key
@@ -61,10 +62,19 @@ class Lock:
         self._replays_0_3 = isinstance(door, Actor) and replays_rules_of_0_3(Disk(door._cell))
 
     @property
+    def token(self) -> int:
+        """The fencing token; 0 while the lock is not held, and while its lease may have ended."""
+        return self._token if self.lease.left_s else 0
+
+    @token.setter
+    def token(self, token: int) -> None:
+        self._token = token
+
+    @property
     def condition(self) -> op.Condition:
         """A condition for transactions that is true only while this client holds the lock."""
         # Without the lock the condition must be false. `= 0` would hold for a missing key, but `< 0` never holds.
-        return op.Condition(self._key, "created", "=" if self.token else "<", self.token)
+        return op.Condition(self._key, "created", "=" if self._token else "<", self._token)
 
     async def acquire(self, value: bytes = b"", wait_s: TimeSpan | None = None) -> bool:
         """Wait for the lock. Return False if the lock was not free within `wait_s`.
@@ -78,7 +88,7 @@ class Lock:
             Failure: The failures of the client.
         """
         task = self._current_task()
-        if self.token and self._task is not None and self._task is not task and not self._task.done():
+        if self._token and self._task is not None and self._task is not task and not self._task.done():
             raise self._sharing_error()
         is_held = await self._acquire(value, wait_s)
         self._task = task
@@ -108,7 +118,7 @@ class Lock:
         try:
             return await self._wait_for_turn(value, wait_s)
         except BaseException as error:
-            if self._has_key and not self.token:
+            if self._has_key and not self._token:
                 self.lease.lock_keys.abandon(self._key)
                 if not isinstance(error, GeneratorExit) and not self._replays_0_3:
                     self._client.delete(self._key)  # sent once, since a cancelled task must not wait
@@ -139,7 +149,7 @@ class Lock:
             watch = op.WatchFrom(found.item.key, None, found.revision + 1)
             await self._client.changed(watch, min(left_s, self._look_s))
         own = await self._check_own(created)
-        self.token = created
+        self._token = created
         if own.value != value and not self._replays_0_3:
             await self.change_value(value)
         return True
@@ -154,7 +164,7 @@ class Lock:
     async def _queue_up(self, value: bytes) -> int:
         """Put this handle's key into the queue, unless the handle holds the lock. Return the key's create revision."""
         keys = self.lease.lock_keys
-        if self._has_key and not self.token and not self._replays_0_3:
+        if self._has_key and not self._token and not self._replays_0_3:
             await self._leave()  # the key of an attempt that has failed
         while True:
             if not self._has_key:
@@ -163,9 +173,9 @@ class Lock:
             done = await self._put_if_absent(value)
             (answer,) = done.answers
             if not isinstance(answer, op.Found) or answer.item is None:
-                self.token = 0
+                self._token = 0
                 return done.revision
-            if self.token or self._replays_0_3:
+            if self._token or self._replays_0_3:
                 return answer.item.created
             self._has_key = False  # another program with the same lease has this key, so the key stays reserved
 
@@ -176,7 +186,7 @@ class Lock:
                 (absent,), (op.Put(self._key, value, self.lease.id),), (op.Get(self._key),)
             )
         except op.NoLease as error:
-            self.token = 0
+            self._token = 0
             raise LeaseLost(str(error)) from error
 
     async def _predecessor(self, created: int) -> op.Found:
@@ -189,7 +199,7 @@ class Lock:
         if self.lease.lock_keys.is_abandoned(self._key) and not self._replays_0_3:
             raise LeaseLost(f"the lock {self.name!r} was released while this task waited for it")
         if own is None or own.created != created:
-            self.token = 0
+            self._token = 0
             raise LeaseLost(f"the lease {self.lease.id} ended while it waited for {self.name!r}")
         return own
 
@@ -197,12 +207,12 @@ class Lock:
         """Change the holder's value, which other clients see. Raises `LeaseLost` when the lock is not held any more."""
         done = await self._client.transaction((self.condition,), (op.Put(self._key, value, self.lease.id),))
         if not done.succeeded:
-            self.token = 0
+            self._token = 0
             raise LeaseLost(f"the lock {self.name!r} is not held any more")
 
     async def release(self) -> None:
         """Release the lock, or leave the queue. Does nothing if neither applies. The lease stays."""
-        self.token = 0
+        self._token = 0
         if self._is_acquiring and self._has_key:
             # The waiting task still uses the key. The task fails at its next check of the key.
             self.lease.lock_keys.abandon(self._key)
@@ -240,11 +250,13 @@ async def observe(client: KvClient, name: bytes) -> AsyncIterator[op.Item | None
     last: op.Item | None = None
     while True:
         found: op.Found = await client.question(op.Oldest(*places(name)))
+        # Before the `yield`, during which the store may be begun anew.
+        watcher = Watcher(client._session, op.WatchFrom(*places(name), found.revision + 1))
         if is_first or found.item != last:
             is_first = False
             last = found.item
             yield found.item
-        while not await client.changed(op.WatchFrom(*places(name), found.revision + 1), WATCH_WAIT_S):
+        while not await watcher.changed(WATCH_WAIT_S):
             continue
 
 
@@ -256,7 +268,7 @@ class Election:
 
     @property
     def token(self) -> int:
-        """The fencing token of the leader; 0 when this client is not the leader."""
+        """The fencing token of the leader; 0 when this client is not the leader, or its lease may have ended."""
         return self.lock.token
 
     async def campaign(self, value: bytes, wait_s: TimeSpan | None = None) -> bool:

@@ -39,7 +39,14 @@ LOCKS = ("acquire", "release")
 """The operations on locks. `acquire` takes the lease's TTL in milliseconds. It returns the token, and the milliseconds
 for which the lock is surely held. `release` takes the token."""
 
-ELSEWHERE = frozenset({*WEAK, *LEASES, *LOCKS, "watch", "count"})
+WATCHES = ("watch", "watch_now")
+"""The answers of watches: a revision, and its changes as (revision, name, value). `watch` takes the first revision.
+`watch_now` is a new watch from now, up to its first changes. `changed` takes a revision, and returns a boolean."""
+
+GOES_ON = "goes on"
+"""The second argument of a `watch` that starts right behind an earlier `watch` or `list` of its client."""
+
+ELSEWHERE = frozenset({*WEAK, *LEASES, *LOCKS, *WATCHES, "changed", "count"})
 """The operations that this model ignores, and that the judges check."""
 
 

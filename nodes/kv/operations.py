@@ -89,9 +89,10 @@ class StoreFull(Refused):
 
 
 class Compacted(Refused):
-    """The changes that a watch asks for were compacted. Read the present state again, and watch from its revision.
+    """The changes that a watch asks for were compacted, or the store was begun anew.
 
-    `detail` is the first revision from which a watch can start.
+    Read the present state again, and watch from its revision. `detail` is the first revision at which a watch can
+    start.
     """
 
 
@@ -282,12 +283,14 @@ Question: TypeAlias = Get | Range | Oldest | Newest | Count | GetLease | GetLeas
 class WatchFrom(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
     """Wait for changes of a key or a range, from the revision `start` on. Answer: `Changes`. Raises `Compacted`.
 
-    With `start` 0 the answer comes at once, and has only the present revision.
+    With `start` 0 the answer comes at once, and has only the replica's revision. A client that can put a revision
+    together from several `RevisionPart` sets `received` to the number of changes that it has of the revision `start`.
     """
 
     key: First
     end: End | None = None
     start: Number = 0
+    received: Number | None = None
 
 
 # --- answers
@@ -399,6 +402,13 @@ class Changes(msgspec.Struct, frozen=True, array_like=True, tag="c"):
     items: tuple[Item, ...] = ()
 
 
+class RevisionPart(msgspec.Struct, frozen=True, array_like=True, tag="cp"):
+    """The answer to a watch whose first revision is too large for one answer: the next changes of that revision."""
+
+    items: tuple[Item, ...]
+    more: bool
+
+
 Outcome: TypeAlias = Written | Swapped | Deleted | Done | Granted | Denied
 Answer: TypeAlias = Found | Page | Counted | Lease | Leases | Status
 
@@ -407,4 +417,4 @@ decode_question = decoder(Question)
 decode_watch = decoder(WatchFrom)
 decode_outcome = decoder(Outcome)
 decode_answer = decoder(Answer)
-decode_changes = decoder(Changes)
+decode_changes = decoder(Changes | RevisionPart)

@@ -1,6 +1,7 @@
-"""The judge `kv.revisions`, for trials in which `recover` or `restore` brings back an earlier state.
+"""The judges `kv.revisions` and `kv.lease_ids`, for trials in which a store goes back in time, or begins anew.
 
-No revision and no fencing token may be given twice, and no watch may go on across such a rewind.
+After `recover` and `restore`, no revision and no fencing token may be given twice, and no watch may go on. After
+`discard` revisions begin again, but the id of a lease is still never given twice.
 """
 
 from __future__ import annotations
@@ -36,6 +37,20 @@ def judge_revisions(operations: Sequence[Operation]) -> Verdict:
 
 
 judge_revisions.spans_timelines = True  # type: ignore[attr-defined]
+
+
+def judge_lease_ids(operations: Sequence[Operation]) -> Verdict:
+    """Judge whether each lease has an id of its own. Otherwise a former holder could use another client's lock."""
+    grants: dict[int, Operation] = {}
+    for each in operations:
+        if each.call.function == "grant" and each.completed is not None:
+            _, lease = each.call.result
+            if grants.setdefault(lease, each) is not each:
+                return Wrong(f"two leases have the id {lease}", grants[lease], each).verdict
+    return Verdict("ok", f"{len(grants)} leases: nothing is wrong")
+
+
+judge_lease_ids.spans_timelines = True  # type: ignore[attr-defined]
 
 
 def _check_growth(operations: Iterable[Operation], what: str) -> None:

@@ -39,7 +39,10 @@ class Store:
 
     command_type = op.Operation
     query_type = op.Question | op.WatchFrom
-    answer_type = op.Outcome | op.Answer | op.Changes
+    answer_type = op.Outcome | op.Answer | op.Changes | op.RevisionPart
+
+    _refusal_of_former_watch = op.Compacted  # see `zactor.replication.reads`
+    _origin = 0
 
     def __init__(self) -> None:
         self.revision: int = 0
@@ -131,6 +134,10 @@ class Store:
         self.revision = index
         self.backlog = Backlog(compacted=index, first=self.backlog.end)
         self._watches.start_anew(self.backlog)
+
+    def take_origin(self, origin: int) -> None:
+        """Note the origin of the group, from which the ids of leases count."""
+        self._origin = origin
 
     # --- time
     @property
@@ -230,7 +237,7 @@ class Store:
 
     # --- leases
     def _grant(self, grant: op.Grant) -> op.Granted:
-        lease = self.revision  # a revision is unique, so it serves as the id
+        lease = self._origin + self.revision  # no earlier store has given this id, so a lock's key is unique, too
         self.leases.grant(lease, grant.ttl_ns, self.time_ns)
         return op.Granted(self.revision, lease, grant.ttl_ns)
 

@@ -9,6 +9,9 @@ that nobody watches costs next to nothing.
 
 While a range is quiet, the backlog could compact the revision from which its watches have started. So a quiet watch
 gets an answer without changes in time, like etcd's progress notification.
+
+A revision may be too large for a message. Such a revision is answered only to a watch that starts there, and in parts.
+A client that cannot take parts gets the whole revision, or an error.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from zactor.replication.sessions import SKIPPED
 from zactor.replication.statemachine import WatchAnswer
 
 from .backlog import CHANGES_MAX, Backlog
-from .operations import Changes, Compacted, Item, TooMuch, WatchFrom
+from .operations import Changes, Compacted, Item, RevisionPart, TooMuch, WatchFrom
 from .queries import is_in
 
 WATCHES_MAX = 100_000
@@ -33,6 +36,12 @@ SCAN_MAX = 10_000
 ANSWER_CHANGES_MAX = 1_000
 ANSWER_SIZE = 1 << 20
 """The count of changes, and their bytes, after which an answer takes no further revision."""
+
+PART_SIZE = 2 << 20
+"""The bytes of a revision's changes after which the rest goes into another part."""
+
+ITEM_SIZE = 40
+"""The most bytes of an encoded change besides its key and value."""
 
 QUIET_MAX = CHANGES_MAX // 4
 """The number of changes without a match after which a waiting watch gets a progress notification."""
@@ -60,7 +69,7 @@ class Watches:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def add(self, token: int, watch: WatchFrom, revision: int) -> Changes | None:
+    def add(self, token: int, watch: WatchFrom, revision: int) -> Changes | RevisionPart | None:
         """Return the answer to a new watch from the past changes, or store the watch under `token` and return None.
 
         `revision` is the present revision of the store. Raises `Compacted` and `TooMuch`.
@@ -97,12 +106,15 @@ class Watches:
             self.remove(token)
             self._reset_answers.append(WatchAnswer(token, b""))
 
-    def _search_backlog(self, watch: WatchFrom, revision: int) -> Changes | None:
+    def _search_backlog(self, watch: WatchFrom, revision: int) -> Changes | RevisionPart | None:
         """Answer a watch from the past changes. Return None if none matches. Raises `Compacted`.
 
         The search ends after about `SCAN_MAX` changes, and the answer may then have no changes.
         """
         backlog = self._backlog
+        if backlog.spilled is not None and watch.start <= backlog.compacted:
+            revision = backlog.compacted
+            backlog = backlog.spilled
         if watch.start <= backlog.compacted:
             first = backlog.compacted + 1
             why = " (the store was restored or recovered)" if first - watch.start >= SKIPPED // 2 else ""
@@ -114,7 +126,14 @@ class Watches:
             end = backlog.revision_end(start + SCAN_MAX - 1)
             revision = backlog.changes[end - 1].modified
         matched = [item for item in backlog.changes[start:end] if is_in(item.key, watch.key, watch.end)]
-        return _page(matched, revision) if matched or end < len(backlog.changes) else None
+        if not matched:
+            is_up_to_date = backlog is self._backlog and end == len(backlog.changes)
+            return None if is_up_to_date else Changes(revision)
+        changes = _page(matched, revision)
+        if changes.items or matched[0].modified > watch.start:
+            return changes
+        whole = [item for item in matched if item.modified == watch.start]
+        return Changes(watch.start, tuple(whole)) if watch.received is None else _part(whole, watch.received)
 
     # --- after a batch
     def told(self, revision: int) -> list[WatchAnswer]:
@@ -158,7 +177,7 @@ class Watches:
         for token, (group, since) in self._waiting.items():
             if since > latest:
                 break
-            if not group.start:
+            if group.start <= revision + 1:
                 tokens.append(token)
         return self._answer(tokens, Changes(revision)) if tokens else []
 
@@ -175,12 +194,30 @@ def _touches(keys: list[bytes], group: Group) -> bool:
 
 
 def _page(matched: list[Item], revision: int) -> Changes:
-    """Return the first whole revisions of `matched` that fit into an answer. `matched` is complete up to `revision`."""
+    """Return the first whole revisions of `matched` that fit into an answer. `matched` is complete up to `revision`.
+
+    The answer ends before a revision that needs parts, and so may have no changes.
+    """
     size = 0
+    first = 0  # the index of the first change of a revision
+    size_before = 0  # of all earlier revisions
     for index, item in enumerate(matched):
-        if index >= ANSWER_CHANGES_MAX or size >= ANSWER_SIZE:
-            last = matched[index - 1].modified
-            if item.modified != last:
-                return Changes(last, tuple(matched[:index]))
-        size += len(item.key) + len(item.value)
+        if item.modified != matched[first].modified:
+            if index >= ANSWER_CHANGES_MAX or size >= ANSWER_SIZE:
+                return Changes(matched[first].modified, tuple(matched[:index]))
+            first = index
+            size_before = size
+        elif size - size_before >= PART_SIZE:
+            return Changes(item.modified - 1, tuple(matched[:first]))
+        size += len(item.key) + len(item.value) + ITEM_SIZE
     return Changes(revision, tuple(matched))
+
+
+def _part(whole: list[Item], received: int) -> RevisionPart:
+    """Return the part of a revision's changes that follows the first `received` changes."""
+    size = 0
+    end = received
+    while end < len(whole) and size < PART_SIZE:
+        size += len(whole[end].key) + len(whole[end].value) + ITEM_SIZE
+        end += 1
+    return RevisionPart(tuple(whole[received:end]), more=end < len(whole))

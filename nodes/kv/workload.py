@@ -21,12 +21,15 @@ from . import operations as op
 from .client import HeldLease, KvClient, LeaseLost
 from .fenced import Guard
 from .locks import Lock
+from .models import GOES_ON
 
 NAMES = ("a", "b")
 """The names in each group. A transaction changes both."""
 
 GIVE_UP_S = 10.0
 PAUSE_S = 0.2
+GLANCE_S = 2.0
+"""The longest pause between two watches from now."""
 
 LOCK = b"lock"
 TTL_S = 1.5
@@ -46,6 +49,10 @@ class Follow(Message[None]):
     """A message to oneself: watch a group of keys."""
 
     group: str
+
+
+class Glance(Message[None]):
+    """A message to oneself: begin a watch from now and read its first changes, again and again."""
 
 
 class Keep(Message[None]):
@@ -86,11 +93,16 @@ class KvWorkload(Workload):
         self._kv = KvClient(self, self.store, give_up_s=GIVE_UP_S)
         self._seen: dict[tuple[str, str], str | None] = {}
         self.tell(self.ref, Follow(group=str(self.number % self.groups)))
+        self.tell(self.ref, Glance())
         self.tell(self.ref, Tend())
         if self.fenced is not None:
             self.tell(self.ref, Hold())
+        origin = None
         while True:
             await self._random_operation(self.rng.getrandbits(8))
+            if origin not in (None, self._kv.origin):
+                self.log.info("group_replaced")
+            origin = self._kv.origin
             await self.sleep((self.rng.getrandbits(16) * self.rest_ms >> 16) / 1000)
 
     async def _random_operation(self, dice: int) -> None:
@@ -137,11 +149,12 @@ class KvWorkload(Workload):
         self.answered(operation, answer(found))
         return found
 
-    async def _put(self, group: str, name: str) -> None:
+    async def _put(self, group: str, name: str) -> op.Written | None:
         value = self._value()
-        await self._do(
+        written: op.Written | None = await self._do(
             lambda: self._kv.put(_key(group, name), value.encode()), _revision, "put", name, value, key=group
         )
+        return written
 
     async def _delete(self, group: str, name: str) -> None:
         await self._do(
@@ -201,14 +214,15 @@ class KvWorkload(Workload):
         if found is not None:
             self._seen[group, name] = _text(found.item)
 
-    async def _list(self, group: str) -> None:
+    async def _list(self, group: str) -> op.Page | None:
         """Read all keys of a group in one range query, and record the operation for the judges."""
-        await self._do(
+        found: op.Page | None = await self._do(
             lambda: self._kv.range(*_all(group)),
             lambda page: [page.revision, [[_name(item), _text(item)] for item in page.items]],
             "list",
             key=group,
         )
+        return found
 
     async def _close_session(self) -> None:
         """End the session, so that the next change opens a new session."""
@@ -231,17 +245,19 @@ class KvWorkload(Workload):
     @on(interleave=True)
     async def follow(self, message: Follow) -> None:
         """Watch a group for ever, and record each answer. After a failure, go on at the next unseen revision."""
+        group = message.group
         start = 0
+        origin = None
         while True:
-            if not start:
-                start = await self._first_revision(message.group)
-            operation = self.invoke("watch", start, key=message.group)
+            if not start or origin != self._kv.origin:
+                start = await self._first_revision(group)
+                origin = self._kv.origin
+            operation = self.invoke("watch", start, GOES_ON, key=group)
             try:
-                async for changes in self._kv.watch(*_all(message.group), start=start):
-                    items = [[item.modified, _name(item), _text(item)] for item in changes.items]
-                    self.answered(operation, [changes.revision, items])
+                async for changes in self._kv.watch(*_all(group), start=start):
+                    self.answered(operation, _shown(changes))
                     start = changes.revision + 1
-                    operation = self.invoke("watch", start, key=message.group)
+                    operation = self.invoke("watch", start, GOES_ON, key=group)
             except op.Compacted as error:
                 self.failed(operation, error)
                 self.log.info("watch_compacted", start=start)
@@ -252,13 +268,31 @@ class KvWorkload(Workload):
 
     async def _first_revision(self, group: str) -> int:
         """Read the keys of a group until that succeeds, and return the next revision, from which to watch."""
+        while (page := await self._list(group)) is None:
+            await self.sleep(PAUSE_S)
+        return page.revision + 1
+
+    @on(interleave=True)
+    async def glance(self, message: Glance) -> None:  # noqa: ARG002
+        """Begin a watch from now, put a key at once, and read the watch only then. Ask `changed` about that put."""
         while True:
+            await self.sleep(GLANCE_S * self.rng.getrandbits(10) / (1 << 10))
+            group = str(self.rng.getrandbits(16) % self.groups)
+            origin = self._kv.origin
+            operation = self.invoke("watch_now", key=group)
+            watch = self._kv.watch(*_all(group))
+            written = await self._put(group, NAMES[0])
             try:
-                page: op.Page = await self._kv.range(*_all(group))
-            except Failure:
-                await self.sleep(PAUSE_S)
-            else:
-                return page.revision + 1
+                self.answered(operation, _shown(await anext(watch)))
+            except Failure as error:
+                self.failed(operation, error)
+            await watch.aclose()
+            if written is not None and origin == self._kv.origin:
+                await self._ask_changed(group, max(1, written.revision - self.rng.getrandbits(4)))
+
+    async def _ask_changed(self, group: str, start: int) -> None:
+        watch = op.WatchFrom(*_all(group), start)
+        await self._do(lambda: self._kv.changed(watch, 0.0), bool, "changed", start, key=group)
 
     # --- leases
     @on(interleave=True)
@@ -349,9 +383,9 @@ class KvWorkload(Workload):
             await self._use(lock)
         finally:
             if is_kept or self.rng.getrandbits(1):
-                await self._let_go(lock.token, lease.release)
+                await self._let_go(lock._token, lease.release)
             else:
-                self.log.info("lock_abandoned", token=lock.token)
+                self.log.info("lock_abandoned", token=lock._token)
 
     async def _use(self, lock: Lock) -> None:
         operation = self.invoke("acquire", int(TTL_S * 1000), key=LOCK.decode())
@@ -363,12 +397,12 @@ class KvWorkload(Workload):
         if not is_held:
             self.failed(operation, "others had it")
             return
-        self.answered(operation, [lock.token, int(lock.lease.left_s * 1000)])
+        self.answered(operation, [lock._token, int(lock.lease.left_s * 1000)])
         if self.has_rival:
             await self._rival(Lock(LOCK, lock.lease))
         await self._write_under(lock)
         if self.rng.getrandbits(1):
-            await self._let_go(lock.token, lock.release)
+            await self._let_go(lock._token, lock.release)
 
     async def _rival(self, lock: Lock) -> None:
         """Ask for the held lock through a second handle, and release that handle. The first handle must still hold."""
@@ -379,7 +413,7 @@ class KvWorkload(Workload):
             self.failed(operation, error)
             raise
         if is_held:
-            self.answered(operation, [lock.token, int(lock.lease.left_s * 1000)])
+            self.answered(operation, [lock._token, int(lock.lease.left_s * 1000)])
         else:
             self.failed(operation, "its own user had it")
             self.log.info("rival_kept_out")
@@ -394,7 +428,7 @@ class KvWorkload(Workload):
 
     async def _write_under(self, lock: Lock) -> None:
         """Write to the fenced resource several times with the lock's token, even when the lock may be lost by now."""
-        token = lock.token
+        token = lock._token
         for _ in range(1 + self.rng.getrandbits(2)):
             value = self._value()
             operation = self.invoke("guard", token, value, key="fenced")
@@ -443,6 +477,10 @@ def _name(item: op.Item) -> str:
 
 def _text(item: op.Item | None) -> str | None:
     return item.value.decode() if item is not None and item.version else None
+
+
+def _shown(changes: op.Changes) -> list[Any]:
+    return [changes.revision, [[item.modified, _name(item), _text(item)] for item in changes.items]]
 
 
 def _bytes(value: str | None) -> bytes | None:

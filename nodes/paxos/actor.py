@@ -47,7 +47,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         if not self.is_proposer:
             raise Refused(f"{self.ref.name} is a learner, which never leads; recover a replica")
         await self._member_parts.founding.recover(self._stand_alone)
-        return Survived(self.applied_index, self._member_parts.log_service.time_ns)
+        return Survived(self.applied_index, self._member_parts.log_service.time_of_day_ns)
 
     async def _stand_alone(self) -> None:
         """Write a snapshot that names only this acceptor. Peers begin there, and never see the former acceptors."""

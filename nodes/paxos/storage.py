@@ -103,7 +103,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
 
     def first_record(self, number: int) -> PaxosJournalHead:
         """Return the first record of the journal with that number."""
-        return PaxosJournalHead(FORMAT, number, self._machine, self._phases)
+        return PaxosJournalHead(self.written_format, number, self._machine, self._phases)
 
     # --- after a start
     async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> PaxosDiskState | None:
@@ -205,7 +205,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
     # --- snapshots
     def head(self, index: int = 0, applied: int = 0, time_ns: int = 0, configs: tuple[Config, ...] = ()) -> PaxosHead:
         """Return the head of a snapshot of this machine."""
-        return PaxosHead(FORMAT, self._machine, index, applied, time_ns, configs)
+        return PaxosHead(self.written_format, self._machine, index, applied, time_ns, configs)
 
     async def switch(self, head: PaxosHead, tail: PaxosSave) -> None:
         """Go on in the prepared journal, which begins with `tail`: the acceptor's state after the snapshot `head`.

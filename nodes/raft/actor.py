@@ -327,7 +327,10 @@ class RaftPeer(ServingMember[Raft]):
         log = self.core.log
         entries = log.slice(log.first_index, log.last_index)
         commands = [entry.body for entry in entries if entry.kind is EntryType.COMMAND]
-        time_ns = decode_batch(commands[-1]).time_ns if commands else self._member_parts.log_service.time_ns
+        time_ns = self._member_parts.log_service.time_of_day_ns
+        if commands:
+            batch = decode_batch(commands[-1])
+            time_ns = batch.time_ns + batch.behind_ns
         return Survived(log.last_index - 1, time_ns)  # the last entry is the new configuration
 
     @on(interleave=True)

@@ -30,7 +30,7 @@ from .messages import LogEntry
 from .recovery import LogRecovery, RaftRecord, facts_of
 
 FORMAT = 2
-"""The version of the format. Since 2, a record of a session may hold several changes."""
+"""The version of the format. Since 2, a record of a session may hold several changes. A group with an origin has 3."""
 ENTRY_OVERHEAD = 32
 """An upper bound for the bytes that an encoded entry has beside its body."""
 
@@ -89,7 +89,7 @@ class RaftStorage(LogFiles[RaftHead]):
 
     def first_record(self, number: int) -> RaftJournalHead:
         """Return the first record of the journal with that number."""
-        return RaftJournalHead(FORMAT, number, self._machine, self._members if number == 1 else None)
+        return RaftJournalHead(self.written_format, number, self._machine, self._members if number == 1 else None)
 
     # --- after a start
     async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> RaftDiskState | None:
@@ -230,7 +230,7 @@ class RaftStorage(LogFiles[RaftHead]):
     # --- snapshots
     def head(self, index: int = 0, term: int = 0, *, members: Members, applied: int = 0, time_ns: int = 0) -> RaftHead:
         """Return the head of a snapshot of this machine."""
-        return RaftHead(FORMAT, self._machine, index, term, members, applied, time_ns)
+        return RaftHead(self.written_format, self._machine, index, term, members, applied, time_ns)
 
     async def switch(self, head: RaftHead, hard_state: HardState, tail: Sequence[LogEntry]) -> None:
         """Go on in the prepared journal, which begins with `tail`: all entries after the snapshot `head`.

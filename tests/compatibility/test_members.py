@@ -94,7 +94,7 @@ def test_a_subclass_may_use_the_name_of_any_part(virtual, kind, use):
     }
     peer = started(virtual, type("Own", (kind,), {"__module__": __name__, **bodies[use]}))
 
-    assert virtual.ask("kv", OpenSession()) == 1
+    assert virtual.ask("kv", OpenSession()) == peer.sessions.origin + 1
     assert {getattr(peer, name)() if use == "method" else getattr(peer, name) for name in names} == {"mine"}
 
 

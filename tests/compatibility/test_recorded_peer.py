@@ -19,6 +19,12 @@ from zactor.recording.file import read
 pytestmark = pytest.mark.costly
 
 
+@pytest.fixture(autouse=True)
+def _former_tokens(monkeypatch):
+    """A first start draws another token today, for which there is no switch. All else is compared."""
+    monkeypatch.setattr("zactor.replication.identity.draw_token", lambda rng: rng.getrandbits(52) + 1)
+
+
 @pytest.mark.parametrize("file", ["kv.1.1.rec", "kv.1.2.rec"])
 def test_a_peer_of_0_2_0_does_the_same_today(tmp_path, file):
     unpack(Path(__file__).with_name("peer.tar.xz"), tmp_path)

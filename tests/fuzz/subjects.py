@@ -10,6 +10,7 @@ from tests.nodes.files import operator_mutants as files_operators
 from tests.nodes.files import other_mutants as files_others
 from tests.nodes.kv import mutants as kv
 from tests.nodes.kv import operator_mutants as kv_operators
+from tests.nodes.kv import origin_mutants as kv_origins
 from tests.nodes.ntp import mutants as ntp
 from tests.nodes.paxos import log_mutants as paxos_log
 from tests.nodes.paxos import mutants as paxos
@@ -121,6 +122,7 @@ _RAFT_UNITS = ("nodes/raft", "nodes/kv", "replication", "storage")
 
 RAFT = (
     Trial("raft/trial", _trial("raft"), kv.MUTANTS, _RAFT_UNITS),
+    Trial("raft/anew", _trial("raft"), kv_origins.RAFT, _RAFT_UNITS, patch=kv_origins.SMALL_ANSWERS),
     Trial("raft/half-faults", _trial("raft-half-faults"), [half_fault_mutants.RAFT], _RAFT_UNITS),
     Trial("raft/operators", _trial("raft-operators"), kv_operators.RAFT, _RAFT_UNITS),
     Trial("raft/slips", _trial("raft-slips"), kv.SLIPS, _RAFT_UNITS),
@@ -142,6 +144,7 @@ _PAXOS_UNITS = ("nodes/paxos", "nodes/kv", "replication", "storage")
 PAXOS = (
     Trial("paxos/lesson", _trial("paxos")),
     Trial("paxos/kv", _trial("paxos-kv"), paxos_log.MUTANTS, _PAXOS_UNITS),
+    Trial("paxos/anew", _trial("paxos-kv"), kv_origins.SHARED, _PAXOS_UNITS, patch=kv_origins.SMALL_ANSWERS),
     Trial("paxos/roles", _trial("paxos-roles")),
     Trial("paxos/half-faults", _trial("paxos-half-faults"), [half_fault_mutants.PAXOS], _PAXOS_UNITS),
     Trial("paxos/operators", _trial("paxos-operators"), kv_operators.PAXOS, _PAXOS_UNITS),

@@ -209,7 +209,7 @@ def test_a_repeated_query_keeps_its_level_and_only_a_linearizable_one_needs_the_
     asyncio.run(work())
 
     assert "".join(name for name, _ in host.attempts[:6]) == "aaabca"
-    assert host.asked[6:] == [Query(body=b"who", level="bounded", at_least=7, bound_ns=500_000_000)] * 2
+    assert host.asked[6:] == [Query(body=b"who", level="bounded", at_least=7, bound_ns=500_000_000, origin=0)] * 2
 
 
 @pytest.mark.parametrize("kind", [Submit, Renew])

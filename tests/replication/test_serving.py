@@ -32,7 +32,9 @@ class Leader:
     core = SimpleNamespace(leadership=1)
     after = staticmethod(ignore)
     on_events = staticmethod(ignore)
-    _member_parts = SimpleNamespace(lineage_guard=SimpleNamespace(floor=0))
+    _member_parts = SimpleNamespace(
+        lineage_guard=SimpleNamespace(floor=0), founding=SimpleNamespace(known=SimpleNamespace(genesis={}))
+    )
 
     def __init__(self) -> None:
         self.time_ns = 0
@@ -41,6 +43,7 @@ class Leader:
         self.answers: list[Any] = []
         self.ledger = Ledger()
         self.service = Service(self, self.ledger, lease_ns=S)
+        self._member_parts.log_service = self.service
         self.service.begin()
 
     @property
@@ -197,11 +200,10 @@ class Fragile(Ledger):
 
 def test_after_a_halt_no_entry_is_applied_and_nobody_sees_the_half_changed_state() -> None:
     leader = Leader()
-    leader._member_parts = SimpleNamespace(
-        lineage_guard=SimpleNamespace(floor=0), machine_health=SimpleNamespace(on_halt=ignore, trouble="it halted")
-    )
+    health = SimpleNamespace(on_halt=ignore, trouble="it halted")
+    leader._member_parts = SimpleNamespace(**vars(leader._member_parts), machine_health=health)
     ledger = Fragile()
-    service = leader.service = Service(leader, ledger, lease_ns=S)
+    service = leader.service = leader._member_parts.log_service = Service(leader, ledger, lease_ns=S)
     service.reads.watch(Watch(body=b"0", wait_ns=S))
 
     leader.turn(b"due:5")

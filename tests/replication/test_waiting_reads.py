@@ -24,6 +24,7 @@ class Member:
     """The member around its reads. `answers` has the count of items in each answer, or the class of its failure."""
 
     has_group = True
+    origin = 0
     election_timeout = 10**9
     ref = SimpleNamespace(name="kv/0")
 
@@ -41,6 +42,8 @@ class Member:
         self.lineage = SimpleNamespace(floor=0)
         roster = SimpleNamespace(ref_of=str, node_of=str, stamped=str)
         self._member_parts = SimpleNamespace(lineage_guard=self.lineage, group_health=self.health, roster=roster)
+        self._member_parts.log_service = self
+        self.sessions = self
         self._requests = 0
         self.ledger = Ledger()
         self.reads = Reads(self, self.ledger)
@@ -54,6 +57,9 @@ class Member:
 
     def not_leader(self) -> NotLeader:
         return NotLeader("it follows", "")
+
+    def check_origin(self, _origin: int | None) -> None:
+        pass
 
     def index_question(self) -> None:
         pass

@@ -28,6 +28,7 @@ def batch_size(failure: Mapping[str, Any]) -> int:
 
 ROUTINE_ERRORS = {
     "replication.NotLeader": "redirected",
+    "replication.OtherGroup": "redirected",
     "replication.SessionExpired": "needs a new session",
     NotServed.wire: "redirected",
     NotYet.wire: "no result yet",

@@ -23,7 +23,7 @@ NO_MACHINE = MachineShapes()
 
 
 class EntryCommands(NamedTuple):
-    """The content of an entry or a slot. `time_ns` is the log's time, or 0 for an entry of the algorithm itself."""
+    """The content of an entry or a slot. `time_ns` is its time of day, or 0 for an entry of the algorithm."""
 
     time_ns: int
     commands: list[Any]
@@ -106,8 +106,13 @@ def batch_commands(body: bytes, machine: MachineShapes) -> EntryCommands:
     """Return the commands in an encoded `CommandBatch`. Raises ValueError or TypeError for other bytes."""
     match decoded(body):
         case [int(time_ns), list(records)]:
-            return EntryCommands(time_ns, [each for record in records for each in _record_commands(record, machine)])
-    raise ValueError("it is no batch of commands")
+            behind_ns = 0
+        case [int(time_ns), list(records), int(behind_ns), *_]:
+            pass
+        case _:
+            raise ValueError("it is no batch of commands")
+    commands = [each for record in records for each in _record_commands(record, machine)]
+    return EntryCommands(time_ns + behind_ns, commands)
 
 
 def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
@@ -125,6 +130,8 @@ def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
             return _commands([body], machine)
         case [4, count, *_]:
             return [NamedValue("SkipIndices", {"count": count})]
+        case [5, origin]:
+            return [NamedValue("FoundGroup", {"origin": origin})]
     raise ValueError("it is no record of a session")
 
 

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
         MachineFailed,
         NotLeader,
         OpenSession,
+        OtherGroup,
         Query,
         Renew,
         Submit,
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
     from zactor.replication.statemachine import (
         Entry,
+        Numbering,
         Rewindable,
         StateMachine,
         Timed,
@@ -34,10 +36,12 @@ if TYPE_CHECKING:
 moved.lend_names(
     __name__,
     {
-        "zactor.replication.statemachine": "Entry Rewindable StateMachine Timed WatchAnswer Watched frozen_snapshot",
+        "zactor.replication.statemachine": (
+            "Entry Numbering Rewindable StateMachine Timed WatchAnswer Watched frozen_snapshot"
+        ),
         "zactor.replication.client": "SessionClient",
         "zactor.replication.messages": (
-            "EndSession Level MachineFailed NotLeader OpenSession Query Renew Submit Unavailable Watch"
+            "EndSession Level MachineFailed NotLeader OpenSession OtherGroup Query Renew Submit Unavailable Watch"
         ),
         "zactor.replication.member": "Member ServingMember",
         "zactor.replication.logfiles": "LogFiles",
@@ -55,7 +59,9 @@ __all__ = [
     "MayGo",
     "Member",
     "NotLeader",
+    "Numbering",
     "OpenSession",
+    "OtherGroup",
     "Query",
     "Renew",
     "ResizeVerdict",

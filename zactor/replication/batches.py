@@ -23,25 +23,35 @@ if TYPE_CHECKING:
 BULK_SIZE = 64 << 10
 """Entries of this many bytes travel by the bulk lane, so that heartbeats do not queue behind them."""
 
+BEHIND_NS_MIN = 10**6
+"""A batch leaves out a smaller `behind_ns`, since times are shown in milliseconds."""
+
 
 class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
-    """The body of an entry: records of `sessions.py`, which all get the same time."""
+    """The body of an entry: records of `sessions.py`, which all get the same time of the log (`logclock.py`).
+
+    `behind_ns` is by how much that time was behind the leader's time of day. It is only shown to people.
+    """
 
     time_ns: int
     records: tuple[bytes, ...]
+    behind_ns: int = 0
 
 
 _decode = decoder(CommandBatch)
 
 
-def encode_batch(time_ns: int, changes: Sequence[PendingChange]) -> bytes:
+def encode_batch(time_ns: int, changes: Sequence[PendingChange], behind_ns: int = 0) -> bytes:
     """Return the body of the entry for these changes."""
-    return encode_records(time_ns, tuple([change.record for change in changes]))
+    records = tuple([change.record for change in changes])
+    if -BEHIND_NS_MIN < behind_ns < BEHIND_NS_MIN:
+        return encode_records(time_ns, records)
+    return encode(CommandBatch(time_ns, records, behind_ns))
 
 
 def encode_records(time_ns: int, records: tuple[bytes, ...]) -> bytes:
     """Return the body of the entry for these records of sessions."""
-    return encode(CommandBatch(time_ns, records))
+    return encode((time_ns, records))
 
 
 def decode_batch(body: bytes) -> CommandBatch:

@@ -39,6 +39,7 @@ from .identity import (
 )
 from .lineage import floor_of, next_lineage
 from .messages import Unavailable
+from .origin import origin_of
 
 if TYPE_CHECKING:
     from .member import Member
@@ -417,6 +418,7 @@ class Founding(Generic[A, R]):
 
     async def begin(self, identity: str, first: dict[str, int], make: Callable[[], Awaitable[R]]) -> None:
         """Take part under `identity`. `make` creates the journal, and `first` is the group's genesis."""
+        self._parts.log_files.has_origin = bool(origin_of(first))
         if self._found is None:
             self._found = await make()
         joined = self._joined

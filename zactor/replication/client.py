@@ -5,6 +5,9 @@ new request may make it twice. So the client numbers its submits within a sessio
 replicas recognise the repetition (`sessions.py`; Raft thesis 6.3). A number means nothing in another session. So if the
 session is lost after a change was sent, the client raises `OutcomeUnknown`, and does not try again.
 
+A group may begin anew while the client lives (`origin.py`). The client then gets `OtherGroup`, forgets its session and
+the indices that it has seen, and goes on with the new group. A new client learns the origin in the same way.
+
 The client has no event loop of its own: it asks and sleeps through a `Caller`. Changes that begin in the same turn of
 the caller share one `_Submit`, and so one message and one record of the log. Read `_Change.__await__` first.
 """
@@ -13,7 +16,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, Protocol, TypeVar, cast
+from contextlib import suppress
+from typing import Any, NamedTuple, Protocol, TypeVar, cast
+
+from msgspec.structs import replace
 
 from zactor.backoff import Backoff
 from zactor.errors import (
@@ -42,6 +48,7 @@ from .messages import (
     NoSpace,
     NotLeader,
     OpenSession,
+    OtherGroup,
     Query,
     Renew,
     SessionExpired,
@@ -65,6 +72,9 @@ PAUSE_S_MAX = 0.5
 
 TURN_S = 0.002
 """Seconds between two polls of a change that waits for the session. A `Caller` has no locks to wait on."""
+
+MARK_S = 5.0
+"""Seconds that the replicas have for the first question of a `Mark`. Nobody waits for more than one of them."""
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""
@@ -174,7 +184,15 @@ class SessionClient:
     at once. A request without an answer is repeated for `give_up_s`. Then a change that may have arrived fails with
     `OutcomeUnknown`, and any other request with `Unavailable`. With one target, the failure of the last attempt, such
     as `ConnectionLost`, takes the place of `Unavailable`.
+
+    `origin` identifies the group that has answered last, and is None before the first answer. It changes when the group
+    was begun anew, as by `down --delete-state`. All numbers that the former group gave mean nothing then.
     """
+
+    origin: int | None = None
+    _seen = 0  # the highest index of this group that the owner has noted
+    _seen_before = 0  # the same of the former groups
+    _marks: tuple[Mark, ...] = ()  # changes wait for these
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self._door = door  # recorded checkpoints have this name
@@ -211,29 +229,70 @@ class SessionClient:
         self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
         """Send a query at once, and return the awaitable answer. `Query` explains the levels."""
-        message = Query(body=body, level=level, at_least=at_least, bound_ns=int(to_seconds(bound_s) * 1e9))
+        bound_ns = int(to_seconds(bound_s) * 1e9)
+        message = Query(body=body, level=level, at_least=at_least, bound_ns=bound_ns, origin=self.origin or 0)
         return _Question(self, message)
 
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
         """Ask any replica for changes. Return b"" if the replica has none within `wait_s`.
 
         One attempt may take longer than `give_up_s`. So that time begins only when every replica has failed.
+        Raises `OtherGroup` if the group was begun anew: the place of the watch means nothing there.
         """
         wait_s = to_seconds(wait_s)
-        message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
+        message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9), origin=self.origin or 0)
+        is_first = self.origin is None
         route = self._route
         backoff = None
         failures = 0
         while True:
             target = route.watched(self._door.now_ns())
             try:
-                return await self._door.ask(target, message, wait_s + WATCH_S)
+                answer = await self._door.ask(target, message, wait_s + WATCH_S)
+            except OtherGroup as error:
+                self._meet(message.origin, error.origin)
+                if not is_first:
+                    raise OtherGroup("the group was begun anew, so this watch cannot go on", error.detail) from None
+                is_first = False
+                message = replace(message, origin=error.origin)  # type: ignore[type-var]
             except RETRIED as error:
                 route.avoid(target, self._door.now_ns())
                 failures += 1
                 if failures >= len(route):
                     backoff = backoff or self._new_backoff()
                     await backoff.pause(self._end(error))
+            else:
+                if self.origin is None:
+                    self.origin = message.origin
+                return answer
+
+    def _meet(self, named: int | None, origin: int) -> None:
+        """Note that the group with this `origin` has answered a request, which had `named` an origin."""
+        if self.origin is None:
+            self.origin = origin
+        elif self.origin == named != origin:  # else a later answer has told the news
+            self.origin = origin
+            self._session = None
+            self._seen_before = max(self._seen_before, self._seen)
+            self._seen = 0
+
+    async def _ask_group(
+        self, message: Query | OpenSession, target: Ref[Any] | None = None, first: Awaitable[Any] | None = None
+    ) -> Any:
+        """Ask as `ask` does. If another group runs than the message names, ask that group."""
+        while True:
+            try:
+                answer = await self.ask(cast("Message[Any]", message), target, 0.0, first)
+            except OtherGroup as error:
+                self._meet(message.origin, error.origin)
+                first = None
+                if isinstance(message, Query) and self._seen_before:
+                    message = replace(message, at_least=min(message.at_least, self._seen))  # type: ignore[type-var]
+                message = replace(message, origin=self.origin)  # type: ignore[type-var]
+            else:
+                if self.origin is None:
+                    self.origin = message.origin
+                return answer
 
     async def ask(
         self,
@@ -306,7 +365,7 @@ class SessionClient:
             self._opening = True
             try:
                 # A retry may open a second session, which holds nothing and ends by its lease.
-                self._session = _Session(await self.ask(OpenSession()))
+                self._session = _Session(await self._ask_group(OpenSession(origin=self.origin or 0)))
             finally:
                 self._opening = False
             self._heard()
@@ -460,15 +519,28 @@ class _Submit:
 class _Change:
     """The awaitable that `submit` returns. Awaiting it repeats the submit until an answer comes."""
 
-    __slots__ = ("_body", "_client", "_place", "_submit")
+    __slots__ = ("_body", "_client", "_marks", "_place", "_submit")
 
     def __init__(self, client: SessionClient, body: bytes) -> None:
         self._client = client
         self._body = body
         self._submit: _Submit | None = None
         self._place = 0
-        if client._session is not None and client._session.has_capacity():
+        self._marks = client._marks  # the change is not sent before these know their places
+        if self._marks:
+            for mark in self._marks:
+                mark.hold(self)
+        elif client._session is not None and client._session.has_capacity():
             self._join(client._session)
+
+    def release(self, mark: Mark) -> None:
+        """Note that a mark holds this change back no more. Send the change if that was the last such mark."""
+        if mark not in self._marks:
+            return  # the change was cancelled, or has failed
+        self._marks = tuple([each for each in self._marks if each is not mark])
+        session = self._client._session
+        if not self._marks and session is not None and session.has_capacity():
+            self._join(session)
 
     def __del__(self) -> None:
         if self._submit is not None:
@@ -489,6 +561,8 @@ class _Change:
         client = self._client
         backoff: RetryBudget | None = None
         try:
+            if self._marks:
+                yield from self._wait_for_marks().__await__()
             while True:
                 submit = self._submit or self._join((yield from self._session().__await__()))
                 attempt = submit.attempt
@@ -522,6 +596,11 @@ class _Change:
         finally:
             self._let_go()
 
+    async def _wait_for_marks(self) -> None:
+        for mark in self._marks:
+            with suppress(Failure):  # the owner of the mark is told, and the change has attempts of its own
+                await mark.place()
+
     def _own(self, answers: tuple[bytes, ...]) -> bytes:
         if self._place >= len(answers):
             if not answers:  # a snapshot has left them out
@@ -549,6 +628,7 @@ class _Change:
     def _let_go(self) -> None:
         submit = self._submit
         self._submit = None
+        self._marks = ()
         if submit is not None:
             submit.let_go()
 
@@ -565,14 +645,110 @@ class _Question:
         self._first = client._door.ask(self._target, message, route.first_attempt_s)
 
     def __await__(self) -> Generator[object, None, bytes]:
+        client = self._client
         try:
-            return (yield from self._first.__await__())
+            answer = yield from self._first.__await__()
+        except OtherGroup:
+            insisting = client._ask_group(self._message, self._target, self._first)
         except RETRIED:
-            if self._client._has_recovered_since(self._recoveries):
-                insisting = self._client.ask(self._message)
+            if client._has_recovered_since(self._recoveries):
+                insisting = client._ask_group(self._message)
             else:  # `ask` awaits the failed attempt again, and so learns where to go next
-                insisting = self._client.ask(self._message, self._target, 0.0, self._first)
-        return (yield from insisting.__await__())
+                insisting = client._ask_group(self._message, self._target, self._first)
+        else:
+            if client.origin is None:
+                client.origin = self._message.origin
+            return answer
+        return cast("bytes", (yield from insisting.__await__()))
+
+
+class LogPlace(NamedTuple):
+    """A place in the log of the group with this `origin`, behind `applied` commands."""
+
+    origin: int | None
+    applied: int
+
+
+class Mark:
+    """Finds the place that the log has reached now. `body` is a query from whose answer `index_in` reads the index.
+
+    The place is behind each change that was answered before, and before each change that this client begins later.
+    A linearizable query alone would not do: a later change may overtake the query, or a repetition of it. So later
+    changes wait until the place is known.
+
+    Nobody repeats the query before somebody awaits the place. So all replicas are asked at once, and any one that
+    reaches the leader is enough.
+    """
+
+    def __init__(self, client: SessionClient, body: bytes, index_in: Callable[[bytes], int]) -> None:
+        self._client = client
+        self._query = Query(body=body, origin=client.origin or 0)
+        self._index_in = index_in
+        self._found: LogPlace | Failure | None = None
+        self._is_asking = False
+        self._held: list[_Change] = []
+        route = client._route
+        self._target = route.current
+        self._first: Awaitable[bytes] | None = client._door.ask(self._target, self._query, route.first_attempt_s)
+        self._others = [client._door.ask(each, self._query, MARK_S) for each in route.others]
+        client._marks += (self,)
+
+    def hold(self, change: _Change) -> None:
+        """Let a change be sent when the place is known."""
+        self._held.append(change)
+
+    async def place(self) -> LogPlace:
+        """Return the place. Raises the failures of a query."""
+        while self._is_asking:
+            await self._client._door.sleep(TURN_S)
+        if self._found is None:
+            self._is_asking = True
+            try:
+                self._found = await self._ask()
+            except Failure as error:
+                self._found = error
+            finally:
+                self._is_asking = False
+            self._end()
+        if isinstance(self._found, Failure):
+            raise self._found
+        return self._found
+
+    async def _ask(self) -> LogPlace:
+        client = self._client
+        first = self._first
+        self._first = None  # a cancelled task cancels the answer that it awaits
+        place = None if first is None else await self._place_in(first)
+        for answer in self._others:
+            if place is None and is_there(answer):
+                place = await self._place_in(answer)
+        if place is None:
+            target = None if first is None else self._target
+            return await self._place_of(client.ask(self._query, target, 0.0, first))
+        return place
+
+    async def _place_in(self, answer: Awaitable[bytes]) -> LogPlace | None:
+        try:
+            return await self._place_of(answer)
+        except RETRIED:
+            return None
+
+    async def _place_of(self, answer: Awaitable[bytes]) -> LogPlace:
+        named = self._query.origin
+        try:
+            place = LogPlace(named, self._index_in(await answer))
+        except OtherGroup as error:
+            place = LogPlace(error.origin, error.index)
+        self._client._meet(named, place.origin or 0)
+        return place
+
+    def _end(self) -> None:
+        for answer in self._others:
+            forget(answer)
+        self._client._marks = tuple([each for each in self._client._marks if each is not self])
+        for change in self._held:
+            change.release(self)
+        self._held = []
 
 
 def _may_be_handled(error: Failure) -> bool:

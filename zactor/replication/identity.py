@@ -16,9 +16,10 @@ import msgspec
 from zactor.message import decoder, encode
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
-from zactor.storage.length import LENGTH
+from zactor.storage.length import LENGTH, LENGTH_IN_DOUBT
 
 from .logfiles import UnusableLog
+from .origin import FORMER_TOKEN_MAX
 from .snapshots import JOURNAL, SNAPSHOT
 
 if TYPE_CHECKING:
@@ -132,8 +133,8 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
 
 
 def draw_token(rng: Random) -> int:
-    """Draw a token that is not 0, and small enough for a number in JSON."""
-    return rng.getrandbits(52) + 1
+    """Draw a token that is small enough for a number in JSON. Its size shows that this peer knows origins."""
+    return FORMER_TOKEN_MAX + 1 + rng.getrandbits(51)
 
 
 async def set_aside(disk: Disk, old: PeerMemory, new: PeerMemory) -> None:
@@ -150,7 +151,7 @@ async def finish_setting_aside(disk: Disk) -> None:
     if known is None or not known.aside:
         return
     for name in await disk.list():
-        if name.startswith((JOURNAL, SNAPSHOT)) or name == LENGTH:
+        if name.startswith((JOURNAL, SNAPSHOT)) or name in (LENGTH, LENGTH_IN_DOUBT):
             await disk.rename(name, f"{known.aside}/{name}")
     await disk.sync_folder(known.aside)
     await disk.sync_folder()

@@ -1,4 +1,4 @@
-"""Groups for the invariants of Raft and Paxos: each group of a topology is judged apart, and so is each lineage."""
+"""Groups for the invariants of Raft and Paxos: each group is judged apart, and so is each origin and lineage."""
 
 from __future__ import annotations
 
@@ -49,14 +49,15 @@ class EachLineage(Generic[T]):
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
         self._groups: dict[str, str] = {}  # by member
-        self._judges: dict[tuple[str, Lineage], T] = {}
+        self._judges: dict[tuple[str, int, Lineage], T] = {}
 
     def of(self, member: Member[Core]) -> T:
         """Return the judge of a member that has a group."""
         name = member.own_name
         if name not in self._groups:
             self._groups[name] = group_of(member)
-        log = self._groups[name], member.lineage
+        founders = member._member_parts.founding.known.genesis
+        log = self._groups[name], sum(founders.values()), member.lineage
         if log not in self._judges:
             self._judges[log] = self._make()
         return self._judges[log]

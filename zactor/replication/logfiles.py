@@ -110,6 +110,8 @@ class LogFiles(Generic[H]):
     ahead = AHEAD
     is_alone = False
     """No peer could bring a lost end back. So `recover` refuses such a journal, and leaves it as it is."""
+    has_origin = False
+    """The group has an origin (`origin.py`). Its files then name the next format, so older versions refuse them."""
 
     def __init__(self, disk: Disk, machine: str) -> None:
         self._disk = disk
@@ -133,6 +135,11 @@ class LogFiles(Generic[H]):
         self._facts: Facts = NO_FACTS  # as of the last save
         self._switched: JournalLength | None = None  # of a journal with nothing but its beginning
         self._sizes: dict[int, int] = {}  # of the journals that a start has read
+
+    @property
+    def written_format(self) -> int:
+        """The format that new files name."""
+        return self.format + 1 if self.has_origin else self.format
 
     def first_record(self, number: int) -> object:
         """Return the first record of the journal with that number."""
@@ -179,9 +186,7 @@ class LogFiles(Generic[H]):
         elif is_torn and not self.is_alone and not replays_former_rules(self._disk):
             found = EndDoubt.TORN
         if found > self._length.doubt:
-            self._length.doubt = found
-            await self._length.write(self._length.known)
-            await self._disk.synced()
+            await self._length.begin_doubt(found)
 
     @property
     def doubt(self) -> EndDoubt:
@@ -191,8 +196,7 @@ class LogFiles(Generic[H]):
     def end_doubt(self) -> None:
         """Note that all records that may have been lost are durably back in the journal."""
         if self._length.doubt:
-            self._length.doubt = EndDoubt.NONE
-            self._length.note(self._length.known)
+            self._length.end_doubt()
 
     def _restored(self, number: int, size: int) -> None:
         """Note that the state machine has loaded the snapshot `number`."""
@@ -212,8 +216,9 @@ class LogFiles(Generic[H]):
         return head
 
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
-        if written_format != self.format:
-            raise Corrupt(f"{file} has format {written_format}, this is {self.format}: start {self._journal.wrote}")
+        if written_format not in (self.format, self.format + 1):
+            raise Corrupt(f"{file} has format {written_format}, this is {self.format + 1}: start {self._journal.wrote}")
+        self.has_origin = written_format != self.format
         if machine != self._machine:
             raise Corrupt(f"{file} is of the machine {machine}, this peer runs {self._machine}: set `machine` to that")
 

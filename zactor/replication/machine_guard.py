@@ -22,7 +22,7 @@ from zactor.errors import Corrupt, Refused
 from zactor.storage.journal import RECORD_SIZE_MAX
 
 from .messages import MachineFailed, Unavailable
-from .statemachine import Entry, StateMachine, WatchAnswer
+from .statemachine import Entry, Numbering, StateMachine, WatchAnswer
 
 METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "digest", "watch", "unwatch", "rewound")
 
@@ -102,17 +102,19 @@ class MachineGuard:
             raise self.halt_for(self._bug("apply", error)) from error
 
     def change(self, method: str, argument: object) -> None:
-        """Call `end_session` or `rewound`. Raises `MachineBug`, and halts."""
+        """Call `end_session`, `rewound` or `take_origin`. Raises `MachineBug`, and halts."""
         try:
             _finish(getattr(self.machine, method)(argument))
         except BUGS as error:
             raise self.halt_for(self._bug(method, error)) from error
 
-    def restore(self, parts: Iterable[bytes], seal: Seal | None) -> None:
+    def restore(self, parts: Iterable[bytes], seal: Seal | None, origin: int = 0) -> None:
         """Replace the state. Raises `Corrupt`. A bug halts the machine, and is raised only if nobody set `on_bug`."""
         read = _SummedParts(parts)
         try:
             _finish(self.machine.restore(read))
+            if origin and isinstance(self.machine, Numbering):
+                self.machine.take_origin(origin)
         except Corrupt:
             raise
         except BUGS as error:

@@ -135,7 +135,7 @@ class Member(Actor, Generic[C]):
 
     @property
     def lineage(self) -> Lineage:
-        """The identity of the group, which changes with each recovery and restore."""
+        """The moments at which the group went back in time. It changes with each recovery and restore."""
         return self._member_parts.founding.known.lineage
 
     @property
@@ -150,9 +150,12 @@ class Member(Actor, Generic[C]):
 
     def leading(self) -> C:
         """Return the core, if this member serves clients. Raises `NotLeader`."""
-        if not self._member_parts.log_service.is_serving:
+        service = self._member_parts.log_service
+        core = self._core
+        # An earlier message of this turn may have deposed the core. The service ends only at the end of the turn.
+        if core is None or not service.is_serving or core.leadership is not service.leadership:
             raise self.not_leader()
-        return self.core
+        return core
 
     def not_leader(self) -> NotLeader:
         """Return the error that sends a client on to the leader, as far as this member knows the leader."""
@@ -342,7 +345,8 @@ class Member(Actor, Generic[C]):
     @property
     def is_serving(self) -> bool:
         """Whether this member leads, and knows all committed entries."""
-        return self._member_parts.log_service.is_serving
+        service = self._member_parts.log_service
+        return service.is_serving and self._core is not None and self._core.leadership is service.leadership
 
     @property
     def is_outdated(self) -> bool:
@@ -369,9 +373,10 @@ class ServingMember(Member[C]):
         return Service(self, machine, lease_ns=self.lease)
 
     @on
-    def open_session(self, message: OpenSession) -> Later[int]:  # noqa: ARG002
-        """Begin a session. Raises `NotLeader`, `NoSpace`."""
+    def open_session(self, message: OpenSession) -> Later[int]:
+        """Begin a session. Raises `NotLeader`, `NoSpace`, `OtherGroup`."""
         self._member_parts.log_service.check_writable()
+        self._member_parts.log_service.check_origin(message.origin)
         return self._member_parts.log_service.replica.open_session()
 
     @on

@@ -6,7 +6,7 @@ same answers each time (`sessions.py`).
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, ClassVar, Literal, TypeAlias
 
 import msgspec
 
@@ -50,8 +50,35 @@ class OutOfWindow(Refused):
     """The number of a change is too low, since its answer was acknowledged, or too far ahead."""
 
 
+class OtherGroup(Refused):
+    """The request is meant for another group than the one that runs under this name. Nothing was done.
+
+    A `SessionClient` learns the group's origin from this refusal, and raises it only for a watch of a former group.
+    `detail` has two numbers: the `origin` of the group that runs, and the `index` that the replica has reached.
+    """
+
+    @property
+    def origin(self) -> int:
+        """The origin of the group that runs."""
+        origin, _ = self.detail.split()
+        return int(origin)
+
+    @property
+    def index(self) -> int:
+        """The index of the state from which a query would have been answered."""
+        _, index = self.detail.split()
+        return int(index)
+
+
 class OpenSession(Message[int], repeated=True):
-    """Begins a session. The answer is its id, which is never given twice."""
+    """Begins a session. The answer is its id, which is never given twice, not even by a group that begins anew.
+
+    Raises `OtherGroup` if an `origin` is given, and the group has another.
+    """
+
+    origin: Number | None = None
+
+    _former_mark: ClassVar[str] = "#166fb775"  # without `origin`, for recordings of 0.4.0
 
 
 class Renew(Message[None], repeated=True):
@@ -89,7 +116,7 @@ class Rewind(Message[None]):
 
 
 class Survived(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `Recover`: the last index of the surviving log, and the time of its last command, or 0."""
+    """The answer to `Recover`: the last index of the surviving log, and its last command's time of day, or 0."""
 
     last_index: int
     time_ns: int
@@ -141,24 +168,31 @@ class Query(Message[bytes], repeated=True):
 
     At the level `session`, the state has reached the index `at_least`. At the level `bounded`, the state is at most
     `bound_ns` old. Raises the machine's refusals, `NotLeader`, and `Unavailable` if the replica cannot catch up in
-    time.
+    time. Raises `OtherGroup` if an `origin` is given, and the group has another.
     """
 
     body: Body
     level: Level = "linearizable"
     at_least: Number = 0
     bound_ns: Number = 0
+    origin: Number | None = None
+
+    _former_mark: ClassVar[str] = "#61af45c2"  # without `origin`, for recordings of 0.4.0
 
 
 class Watch(Message[bytes], repeated=True):
     """Asks for changes. The answer comes as soon as there are some, or is b"" after `wait_ns`.
 
-    Any replica that has reached the index `at_least` can answer.
+    Any replica that has reached the index `at_least` can answer. Raises `OtherGroup` if an `origin` is given, and the
+    group has another.
     """
 
     body: Body
     at_least: Number = 0
     wait_ns: Annotated[int, msgspec.Meta(ge=0, le=WAIT_NS_MAX)] = 10 * 10**9
+    origin: Number | None = None
+
+    _former_mark: ClassVar[str] = "#b7c31b6c"  # without `origin`, for recordings of 0.4.0
 
 
 class Unavailable(Refused):

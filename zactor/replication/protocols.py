@@ -109,6 +109,7 @@ class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Pro
     """The files of journals and snapshots. `writer` is "Raft" or "Paxos"."""
 
     writer: ClassVar[str]
+    has_origin: bool
 
     @property
     def doubt(self) -> EndDoubt:

@@ -9,6 +9,9 @@ each query into the log would be correct, but costs a sync. So a query waits onl
 - *Bounded*: the same, but a follower may use the index that it asked for within the query's bound.
 - *Session*: the query waits until the replica has applied all that its client has seen.
 - *Eventual*: the query is answered at once.
+
+A request that names an index of another group must not wait for that index (`origin.py`). Clients of 0.4.0 name no
+origin. If the leader confirms that the group has not come as far as such a client has seen, it has seen another group.
 """
 
 from __future__ import annotations
@@ -42,8 +45,8 @@ WAIT_NS = 5 * 10**9
 NEVER_NS = 1 << 63
 """A time by which every wait is over."""
 
-_Asked = tuple[Query | None, AnswerReceiver]
-"""A query that waits for the leader's round of heartbeats. None stands for a follower's question for the index."""
+_Asked = tuple[Query | Watch | None, AnswerReceiver]
+"""A request that waits for the leader's round of heartbeats. None stands for a follower's ask for the index."""
 
 
 class FetchIndex(Message[None]):
@@ -55,7 +58,7 @@ class _Parked(msgspec.Struct, frozen=True):
 
     until_ns: int
     message: Query | Watch
-    later: Later[bytes]
+    later: AnswerReceiver
 
 
 class _Waiting:
@@ -87,7 +90,7 @@ class _Waiting:
             taken.append(parked)
         return taken
 
-    def expire(self, now_ns: int, watches_ns: int) -> list[Later[bytes]]:
+    def expire(self, now_ns: int, watches_ns: int) -> list[AnswerReceiver]:
         """Remove and return the queries whose time is over by `now_ns`, and the watches by `watches_ns`."""
         late = []
         kept = []
@@ -140,17 +143,23 @@ class Reads:
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
+            self._parts.log_service.check_origin(message.origin)
             self._for_commands.add(message.at_least, self._park(self._actor.now_ns() + WAIT_NS, message, later))
         elif message.level in ("session", "eventual") or (message.level == "bounded" and self._is_fresh(message)):
             self._answer(message, later)
-        elif self._is_crowded:
+        else:
+            self._confirm(message, later)
+        return later
+
+    def _confirm(self, message: Query | Watch, later: Later[bytes]) -> None:
+        """Let a request wait until the state here has all changes that were answered before the request."""
+        if self._is_crowded:
             later.fail(Overloaded(f"{WAITING_MAX} queries wait here already"))
         elif self._actor.is_serving:
             self._turn.append((message, later))
         else:
             self._to_fetch.append(self._park(self._actor.now_ns() + WAIT_NS, message, later))
             self._fetch()
-        return later
 
     def read_index(self) -> Later[int]:
         """Tell a follower the commit index, after the next round of heartbeats. Raises `NotLeader`."""
@@ -174,6 +183,9 @@ class Reads:
 
     def _answer(self, message: Query, later: AnswerReceiver) -> None:
         try:
+            service = self._parts.log_service
+            if message.origin != service.sessions.origin or not service.applied:  # the usual query saves two calls
+                service.check_origin(message.origin)
             answer = self._guard.query(message.body)
         except Refused as error:
             later.fail(error)
@@ -203,8 +215,10 @@ class Reads:
             for message, later in self._rounds.pop(token):
                 if message is None:
                     later.reply(index)
-                else:
+                elif isinstance(message, Query):
                     self._answer(message, later)
+                else:
+                    self._watch(message, self._actor.now_ns() + message.wait_ns, later)
 
     def refuse(self, tokens: Iterable[int]) -> None:
         """Fail queries, since this peer no longer leads."""
@@ -256,7 +270,7 @@ class Reads:
         return leader, self._parts.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
 
     # --- waiting for the state machine
-    def _park(self, until_ns: int, message: Query | Watch, later: Later[bytes]) -> _Parked:
+    def _park(self, until_ns: int, message: Query | Watch, later: AnswerReceiver) -> _Parked:
         self.due_ns = min(self.due_ns, until_ns)
         return _Parked(until_ns, message, later)
 
@@ -289,22 +303,37 @@ class Reads:
 
     # --- watches
     def watch(self, message: Watch) -> Later[bytes]:
-        """Answer a `Watch`. Raises `NotLeader` where there is no group."""
+        """Answer a `Watch`. Raises `NotLeader` where there is no group, and `OtherGroup`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
+        service = self._parts.log_service
+        service.check_origin(message.origin)
         later: Later[bytes] = self._actor.later()
         until_ns = self._actor.now_ns() + message.wait_ns
+        floor = self._parts.lineage_guard.floor
         if not isinstance(self._machine, Watched):
             later.fail(Refused("this state machine has nothing that can be watched"))
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
-        elif self._actor.applied < (at_least := max(message.at_least, self._parts.lineage_guard.floor)):
-            self._for_commands.add(at_least, self._park(until_ns, message, later))
-        else:
+        elif service.applied >= max(message.at_least, floor):
             self._watch(message, until_ns, later)
+        elif message.origin is None and service.origin and service.applied >= floor and self._former_watch:
+            self._confirm(message, later)
+        else:
+            self._for_commands.add(max(message.at_least, floor), self._park(until_ns, message, later))
         return later
 
-    def _watch(self, message: Watch, until_ns: int, later: Later[bytes]) -> None:
+    @property
+    def _former_watch(self) -> type[Refused] | None:
+        """The refusal by which a machine tells clients of 0.4.0 that their watch cannot go on, if it has one."""
+        return getattr(self._machine, "_refusal_of_former_watch", None)
+
+    def _watch(self, message: Watch, until_ns: int, later: AnswerReceiver) -> None:
+        applied = self._parts.log_service.applied
+        if applied < message.at_least and (refusal := self._former_watch):
+            because = f"this store has not come to revision {message.at_least}, so it was begun anew"
+            later.fail(refusal(f"{because}: read what is there, and go on", str(applied + 1)))
+            return
         self._watch_token += 1
         try:
             answer = self._guard.watch(self._watch_token, message.body)

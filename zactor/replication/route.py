@@ -68,6 +68,11 @@ class Route:
         return len(self._targets) > 1
 
     @property
+    def others(self) -> list[Ref[Any]]:
+        """The replicas besides `current`."""
+        return [each for each in self._targets if each != self.current]
+
+    @property
     def pause_s_max(self) -> float:
         """The longest pause between attempts."""
         return PAUSE_S_MAX_OF_MANY if self.is_of_many else PAUSE_S_MAX

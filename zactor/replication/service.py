@@ -22,11 +22,12 @@ from .former_rules import replays_rules_of_0_3
 from .lineage import floor_above
 from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
 from .machine_guard import MachineBug
-from .messages import Deposed, NoSpace
+from .messages import Deposed, NoSpace, OtherGroup
+from .origin import origin_of
 from .protocols import InstalledHead
 from .reads import NEVER_NS, Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
-from .sessions import Sessions, encode_skip
+from .sessions import Sessions, encode_founding, encode_skip
 
 if TYPE_CHECKING:
     from .member import Member
@@ -78,6 +79,16 @@ class Service:
         if is_new and isinstance(machine, ShowsLogTime):
             machine.show_log_time_by(self._time_now_ns)
 
+    @property
+    def origin(self) -> int:
+        """The origin of the group. The log has it from the first command on, and the founders' tokens before."""
+        return self.sessions.origin if self.applied else origin_of(self._parts.founding.known.genesis)
+
+    @property
+    def time_of_day_ns(self) -> int:
+        """The leader's time of day at the last command; 0 without commands."""
+        return self.time_ns + self.sessions.behind_ns
+
     # --- after a snapshot was loaded
     def start(self, index: int, applied: int, time_ns: int) -> None:
         """Begin with the state of the snapshot on the disk, if there is one."""
@@ -103,6 +114,12 @@ class Service:
         if (error := self._parts.disk_space.refusal) is not None:
             raise error
 
+    def check_origin(self, origin: int | None) -> None:
+        """Raise `OtherGroup` if a request names an origin, and this group has another."""
+        if origin is not None and origin != self.origin:
+            because = f"the client has not met this group yet, whose origin is {self.origin}"
+            raise OtherGroup(because, f"{self.origin} {self.applied}")
+
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
         """Put the waiting changes into the log as one entry, by the hook `Member.order`. With `no_space`, refuse them.
 
@@ -119,21 +136,27 @@ class Service:
         if replica.waiting < max(1, OVERLAP * self._proposed.count):
             return
         changes = replica.take()
-        time_ns = self._clock.read(self._actor.now_ns(), self._actor.wall_ns())
-        ordered = order(encode_batch(time_ns, changes))
-        if ordered is None:
+        if not self._order(order, changes):
             replica.put_back(changes)
-        else:
-            self._proposed.add(*ordered, changes)
+
+    def _order(self, order: Callable[[bytes], tuple[int, object] | None], changes: list[PendingChange]) -> bool:
+        """Propose changes as one entry, and return whether the log took it."""
+        # Each entry has the origin until one is applied: in Paxos, an entry may be chosen although the first is lost.
+        if not self.applied and (origin := self.origin):
+            changes = [PendingChange(encode_founding(origin), CallbackAnswer(_nothing), count=0), *changes]
+        wall_ns = self._actor.wall_ns()
+        time_ns = self._clock.read(self._actor.now_ns(), wall_ns)
+        ordered = order(encode_batch(time_ns, changes, wall_ns - time_ns))
+        if ordered is None:
+            return False
+        self._proposed.add(*ordered, changes)
+        return True
 
     def _skip(self, order: Callable[[bytes], tuple[int, object] | None]) -> None:
         """Propose the jump to the floor. Its width is known only when no other change is in flight."""
         if self._proposed.count:
             return
-        changes = [PendingChange(encode_skip(self.floor - self.applied - 1), CallbackAnswer(_nothing))]
-        ordered = order(encode_batch(self._clock.read(self._actor.now_ns(), self._actor.wall_ns()), changes))
-        if ordered is not None:
-            self._proposed.add(*ordered, changes)
+        self._order(order, [PendingChange(encode_skip(self.floor - self.applied - 1), CallbackAnswer(_nothing))])
 
     def rewind(self, given: int, answer: AnswerReceiver) -> None:
         """Raise the floor above `given` and above the time of day. `answer` is told when the jump is committed."""
@@ -189,6 +212,7 @@ class Service:
             self._clock.heard(batch.time_ns, self._actor.now_ns())
         time_ns = max(self.time_ns, batch.time_ns)
         self.time_ns = time_ns
+        self.sessions.behind_ns = batch.time_ns + batch.behind_ns - time_ns
         if time_ns >= self.digest_due_ns:
             self.digest_due_ns = self._parts.digests.on_period(index, time_ns)
         try:

@@ -23,7 +23,7 @@ import msgspec
 from zactor.errors import Refused
 from zactor.message import decoder, encode
 from zactor.replication.parts import decoded
-from zactor.replication.statemachine import Entry, Rewindable, StateMachine
+from zactor.replication.statemachine import Entry, Numbering, Rewindable, StateMachine
 
 from .machine_guard import PART_SIZE_MAX, MachineGuard, Seal
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
@@ -43,7 +43,7 @@ ANSWER_SIZE = 16
 
 # --- records of the log
 class Opened(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """Opens a session. The answer is the session's id, which is the index of this record."""
+    """Opens a session. The answer is the session's id: the group's origin plus the index of this record."""
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -77,12 +77,26 @@ class Skipped(msgspec.Struct, frozen=True, array_like=True, tag=4):
     is_rewind: bool = False
 
 
+class Founded(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """The first record of a group with an origin (`origin.py`). It takes no index, and the answer is None.
+
+    A snapshot of such a group begins with this record, too. Versions without origins refuse both.
+    """
+
+    origin: int
+
+
 SKIPPED = 1 << 36
 """More changes than any log has lost, and few enough that 2^53 has room for many such skips."""
 
-Record: TypeAlias = Opened | Changed | Ended | Own | Skipped
+Record: TypeAlias = Opened | Changed | Ended | Own | Skipped | Founded
 Answers: TypeAlias = tuple[bytes, ...]
 Answer: TypeAlias = Answers | bytes | int | Refused | None
+
+
+def encode_founding(origin: int) -> bytes:
+    """Return the record that gives a new group its origin."""
+    return encode(Founded(origin))
 
 
 def encode_open() -> bytes:
@@ -116,8 +130,10 @@ def count_commands(records: Iterable[bytes]) -> int:
     for record in map(_decode_record, records):
         if isinstance(record, Changed):
             count += len(record.bodies)
-        else:
-            count += 1 + (record.count if isinstance(record, Skipped) else 0)
+        elif isinstance(record, Skipped):
+            count += 1 + record.count
+        elif not isinstance(record, Founded):
+            count += 1
     return count
 
 
@@ -135,13 +151,14 @@ class Rest(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class SealedRest(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """`Rest` with the seal of the machine's parts. Versions before 0.4.0 read it as `Rest`."""
+    """`Rest` with the seal of the machine's parts, and `Sessions.behind_ns`. Older versions read what they know."""
 
     seal: Seal | None = None
+    behind_ns: int = 0
 
 
 _decode_record = decoder(Record)
-_decode_part = decoder(SessionPart | SealedRest)
+_decode_part = decoder(Founded | SessionPart | SealedRest)
 
 
 class Standing(enum.Enum):
@@ -207,7 +224,13 @@ class _Session:
 
 
 class Sessions:
-    """A state machine whose changes happen exactly once. All calls of the `machine` pass its `guard`."""
+    """A state machine whose changes happen exactly once. All calls of the `machine` pass its `guard`.
+
+    `origin` is the origin of the group, or 0. `behind_ns` is that of the last `CommandBatch`; it is only shown.
+    """
+
+    origin = 0
+    behind_ns = 0
 
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
@@ -274,6 +297,9 @@ class Sessions:
                     entries += [Entry(at, time_ns, number, body) for at, body in enumerate(bodies, index)]
                 index += len(bodies)
                 continue
+            if isinstance(record, Founded):
+                self._take_origin(record.origin)
+                continue
             if isinstance(record, Own):
                 gathered.append(_Gathered(place, None, 0, 1))
                 entries.append(Entry(index, time_ns, LEADER_SESSION, record.body))
@@ -288,6 +314,13 @@ class Sessions:
             index += 1
         self._make(gathered, entries, answers)
         return answers, index
+
+    def _take_origin(self, origin: int) -> None:
+        if self.origin:
+            return  # several entries were in flight with this record
+        self.origin = origin
+        if isinstance(self.machine, Numbering):
+            self.guard.change("take_origin", origin)
 
     def _known_answer(self, changed: Changed) -> Answers | Refused:
         """Return the stored answers to a repeated submit, or the refusal of a submit that is out of date."""
@@ -320,8 +353,9 @@ class Sessions:
 
     def _open_or_end(self, index: int, record: Opened | Ended) -> int | None:
         if isinstance(record, Opened):
-            self._sessions[index] = _Session()
-            return index
+            number = self.origin + index
+            self._sessions[number] = _Session()
+            return number
         if self._sessions.pop(record.session, None) is not None:
             self.guard.change("end_session", record.session)
         return None
@@ -338,15 +372,16 @@ class Sessions:
             SessionPart(number, known.acknowledged_below, dict(known.answers))
             for number, known in self._sessions.items()
         ]
-        parts = self._parts(held, seal, of_machine)
+        rest = SealedRest(seal, self.behind_ns) if seal or self.behind_ns else Rest()
+        parts = self._parts(_encode_sessions(self.origin, held, rest), of_machine)
         next(parts)  # a generator that has not begun would not run its `finally` when it is closed
         return parts
 
     @staticmethod
-    def _parts(held: list[SessionPart], seal: Seal | None, rest: Iterator[bytes]) -> Generator[bytes]:
+    def _parts(own: Iterator[bytes], rest: Iterator[bytes]) -> Generator[bytes]:
         try:
             yield b""
-            yield from _encode_sessions(held, seal)
+            yield from own
             yield from rest
         finally:
             close = getattr(rest, "close", None)
@@ -357,10 +392,16 @@ class Sessions:
         """Replace the state by a snapshot. Raises `Corrupt`, after which the machine must not be used."""
         sessions: dict[int, _Session] = {}
         remaining = iter(parts)
-        while isinstance(part := decoded(_decode_part, next(remaining, b"")), SessionPart):
-            session = sessions.setdefault(part.session, _Session(part.acknowledged_below))
-            session.answers.update(part.answers)
-        self.guard.restore(remaining, part.seal)
+        origin = 0
+        while not isinstance(part := decoded(_decode_part, next(remaining, b"")), SealedRest):
+            if isinstance(part, Founded):
+                origin = part.origin
+            else:
+                session = sessions.setdefault(part.session, _Session(part.acknowledged_below))
+                session.answers.update(part.answers)
+        self.origin = origin
+        self.behind_ns = part.behind_ns
+        self.guard.restore(remaining, part.seal, origin)
         self._sessions = sessions
 
     def digest(self) -> int:
@@ -370,12 +411,14 @@ class Sessions:
             for number, known in self._sessions.items()
         ]
         digest = blake2b(self.guard.digest().to_bytes(8, "big"), digest_size=8)
-        for part in _encode_sessions(held):
+        for part in _encode_sessions(self.origin, held, Rest()):
             digest.update(part)
         return int.from_bytes(digest.digest(), "big")
 
 
-def _encode_sessions(held: list[SessionPart], seal: Seal | None = None) -> Iterator[bytes]:
+def _encode_sessions(origin: int, held: list[SessionPart], rest: Rest | SealedRest) -> Iterator[bytes]:
+    if origin:
+        yield encode(Founded(origin))
     for whole in held:
         part: dict[int, Answers] = {}
         size = 0
@@ -388,4 +431,4 @@ def _encode_sessions(held: list[SessionPart], seal: Seal | None = None) -> Itera
             part[sequence] = some if some_size <= ANSWERS_SIZE_MAX else ()
             size += some_size
         yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
-    yield encode(Rest() if seal is None else SealedRest(seal))
+    yield encode(rest)

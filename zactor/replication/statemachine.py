@@ -117,6 +117,23 @@ class Watched(Protocol):
 
 
 @runtime_checkable
+class Numbering(Protocol):
+    """A machine that gives its clients numbers for things, such as leases.
+
+    A client may outlive `down --delete-state`, after which indices begin at 1 again. So an index alone is no name for a
+    thing. The origin plus an index is a number that no earlier group has given.
+    """
+
+    def take_origin(self, origin: int) -> None:
+        """Note the origin of the group, a random number below 2^47. `snapshot` and `digest` need not include it.
+
+        Every replica calls this before the first entry, and after each `restore`. A group that was begun by 0.4.0 or
+        before has no origin, and never calls this.
+        """
+        ...
+
+
+@runtime_checkable
 class Rewindable(Protocol):
     """A machine that has to know when its state went back in time, by `recover` or `restore`."""
 

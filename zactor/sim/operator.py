@@ -32,6 +32,9 @@ Steps: TypeAlias = Generator[int, None, T]
 
 OPERATOR = "@operator"
 
+SLIPS = frozenset({"discard"})
+"""The procedures that need no healthy topology: they may come at any moment."""
+
 LOOK_NS = 50 * MILLISECOND_NS
 HEALTHY_NS = 600 * MILLISECOND_NS
 """The time for which a topology must look healthy. Members look at their group twice a second."""
@@ -84,13 +87,15 @@ class SimOperator:
             yield max(0, begun_ns + fault.at_ns - sim.now_ns)
             try:
                 self.nemesis.spare_data()
-                yield from self.until_healthy()
-                self.nemesis.spare_data()
+                if fault.do not in SLIPS:
+                    yield from self.until_healthy()
+                    self.nemesis.spare_data()
                 sim.trace.value(sim.now_ns, 0, FAULT, str(fault))
                 is_done = yield from do(fault)
                 sim.acted[fault.do] += 1 if is_done else 0
                 self.nemesis.note(fault, is_done=is_done)
-                yield from self.until_healthy()
+                if fault.do not in SLIPS:
+                    yield from self.until_healthy()
             except Stuck as error:
                 raise Stuck(f"{fault}: {error}") from None
             self.added.clear()

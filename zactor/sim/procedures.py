@@ -17,7 +17,7 @@ from zactor.replication.resizing import LetGo, MayGo, Welcome
 from zactor.sim.damage import cut_journals, flip_log, shard_faults
 from zactor.sim.disk import Files, Machine
 from zactor.sim.heap import SECOND_NS, WALL_NS
-from zactor.sim.operator import OPERATOR, SimOperator, Steps
+from zactor.sim.operator import OPERATOR, SLIPS, SimOperator, Steps
 from zactor.sim.timelines import LostSpan
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.model import NodeSpec, Topology
@@ -49,7 +49,7 @@ class SimSave(NamedTuple):
 class Procedures:
     """Implements the operator's procedures, a method for each. `answered` returns the count of clients' answers.
 
-    `rewinds` has, for each `recover` and `restore`, the losses of the timeline after that command.
+    `rewinds` has, for each `recover`, `restore` and `discard`, the losses of the timeline after that command.
     """
 
     def __init__(self, operator: SimOperator, answered: Callable[[], int]) -> None:
@@ -66,10 +66,10 @@ class Procedures:
     def do(self, fault: Fault) -> Steps[bool]:
         """Do a procedure on a random instance among those that the fault names. Return whether that was possible.
 
-        No procedure is done once the nemesis has damaged any data.
+        Once the nemesis has damaged any data, only the procedures in `SLIPS` are done.
         """
         names = [name for name in self._instances() if {"*", name, _node_of(name)} & {*fault.nodes}]
-        if not names or self._nemesis.damaged:
+        if not names or (self._nemesis.damaged and fault.do not in SLIPS):
             return False
         for name in self._instances():
             if name not in self._copies or self._rng.percent(30):
@@ -406,6 +406,21 @@ class Procedures:
         self.rewinds.append((*save.losses, LostSpan(save.at_ns, save.at_ns, sim.now_ns, is_whole=True)))
         operator.start(names)
         self._nemesis.spare_data()
+        return True
+
+    def _discard(self, _name: str, _fault: Fault) -> Steps[bool]:
+        """Stop all nodes, delete their state, and start them again, as `down --delete-state` and `up` do."""
+        operator = self._operator
+        self._nemesis.calm()
+        self._nemesis.bring_back()
+        names = self._instances()
+        yield from operator.stop(names)
+        yield from operator.pause(200, 500)
+        for machine in dict.fromkeys(self._sim.machines.values()):
+            machine.put_back({})
+        self._copies.clear()
+        self.rewinds.append((LostSpan(0, 0, self._sim.now_ns, is_whole=True),))
+        operator.start(names)
         return True
 
 

@@ -1,4 +1,4 @@
-"""Splits a history into timelines, for runs in which an operator went back in time by `recover` or `restore`.
+"""Splits a history into timelines, for runs in which an operator went back: `recover`, `restore`, `discard`.
 
 Such a command says from when on changes may be lost. A timeline is the history up to the next such command, without
 the lost operations. Each timeline is judged like a whole history. So no answered operation may be lost, unless a

@@ -75,6 +75,7 @@ OPERATIONS: dict[str, FaultType] = {
     "replicas": FaultType("node", (), ("to",)),
     "recover": FaultType("node"),
     "restore": FaultType("node"),
+    "discard": FaultType("node"),
 }
 """The faults that operators cause, by name; see `zactor.sim.procedures`.
 

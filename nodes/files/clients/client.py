@@ -119,6 +119,11 @@ class FilesClient:
         self._read_state = ReadState()
         self._upload_window = SharedWindow(WINDOW, 2 * WINDOW)
 
+    @property
+    def origin(self) -> int | None:
+        """A number that changes when the client finds the file system begun anew; None before the first answer."""
+        return self._metadata.origin
+
     # --- content
     async def put(
         self,

@@ -141,7 +141,6 @@ class MetadataClient:
     ) -> None:
         self.level = level
         self._bound_s = bound_s
-        self._seen_index = 0  # the highest index of the log whose state this client has seen
         self._caller = caller
         self._session = SessionClient(caller, metadata)
         self._postponed: list[Abandon | Unpin] = []
@@ -154,6 +153,11 @@ class MetadataClient:
         """The number of the present session, or 0 without a session. A put or a pin ends when this number changes."""
         return self._session.number
 
+    @property
+    def origin(self) -> int | None:
+        """The origin of the metadata server's group; None before the first answer."""
+        return self._session.origin
+
     # --- changes and queries
     def change_all(self, operations: Sequence[Operation]) -> Awaitable[list[Outcome]]:
         """Send several changes in one request, at once. Awaiting the result gives an outcome for each change."""
@@ -163,7 +167,7 @@ class MetadataClient:
 
     def saw(self, index: int) -> None:
         """Note that the client has seen the state at a log index. At the level `session`, no later answer is older."""
-        self._seen_index = max(self._seen_index, index)
+        self._session._seen = max(self._session._seen, index)
 
     async def change(self, operation: Operation, kind: type[OutcomeT]) -> OutcomeT:
         """Make one change, and return its outcome, which has the type `kind`. Raises the refusal if it is denied."""
@@ -178,7 +182,7 @@ class MetadataClient:
         if self.level == "session":
             body = encode(GetDated(body))
         try:
-            content = await self._session.query(body, self.level, at_least=self._seen_index, bound_s=self._bound_s)
+            content = await self._session.query(body, self.level, at_least=self._session._seen, bound_s=self._bound_s)
         except Refused as error:
             error.args = (unspell(str(error)),)  # the text may contain an escaped name
             raise

@@ -50,6 +50,7 @@ class SharingUser:
         self._workload = workload
         self._files = files
         self._new_content = new_content
+        self._origin = files.origin  # of the file system that has the records in `_ends`
         self._count = 0  # of this user's operations; makes records and paths unique
         self._ends: dict[str, dict[int, int]] = {}  # by log and count: the offset at which each appended record ends
         self._refused: set[int] = set()  # the counts of the appends that have surely failed
@@ -59,6 +60,9 @@ class SharingUser:
         dice = self._workload.rng.getrandbits(4)
         log = f"/log-{self._workload.rng.getrandbits(16) % LOGS}"
         self._count += 1
+        if self._origin != self._files.origin:
+            self._origin = self._files.origin
+            self._ends.clear()
         try:
             if dice < 10:
                 await self._append(log)
@@ -67,7 +71,8 @@ class SharingUser:
             else:
                 await self._story(f"story-{self._workload.number}-{self._count}")
         except (AlreadyExists, NotEmpty, NotFound, ReadOnly) as error:
-            self._workload.bad_answer(f"nobody else changes these files, and yet {type(error).__name__}: {error}")
+            if self._origin == self._files.origin:
+                self._workload.bad_answer(f"nobody else changes these files, and yet {type(error).__name__}: {error}")
         except Failure as error:
             self._workload.log.info("sharing_left", because=str(error))
 
@@ -104,6 +109,8 @@ class SharingUser:
         if not ends:
             return
         content = await self._files.read(log)
+        if self._origin != self._files.origin:
+            return
         found: dict[tuple[int, int], int] = {}
         for user, count, end in _records(content):
             if (user, count) in found:

@@ -130,7 +130,7 @@ class Inodes:
         """
         inode = inode_of(chunk)
         index = index_of(chunk)
-        if inode >= self._superblock.next_inode:
+        if not self._superblock.first_inode <= inode < self._superblock.next_inode:
             return ChunkVerdict.FOREIGN
         number = self._servers.numbers.get(server, -1)
         put = self._writes.puts.get(inode)

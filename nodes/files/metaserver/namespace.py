@@ -192,6 +192,10 @@ class Namespace:
         """Abandon the puts of a session that has ended or expired, and release the session's pins."""
         self.lifetimes.end_session(session)
 
+    def take_origin(self, origin: int) -> None:
+        """Note the origin of the group, from which the inodes count."""
+        self.superblock.take_origin(origin)
+
     def rewound(self, index: int) -> None:  # noqa: ARG002
         """Abandon all puts and release all pins, after `recover` or `restore` has turned the log back.
 

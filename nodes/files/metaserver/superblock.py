@@ -19,8 +19,11 @@ CLOCK_STEP = 32
 """The microseconds for each inode, when the log's index has jumped to the clock.
 
 After `recover` and `restore` the index counts microseconds since 1970, which is too large for an inode. An inode every
-32 microseconds lasts until the year 2112, and is more than the puts of a lost log can have used.
+32 microseconds lasts until the year 2108, and is more than the puts of a lost log can have used.
 """
+
+ORIGIN_SHIFT = 5
+"""Inodes count from the group's origin without its lowest bits, which leaves a number below 2^42."""
 
 
 class Sharing(enum.IntEnum):
@@ -35,7 +38,7 @@ class Sharing(enum.IntEnum):
 
 
 class Superblock(msgspec.Struct):
-    """The namespace's values that concern the whole file system. The head of a snapshot stores each of them."""
+    """The namespace's values that concern the whole file system. The head of a snapshot stores them."""
 
     volume: int = 0  # the random number that identifies the file system; 0 before `Format`
     fence: int = 0  # the index of the last `Lead`; `actor.py` explains fences
@@ -43,12 +46,17 @@ class Superblock(msgspec.Struct):
     chunk_size: int = CHUNK_SIZE_MAX
     next_inode: int = ROOT + 1
     sharing: Sharing = Sharing.UNKNOWN
+    first_inode: int = 0  # follows from the group's origin, and is not stored here
 
     def new_inode(self) -> int:
         """Return an inode that was never used before."""
         inode = self.next_inode
         self.next_inode += 1
         return inode
+
+    def take_origin(self, origin: int) -> None:
+        """Let inodes count from the group's origin: clients may remember inodes of a file system that was discarded."""
+        self.first_inode = origin >> ORIGIN_SHIFT
 
     def format(self, change: Format) -> None:
         """Set the volume. Raises `AlreadyExists` if the file system has another volume already."""
@@ -76,4 +84,4 @@ class Superblock(msgspec.Struct):
         """
         self.fence = index
         least = index if index < INODES_MAX else index // CLOCK_STEP
-        self.next_inode = max(self.next_inode, least)
+        self.next_inode = max(self.next_inode, self.first_inode + least)

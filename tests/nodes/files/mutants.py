@@ -249,10 +249,10 @@ MUTANTS = (
         CLIENT,
         "            try:\n"
         "                # A retry may open a second session, which holds nothing and ends by its lease.\n"
-        "                self._session = _Session(await self.ask(OpenSession()))\n"
+        "                self._session = _Session(await self._ask_group(OpenSession(origin=self.origin or 0)))\n"
         "            finally:\n                self._opening = False\n",
         "            # A retry may open a second session, which holds nothing and ends by its lease.\n"
-        "            self._session = _Session(await self.ask(OpenSession()))\n"
+        "            self._session = _Session(await self._ask_group(OpenSession(origin=self.origin or 0)))\n"
         "            self._opening = False\n",
         may_survive=True,
     ),
@@ -370,8 +370,8 @@ MUTANTS = (
     Mutant(
         "inodes are given again that a lost log has given",
         SUPERBLOCK,
-        "        self.next_inode = max(self.next_inode, least)",
-        "        self.next_inode = self.next_inode",
+        "        self.next_inode = max(self.next_inode, self.first_inode + least)",
+        "        self.next_inode = max(self.next_inode, self.first_inode)",
         may_survive=True,
     ),
     Mutant(

@@ -15,6 +15,7 @@ SESSIONS, CLIENT, READS, SAVING, SERVICE, MEMBER = (
 ACTIONS = RAFT + "actions.py"
 JOURNAL = "zactor/storage/journal.py"
 KV_CLIENT, LOCKS, FENCED, LEASES = (f"nodes/kv/{stem}.py" for stem in ("client", "locks", "fenced", "leases"))
+WATCHER = "nodes/kv/watcher.py"
 
 MUTANTS = (
     # --- elections
@@ -331,10 +332,8 @@ MUTANTS = (
     Mutant(
         "a question that is asked again does not say what its client has seen",
         CLIENT,
-        "self._client.ask(self._message, self._target, 0.0, self._first)",
-        "self._client.ask(\n"
-        "            Query(body=self._message.body, level=self._message.level), self._target, 0.0, self._first\n"
-        "        )",
+        "learns where to go next\n                insisting = client._ask_group(self._message,",
+        "learns where to go next\n                insisting = client._ask_group(replace(self._message, at_least=0),",
     ),
     Mutant(
         "a read of the session that waits is answered one command too early",
@@ -345,16 +344,11 @@ MUTANTS = (
     ),
     Mutant(
         "a client forgets what it saw in watches",
-        KV_CLIENT,
-        "return self._note_revision(op.decode_changes(answer)) if answer else None",
-        "return op.decode_changes(answer) if answer else None",
+        WATCHER,
+        "            self._session._seen = max(self._session._seen, answer.revision)\n",
+        "",
     ),
-    Mutant(
-        "a client forgets what it saw in reads",
-        KV_CLIENT,
-        "            self.revision = answer.revision\n        return answer\n",
-        "            pass\n        return answer\n",
-    ),
+    Mutant("a client forgets what it saw in reads", KV_CLIENT, "self._session._seen = answer.revision", "pass"),
     Mutant(
         "what had no room on the leader's disk is said to be refused",
         "zactor/replication/diskspace.py",
@@ -433,9 +427,9 @@ MUTANTS = (
     ),
     Mutant(
         "a watch that was told nothing goes on from what its client saw elsewhere",
-        KV_CLIENT,
-        "            if answer is None:\n                continue\n",
-        "            if answer is None:\n                start = self.revision + 1\n                continue\n",
+        WATCHER,
+        "        return answer\n",
+        "        else:\n            self.start = self._session._seen + 1\n        return answer\n",
     ),
     Mutant(
         "a change that is sent again is made again",
@@ -460,16 +454,16 @@ MUTANTS = (
     ),
     Mutant(
         "a watch goes on after a revision that it did not show",
-        KV_CLIENT,
-        "            start = answer.revision + 1\n\n    async def _poll",
-        "            start = answer.revision + 2\n\n    async def _poll",
+        WATCHER,
+        "self.start = answer.revision + 1",
+        "self.start = answer.revision + 2",
         may_survive=True,
     ),
     Mutant(
         "a watch begins again at the revision that it showed",
-        KV_CLIENT,
-        "            start = answer.revision + 1\n\n    async def _poll",
-        "            start = answer.revision\n\n    async def _poll",
+        WATCHER,
+        "self.start = answer.revision + 1",
+        "self.start = answer.revision",
         may_survive=True,
     ),
     Mutant(
@@ -488,8 +482,8 @@ MUTANTS = (
     Mutant(
         "a token is as old as the wish for a lock, not as the hold",
         LOCKS,
-        "        self.token = created\n",
-        "        self.token = self.lease.id\n",
+        "        self._token = created\n",
+        "        self._token = self.lease.id\n",
         may_survive=True,
     ),
     Mutant(
@@ -515,7 +509,7 @@ MUTANTS = (
     Mutant(
         "entries bear the time of day of whoever leads",
         SERVICE,
-        "        time_ns = self._clock.read(self._actor.now_ns(), self._actor.wall_ns())\n",
+        "        time_ns = self._clock.read(self._actor.now_ns(), wall_ns)\n",
         "        time_ns = self._actor.wall_ns()\n",
     ),
     Mutant(

@@ -167,7 +167,7 @@ def test_scans_pages_and_deletions_take_exactly_their_limits(monkeypatch: pytest
     assert machine.do(op.Delete(b"", b"")) == op.Deleted(machine.index, 3, more=False)
 
 
-@pytest.mark.parametrize(("name", "limit"), [("ANSWER_CHANGES_MAX", 2), ("ANSWER_SIZE", 10)])
+@pytest.mark.parametrize(("name", "limit"), [("ANSWER_CHANGES_MAX", 2), ("ANSWER_SIZE", 10 + 2 * watches.ITEM_SIZE)])
 def test_a_full_answer_to_a_watch_names_the_revision_of_its_last_change(
     monkeypatch: pytest.MonkeyPatch, name: str, limit: int
 ) -> None:

@@ -101,7 +101,7 @@ def test_reads_of_a_session_and_watches_ask_for_all_that_the_client_has_seen() -
         await client.get(b"a", level="session")
         assert not await client.changed(op.WatchFrom(b"a"), 0)
         assert await client.changed(op.WatchFrom(b"a", start=written.revision), 0)
-        return [written.revision, 0, later, later, written.revision - 1]
+        return [written.revision, 0, later, 0, later, later]
 
     assert run(use()) == [each.at_least for each in caller.asked[2:]]
     caller.machine.store.rewound(100)

@@ -11,6 +11,7 @@ from nodes.kv import Election, KvClient, Lock
 from nodes.kv.client import HeldLease, LeaseLost
 from nodes.kv.lockkeys import ABANDONED_MAX, LockKeys
 from nodes.kv.locks import LOOK_S_MAX, holder, observe, places
+from nodes.kv.operations import decode_watch
 from nodes.kv.store import Store
 from tests.nodes.kv.cluster import Town
 from zactor.errors import UserError
@@ -21,7 +22,12 @@ from zactor.testing.faults import Simulated
 class DirectSession:
     """The session of a client whose store is an object of this process. A change is made when it is called."""
 
+    origin = 0
+    _seen = 0
+    _seen_before = 0
+
     def __init__(self) -> None:
+        self._door = self
         self.store = Store()
         self.now = 0
         self.loses_deletions = False
@@ -227,13 +233,14 @@ async def test_a_waiter_and_an_observer_watch_from_right_after_what_they_saw(lea
     observed = observe(lease.client, b"till")
     starts = []
 
-    async def changed(watch: Any, _wait_s: float) -> bool:
-        starts.append(watch.start - lease.client.door.store.revision)
+    async def watch(body: bytes, **_: Any) -> bytes:
+        start = decode_watch(body).start
+        starts.append(start - lease.client.door.store.revision)
         await (first.change_value(b"b") if len(starts) == 1 else first.release())
-        return True
+        return lease.client.door.store.watch(1, body)
 
     assert seen > first.token
-    lease.client.changed = changed
+    lease.client.door.watch = watch
 
     assert [(await anext(observed)).value for _ in range(2)] == [b"a", b"b"]
     assert await Lock(b"till", lease).acquire()

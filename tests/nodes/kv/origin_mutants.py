@@ -1,0 +1,62 @@
+"""Bugs of stores that begin anew, and of the places of watches, for `bin/fuzz raft/anew paxos/anew`."""
+
+from __future__ import annotations
+
+from tests.support.mutants import Mutant
+
+CLIENT, MEMBER, READS, SESSIONS = (
+    f"zactor/replication/{stem}.py" for stem in ("client", "member", "reads", "sessions")
+)
+STORE, WATCHER, WATCHES = (f"nodes/kv/{stem}.py" for stem in ("store", "watcher", "watches"))
+
+SMALL_ANSWERS = Mutant(
+    "a search of the backlog ends after two changes, and a part has one change",
+    WATCHES,
+    "        self._backlog = backlog\n        self._groups",
+    "        globals().update(SCAN_MAX=2, PART_SIZE=1)\n        self._backlog = backlog\n        self._groups",
+)
+"""No mistake: the trial has too few and too small changes to reach these limits. They stay for the whole process."""
+
+SHARED = (
+    Mutant("a session is numbered by its index alone", SESSIONS, "number = self.origin + index", "number = index"),
+    Mutant("a lease is numbered by its revision alone", STORE, "self._origin + self.revision", "self.revision"),
+    Mutant(
+        "a watch goes on in a store that was begun anew",
+        READS,
+        "        service.check_origin(message.origin)\n        later",
+        "        later",
+        needs=Mutant(
+            "a watcher forgets its store", WATCHER, "self._origin not in (None, self._session.origin)", "False"
+        ),
+    ),
+    Mutant(
+        "a watch from now begins at the revision of any replica",
+        CLIENT,
+        "Query(body=body, origin=client.origin or 0)",
+        'Query(body=body, level="eventual", origin=client.origin or 0)',
+    ),
+    Mutant(
+        "a watch from now begins at its first read",
+        WATCHER,
+        "await self._mark.place()",
+        "await Mark(self._session, _ASK_REVISION, _revision_in).place()",
+    ),
+    Mutant("a later change overtakes a watch from now", CLIENT, "self._marks = client._marks", "self._marks = ()"),
+    Mutant(
+        "`changed` ends with the first part of its search",
+        WATCHER,
+        "if answer is None and not asked_ns",
+        "if not asked_ns",
+    ),
+    Mutant("a part counts as the whole revision", WATCHER, "if not answer.more:", "if True:"),
+)
+
+RAFT = (
+    *SHARED,
+    Mutant(
+        "a leader that was deposed in this turn takes requests",
+        MEMBER,
+        " or core.leadership is not service.leadership:",
+        ":",
+    ),
+)
