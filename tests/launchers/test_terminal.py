@@ -23,8 +23,9 @@ from zactor.launchers.terminal.tails import BURST_LINES, LineAllowance, LogTail
 from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live.authors import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.live.logs import USER_MARK, Lines
-from zactor.system import folder_watch, libc
+from zactor.system import libc
 from zactor.system.folder_watch import FolderWatch
+from zactor.system.support import IS_LINUX
 from zactor.system.terminal import is_service
 
 PRINT = {"level": "info", "hlc": 1, "node": "shop", "process": "shop", "event": "printed"}
@@ -131,7 +132,6 @@ def following(tmp_path, capsys):
     topology = SimpleNamespace(hosts={}, processes=[SimpleNamespace(transport="ipc")])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(node_output, "is_inline", lambda _topology: False)
-        patch.setattr(folder_watch, "RENEW_S", 0.05)
         output = node_output.NodeOutput(topology, SimpleNamespace(run_folder=lambda _run: folder), "run")
         parts = []
 
@@ -166,9 +166,12 @@ def test_a_watch_wakes_for_a_write_and_for_an_interruption(tmp_path, monkeypatch
     if not has_inotify:
         monkeypatch.setattr(libc, "_library", object)
     watch = FolderWatch(tmp_path)
-    watch.wait(0)
-    (tmp_path / "a").write_text("a")
-    watch.wait()
+    assert watch.wait(0) is None
+    (tmp_path / "a").touch()
+    assert watch.wait() is None
+    with open(tmp_path / "a", "a") as file:
+        file.write("a")
+    assert watch.wait() == ({"a"} if has_inotify and IS_LINUX else None)
     watch.interrupt()
     watch.wait()
     watch.close()

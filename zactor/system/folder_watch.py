@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import selectors
+import struct
 import sys
 from pathlib import Path
 
@@ -13,10 +14,17 @@ from zactor.system import libc
 LOOK_S = 0.25
 """Seconds between two looks where the system reports no writes, or the user has no watches left."""
 
-RENEW_S = 10.0
-"""Seconds between two checks whether the folder was replaced. Open files delay the system's report of that."""
+RENEW_S = 60.0
+"""Seconds between two checks whether the folder was replaced. Open files delay the system's report of that.
 
-_EVENTS = 0x2 | 0x100 | 0x200  # IN_MODIFY, IN_CREATE, IN_DELETE
+After the list of files has changed, the first check comes after `LOOK_S`.
+"""
+
+_MODIFY = 0x2
+_MOVED_TO = 0x80
+_CREATE = 0x100
+_DELETE = 0x200
+_EVENT = struct.Struct("iIII")
 
 
 class FolderWatch:
@@ -29,30 +37,55 @@ class FolderWatch:
         self._selector.register(self._interrupted, selectors.EVENT_READ)
         self._inotify = -1
         self._watch = -1
+        self._renew_s = RENEW_S
         if sys.platform == "linux":
             with contextlib.suppress(OSError):
                 self._inotify = libc.call("inotify_init1", os.O_CLOEXEC | os.O_NONBLOCK)
                 self._selector.register(self._inotify, selectors.EVENT_READ)
 
-    def wait(self, timeout_s: float | None = None) -> None:
-        """Return when a file may have been written since the last call, after `timeout_s`, or after `interrupt`."""
-        while not self._renew():
-            if self._watch < 0:
-                self._selector.select(LOOK_S)
-                break
-            if self._selector.select(RENEW_S if timeout_s is None else timeout_s) or timeout_s is not None:
-                break
-        with contextlib.suppress(OSError):  # all events are read, or there is no inotify
-            while os.read(self._inotify, 1 << 16):
-                pass
+    def wait(self, timeout_s: float | None = None) -> set[str] | None:
+        """Wait for a change since the last call, for `timeout_s`, or for `interrupt`.
+
+        Return the names of the files that were written, or None if anything may have changed, also the list of files.
+        """
+        if self._watch < 0 and self._renew():
+            return None
+        if self._watch < 0:
+            self._selector.select(LOOK_S)
+            return None
+        while not self._selector.select(self._renew_s if timeout_s is None else timeout_s) and timeout_s is None:
+            self._renew_s = RENEW_S
+            if self._renew():
+                return None
+        events = self._events()
+        if all(mask == _MODIFY for mask, _ in events):
+            return {name for _, name in events}
+        self._renew_s = LOOK_S
+        self._renew()
+        return None
+
+    def _events(self) -> list[tuple[int, str]]:
+        """Return the masks and the files' names of the events that wait."""
+        try:
+            content = os.read(self._inotify, 1 << 16)
+        except BlockingIOError:
+            return []
+        events = []
+        offset = 0
+        while offset < len(content):
+            _, mask, _, length = _EVENT.unpack_from(content, offset)
+            offset += _EVENT.size + length
+            events.append((mask, os.fsdecode(content[offset - length : offset].rstrip(b"\0"))))
+        return events
 
     def _renew(self) -> bool:
         """Watch the folder that has the name now. Return whether that is another one than before."""
+        mask = _MODIFY | _MOVED_TO | _CREATE | _DELETE
         before = self._watch
         self._watch = -1
         if self._inotify >= 0:
             with contextlib.suppress(OSError):
-                self._watch = libc.call("inotify_add_watch", self._inotify, self._folder, _EVENTS)
+                self._watch = libc.call("inotify_add_watch", self._inotify, self._folder, mask)
         return self._watch != before
 
     def interrupt(self) -> None:

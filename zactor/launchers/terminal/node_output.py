@@ -105,25 +105,32 @@ class NodeOutput:
         self.writer.close(deadline_s)
 
     def _follow(self) -> None:
+        next_s = 0.0
         while not self._closed.is_set():
-            is_due = any(tail.has_unshown_rest for tail in self._tails.values())
-            self._watch.wait(UNFINISHED_S if is_due else None)
-            self._show_new(is_last=False)
-            self._closed.wait(PAUSE_S)
-        self._show_new(is_last=True)
+            unfinished = {tail.name for tail in self._tails.values() if tail.has_unshown_rest}
+            written = self._watch.wait(UNFINISHED_S if unfinished else None)
+            self._show_new(None if written is None else written | unfinished)
+            if time.monotonic() < next_s:  # a single line costs no second wake-up
+                self._closed.wait(PAUSE_S)
+            next_s = time.monotonic() + PAUSE_S
+        self._show_new(None, is_last=True)
         for tail in self._tails.values():
             tail.close()
 
-    def _show_new(self, *, is_last: bool) -> None:
-        self._open_new()
+    def _show_new(self, names: set[str] | None, *, is_last: bool = False) -> None:
+        """Show the new lines of the named files, or of all."""
+        tails = [] if names is None else [tail for tail in self._tails.values() if tail.name in names]
+        if names is None or len(tails) != len(names):
+            self._open_new()
+            tails = list(self._tails.values())
         events: list[Event] = []
-        for tail in list(self._tails.values()):
+        for tail in tails:
             with contextlib.suppress(OSError):  # the disk fails; the next reading tries again
                 events += tail.read(is_last=is_last)
                 self.writer.leave_out(tail.left_out)
             if tail.is_removed:
                 self._tails.pop(tail.inode).close()
-        is_coloured = shows_colours(sys.stderr)
+        is_coloured = bool(events) and shows_colours(sys.stderr)
         for event in sorted(events, key=stamp_of):
             is_failure = event.get("level") == "error" or "traceback" in event
             self.writer.put(_line_of(event, is_coloured), is_urgent=is_failure)
@@ -133,7 +140,10 @@ class NodeOutput:
         with contextlib.suppress(OSError, UserError, msgspec.MsgspecError), os.scandir(self._folder) as entries:
             for entry in entries:
                 named = _LOG_NAME.fullmatch(entry.name)
-                if named is None or entry.name == LOG or entry.inode() in self._tails or not self._is_local(named[1]):
+                if named is None or entry.name == LOG or not self._is_local(named[1]):
+                    continue
+                if (known := self._tails.get(entry.inode())) is not None:
+                    known.name = entry.name
                     continue
                 allowances = self._allowances.setdefault(named[1], (LineAllowance(), LineAllowance()))
                 # The prints of inline nodes are on the program's own streams already.

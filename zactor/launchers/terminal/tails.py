@@ -69,6 +69,7 @@ class LogTail:
     def __init__(self, path: Path, allowances: tuple[LineAllowance, LineAllowance], *, shows_prints: bool) -> None:
         self._handle = os.open(path, os.O_RDONLY)
         self.inode = os.fstat(self._handle).st_ino
+        self.name = path.name
         self.is_removed = False
         self.left_out = 0
         """The number of lines that the last `read` has left out."""
