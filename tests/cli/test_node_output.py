@@ -176,7 +176,7 @@ def test_up_shows_the_output_on_standard_error_and_ask_shows_where_it_failed(alo
     assert events(err) == ["printed", "logged", "informed", "warned", "structured", "handler_failed"] * is_shown
     assert (asked.code, asked.out) == (1, "")
     assert re.findall(r'File ".*/(.*)", line \d+, in (.*)', asked.err) == [("shop.py", "fail")]
-    assert asked.err.endswith("zactor: ActorFailed: shop: KeyError: '***'\n")
+    assert asked.err.startswith("zactor: ActorFailed: shop: KeyError: '***'\n")
 
 
 @pytest.mark.extra

@@ -49,7 +49,9 @@ def checkout() -> Iterator[Place]:
     (place.folder / "bin").symlink_to(place.base / "bin")
     (place.folder / ".venv").symlink_to(sys.prefix)
     place.environment["ZACTOR_COMMAND"] = "bin/zactor"
-    place.environment.pop("PYTHONUNBUFFERED", None)  # a script's output then follows that of its actors, and never races
+    place.environment.pop(
+        "PYTHONUNBUFFERED", None
+    )  # a script's output then follows that of its actors, and never races
     yield place
     place.close()
 

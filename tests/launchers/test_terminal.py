@@ -27,6 +27,7 @@ from zactor.system import libc
 from zactor.system.folder_watch import FolderWatch
 from zactor.system.support import IS_LINUX
 from zactor.system.terminal import is_service
+from zactor.topology.read import load
 
 PRINT = {"level": "info", "hlc": 1, "node": "shop", "process": "shop", "event": "printed"}
 
@@ -270,3 +271,29 @@ def test_the_author_of_a_class_is_known_by_its_file():
     assert [author_of(each) for each in (Mine, Greeter, Polite)] == [USER, SHIPPED, BOTH]
     assert is_called_by_user()
     assert not eval(compile("ask()", sys.modules[Greeter.__module__].__file__, "eval"), {"ask": is_called_by_user})
+
+
+HOSTS = """
+name: far
+hosts: {here: {address: 127.0.0.1}, there: {address: 127.0.0.2, ssh: nobody@127.0.0.2}}
+nodes:
+  near: {kind: hello.greeter, host: here}
+  far: {kind: hello.greeter, host: there}
+"""
+
+
+def test_one_line_stands_for_other_hosts_whose_fetched_logs_are_not_shown(tmp_path, capsys):
+    (tmp_path / "far.yaml").write_text(HOSTS)
+    topology = load(tmp_path / "far.yaml")
+    home = SimpleNamespace(run_folder=lambda _run: tmp_path, read_run=lambda _run: topology)
+    (tmp_path / "run.json").touch()
+
+    with node_output.showing_output(topology, home, "run", is_quiet=False):
+        for name in ("near", "far"):
+            lines = Lines(tmp_path / f"{name}.jsonl")
+            lines.say(PRINT, f"from {name}\n")
+            lines.close()
+
+    notice, line = capsys.readouterr().err.splitlines()
+    assert re.fullmatch(r"zactor: the output of the nodes on there is not shown here; see: .*logs -f -t far", notice)
+    assert line.endswith("] from near")

@@ -270,8 +270,7 @@ def run(arguments: list[str]) -> int:
     except Refused as problem:
         return _say(str(problem), FAILED)
     except ZactorError as problem:
-        _show_actors_traceback(problem)
-        return _say(f"{type(problem).__name__}: {problem}", FAILED)
+        return _say(f"{type(problem).__name__}: {problem}{_actors_traceback(problem)}", FAILED)
     except OSError as problem:
         if problem.filename is None and not _has_folder():
             return _say('the current folder was removed; go to another one, or to the new one by: cd "$PWD"', FAILED)
@@ -281,11 +280,12 @@ def run(arguments: list[str]) -> int:
     return code if isinstance(code, int) else OK
 
 
-def _show_actors_traceback(problem: ZactorError) -> None:
+def _actors_traceback(problem: ZactorError) -> str:
+    """Return the lines that show where a handler has raised, to stand below the error; or ""."""
     from zactor.clients.tracebacks import ActorTraceback
 
-    if isinstance(problem.__cause__, ActorTraceback):
-        sys.stderr.write(problem.__cause__.text)
+    lines = problem.__cause__.text.splitlines() if isinstance(problem.__cause__, ActorTraceback) else []
+    return "".join(f"\n    {line}" for line in lines)
 
 
 def _has_folder() -> bool:

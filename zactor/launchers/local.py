@@ -42,6 +42,9 @@ HOST_LOST = -1000
 LOOK_S = 0.5
 """Seconds between two moves of the processes' output into the log."""
 
+QUIET_LOOK_S = 1.0
+"""The same while no process has had such output. These looks are all that an idle launcher does."""
+
 OnReport = Callable[[ProcessReport], None]
 OnExit = Callable[[int], None]
 """Callbacks of an engine: for each report of a process, and for its exit code."""
@@ -216,7 +219,8 @@ class Local(Engine):
         for output in self._outputs:
             output.move()
         if self._outputs:
-            asyncio.get_running_loop().call_later(LOOK_S, self._move_output)
+            is_quiet = not any(output.is_used for output in self._outputs)
+            asyncio.get_running_loop().call_later(QUIET_LOOK_S if is_quiet else LOOK_S, self._move_output)
 
     async def _sweep(self, pid: int, mark: str) -> None:
         """Kill the subprocesses that a process has left behind. Processes that end together share one search."""

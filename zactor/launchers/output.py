@@ -32,6 +32,11 @@ class Output:
         self._lines: Lines | None = None  # created late: most processes write nothing
         self.is_open = True
 
+    @property
+    def is_used(self) -> bool:
+        """Whether the process has written anything so far."""
+        return self._lines is not None
+
     def fileno(self) -> int:
         """The file descriptor that the process writes to."""
         return self._handle
