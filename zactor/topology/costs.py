@@ -38,14 +38,14 @@ def differences(topology: Topology) -> Iterator[str]:
 
 
 def without_effect(topology: Topology) -> Iterator[str]:
-    """Yield a line for each setting that has no effect, and for each limit to which no link leads."""
+    """Yield a warning for each setting that has no effect, and for each limit to which no link leads."""
     linked = {
         target.partition("/")[0] for node in topology.nodes.values() for each in node.links.values() for target in each
     }
     for name, node in topology.nodes.items():
-        yield from (f"{name}: {line}" for line in node.idle_settings or ())
+        yield from (f"warning: {name}: {line}" for line in node.idle_settings or ())
         if node.kind == "entities.limit" and name not in linked:
-            yield f"{name}: no link leads to this limit, so it has no effect"
+            yield f"warning: {name}: no link leads to this limit, so it has no effect"
 
 
 def _of_copies(topology: Topology, name: str) -> Iterator[str]:

@@ -405,7 +405,7 @@ def test_a_setting_without_effect_is_named(node: str, setting: str, words: str) 
 
     (line,) = without_effect(read(f"name: t\nnodes:\n{text}", ROOT / "configs" / "t.yaml"))
 
-    assert line.startswith(f"{node}: ")
+    assert line.startswith(f"warning: {node}: ")
     assert words in line
     assert LEASE_LEAST_NS == RENEW_S * 1e9
 
