@@ -14,6 +14,9 @@ LAUNCHER = "@launcher"
 LOG = f"{LAUNCHER}.jsonl"
 """The launcher's log file, beside the logs of the processes."""
 
+ROUTINE_EVENTS = frozenset({"process_stopped", "host_back", "files_written"})
+"""The events that are no warnings: somebody has asked for them, or a trouble has ended."""
+
 
 class Tell(Protocol):
     """A function that reports a change of a node, a process or a host to the user."""
@@ -65,5 +68,6 @@ class RunLog:
         self._lines.close()
 
     def _add(self, node: str, event: str, because: str, **fields: int) -> None:
-        head = {"level": "warning", "hlc": hlc.from_wall(time.time_ns()), "node": node, "process": LAUNCHER}
+        level = "info" if event in ROUTINE_EVENTS else "warning"
+        head = {"level": level, "hlc": hlc.from_wall(time.time_ns()), "node": node, "process": LAUNCHER}
         self._lines.add(head | {"event": event, "because": because} | fields)
