@@ -11,6 +11,8 @@ from zactor.replication.messages import Recover
 from zactor.sim.heap import WALL_NS
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 SECOND_NS = 10**9
 
 

@@ -12,6 +12,8 @@ from nodes.files.messages import LeaseExpired, OtherVersion, Replaced
 from zactor import Actor, Failure, Message, Replicated, on
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 NODES = ["meta", "disk"]
 TOPOLOGY = """name: box
 nodes:

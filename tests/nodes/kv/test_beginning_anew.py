@@ -16,6 +16,8 @@ from zactor.replication.messages import OpenSession, SessionExpired, Submit, Wat
 from zactor.replication.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(params=KINDS)
 def town(request: pytest.FixtureRequest, simulated_stage: Simulated) -> Town:

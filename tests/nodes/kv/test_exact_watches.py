@@ -19,6 +19,8 @@ from zactor.judges.history import History
 from zactor.message import encode
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(params=KINDS)
 def town(request: pytest.FixtureRequest) -> Iterator[Town]:
