@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from zactor.storage.disk import Disk
 from zactor.storage.length import VERSIONS_WITHOUT
-from zactor.version import VERSION
 
 from .diskpace import DiskPace
 
@@ -25,9 +24,8 @@ def replays_rules_of_0_3(disk: Disk) -> bool:
 
 
 def replays_rules_of_0_4(disk: Disk) -> bool:
-    """Return whether the owner of `disk` is replayed from a recording of 0.4.0 or before, by a later version."""
-    version = disk._replayed_version()
-    return replays_rules_of_0_3(disk) or (version in ("0.4.0.dev0", "0.4.0") and version != VERSION)
+    """Return whether the owner of `disk` is replayed from a recording of 0.4.0 or before."""
+    return replays_rules_of_0_3(disk) or disk._replayed_version() in ("0.4.0.dev0", "0.4.0")
 
 
 class UnmeasuredPace(DiskPace):
