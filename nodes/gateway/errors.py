@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from zactor.contracts.inputs import FieldPath
 from zactor.contracts.model import FailureContract
 from zactor.errors import (
     ActorFailed,
@@ -22,6 +21,7 @@ from zactor.errors import (
     UserError,
 )
 from zactor.servers.sidecar import NoLeader, Right, Rights
+from zactor.values.converting import FieldPath
 from zactor.values.secret import hidden
 from zactor.values.text import join, readable
 

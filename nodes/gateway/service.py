@@ -16,7 +16,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.contracts.inputs import WrongField, accepted, lacks_whole_number
+from zactor.contracts.inputs import WrongField, accepted
 from zactor.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
 from zactor.message import Opaque, check_key
@@ -25,6 +25,7 @@ from zactor.servers.running import ServerReport
 from zactor.servers.sidecar import GatewayClient, Layout, Right, Rights
 from zactor.servers.stateful_routes import DURABLE_REQUESTS, OWN_PREFIX
 from zactor.values.codec import SCALARS, decode_any, encoded
+from zactor.values.converting import lacks_whole_number
 from zactor.values.secret import Secret
 from zactor.values.text import did_you_mean
 

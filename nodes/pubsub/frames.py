@@ -30,8 +30,11 @@ def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
     return [key_of(value).encode(), words.encode(words.plain(value))]
 
 
-def message_of(frames: Sequence[bytes], kind: Any) -> Any:
-    """Return the message of the class `kind` in a client's two frames. Raises if the frames do not fit the class."""
+def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongValueError] | None = None) -> Any:
+    """Return the message of the class `kind` in a client's two frames. Raises if the frames do not fit the class.
+
+    `tolerated` gets the errors in spite of which the message is taken: see `zactor.values.converting`.
+    """
     if len(frames) != 2:
         raise ValueError(f"expected 2 frames, a key and a JSON object, found {len(frames)}")
     fields = _decode_fields(frames[1])
@@ -42,7 +45,8 @@ def message_of(frames: Sequence[bytes], kind: Any) -> Any:
         raise ValueError(f"{kind.__name__} has no field {min(unknown)!r}")
     if any(isinstance(value, dict) and "zactor.value" in value for value in fields.values()):
         raise ValueError("a field is plain JSON, and no stored value")  # that would import classes and skip validators
-    return kind(**{name: words.typed(value, types[name], is_code=True) for name, value in fields.items()})
+    values = {name: words.typed(each, types[name], is_code=True, tolerated=tolerated) for name, each in fields.items()}
+    return kind(**values)
 
 
 @functools.cache

@@ -346,9 +346,9 @@ def test_a_misspelt_key_within_a_value_is_a_mistake_like_any_other() -> None:
 
 def test_a_model_says_which_of_its_fields_is_wrong() -> None:
     holder, _ = actor_of(Train)
-    with pytest.raises(UserError, match=r"value: leaves: Input should be a valid datetime[^\n]*; stops\.0: [^\n]*$"):
+    with pytest.raises(UserError, match=r"value\.leaves: input should be a valid datetime"):
         typed_settings(holder, {"value": {"leaves": "soon", "stops": [5]}})
-    with pytest.raises(UserError, match=r"Told\.value: leaves: Field required"):
+    with pytest.raises(UserError, match=r"Told\.value\.leaves: field required"):
         build_message(holder, "Told", [], '{"value": {}}')
 
 

@@ -82,7 +82,7 @@ def build_message(
     messages = describe(kind).messages if messages is None else messages
     if name not in messages:
         raise not_handled(kind.__name__, name, messages)
-    return built(messages[name], words_for(described(messages[name]), fields, body))
+    return built(messages[name], words_for(described(messages[name]), fields, body), warn=say)
 
 
 def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:
@@ -93,7 +93,7 @@ def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:
 
 def with_fields(message: Any, settings: list[str]) -> Any:
     """Return a copy of a message with the values of the `FIELD=VALUE` words in `settings`. Raises `UserError`."""
-    return built(type(message), words_for(described(type(message)), settings, None), message)
+    return built(type(message), words_for(described(type(message)), settings, None), message, say)
 
 
 def describe_fields(message: type[Message[Any]]) -> str:

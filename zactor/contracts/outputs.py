@@ -12,9 +12,9 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.contracts.fields import tag_of
 from zactor.values import words
 from zactor.values.codec import PLAIN
+from zactor.values.fields import tag_of
 from zactor.values.renames import former_names_of
 from zactor.values.secret import BLANK, hidden, holds_secret, is_secret
 from zactor.values.shapes import (

@@ -25,7 +25,11 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.contracts.fields import (
+from zactor.contracts.model import Schema
+from zactor.contracts.outputs import rendered
+from zactor.values import rules
+from zactor.values.classes import base_of
+from zactor.values.fields import (
     CallerField,
     fields_in,
     has_named_fields,
@@ -34,10 +38,6 @@ from zactor.contracts.fields import (
     tag_of,
     union_arms,
 )
-from zactor.contracts.model import Schema
-from zactor.contracts.outputs import rendered
-from zactor.values import rules
-from zactor.values.classes import base_of
 from zactor.values.secret import holds_secret, is_secret
 from zactor.values.shapes import Bulk, Ref, class_of, is_model, is_row, pair_types, resolved, types_of, unit_of
 

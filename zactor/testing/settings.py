@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 from zactor.actor import Actor, describe
@@ -20,12 +21,15 @@ def stage_settings(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
     for name, value in given.items():
         if value is None or not _is_written(value):
             continue
+        tolerated: list[WrongValueError] = []
         try:
-            converted[name] = typed(value, settings[name].type, is_code=True)
+            converted[name] = typed(value, settings[name].type, is_code=True, tolerated=tolerated)
         except WrongValueError as error:
             is_whole = isinstance(value, float) and value.is_integer() and fits(settings[name].type, int(value))
             if not (is_whole or fits(settings[name].type, value)):  # Python has written `1e9` for a whole number
                 raise TypeError(f"{kind.__name__}: the setting {join(name, *error.path)}: {error}") from None
+        for each in tolerated:
+            warnings.warn(f"{kind.__name__}: the setting {join(name, *each.path)}: {each.as_warning()}", stacklevel=3)
     return converted
 
 

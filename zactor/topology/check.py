@@ -16,7 +16,7 @@ from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
 from zactor.topology.model import NodeSpec
-from zactor.topology.settings import convert_settings
+from zactor.topology.settings import SettingProblem, convert_settings
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
 from zactor.values.words import digits_kept
@@ -123,7 +123,11 @@ def check_settings(
     """Report the settings that do not fit a kind. If all fit, change their numbers to forms that keep all digits in
     JSON.
     """
-    _converted, problems = convert_settings(kind, settings)
+    warnings: list[SettingProblem] = []
+    _converted, problems = convert_settings(kind, settings, warnings)
+    for warning in warnings:
+        steps = (*path, *warning.path)
+        report.add_notice(tree.place(*steps), f"{join(within, *steps)}: {warning.message}")
     for problem in problems:
         steps = (*path, *problem.path)
         report.add(tree.place(*steps, of_key=problem.of_key), join(within, *steps), problem.message, problem.hint)

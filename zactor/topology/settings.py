@@ -34,8 +34,13 @@ def typed_settings(kind: type[Actor], raw: dict[str, Any]) -> dict[str, Any]:
     return converted
 
 
-def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, Any], list[SettingProblem]]:
-    """Convert settings as `typed_settings` does, but return the errors instead of raising them."""
+def convert_settings(
+    kind: type[Actor], raw: dict[str, Any], warnings: list[SettingProblem] | None = None
+) -> tuple[dict[str, Any], list[SettingProblem]]:
+    """Convert settings as `typed_settings` does, but return the errors instead of raising them.
+
+    `warnings` gets the errors in spite of which a setting is taken, since an earlier zactor took it.
+    """
     about = describe(kind)
     converted: dict[str, Any] = {}
     problems: list[SettingProblem] = []
@@ -49,10 +54,13 @@ def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, 
             text = f"{kind.__name__} has no setting {word(name)}."
             problems.append(SettingProblem((name,), text, hint or listed, of_key=True))
             continue
+        tolerated: list[WrongValueError] = []
         try:
-            converted[name] = typed(value, setting.type)
+            converted[name] = typed(value, setting.type, tolerated=tolerated)
         except WrongValueError as error:
             problems.append(SettingProblem((name, *error.path), str(error)))
+        if warnings is not None:
+            warnings += [SettingProblem((name, *each.path), each.as_warning()) for each in tolerated]
     for name, setting in about.settings.items():
         if name not in raw and setting.default is msgspec.UNSET:
             text = f"missing: {kind.__name__} needs this setting: {form_of(setting.type)}"

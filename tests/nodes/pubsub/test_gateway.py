@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from pathlib import Path
+from typing import TypedDict
 
 import msgspec
 import pytest
@@ -17,6 +18,7 @@ from zactor.cli.main import run
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Opaque, encode
 from zactor.testing import Simulated
+from zactor.values.converting import WrongValueError
 
 READING = f"{Path(__file__).parents[3]}/configs/pipeline.py:Reading"
 
@@ -92,3 +94,18 @@ def test_a_client_cannot_send_a_value_in_the_form_in_which_programs_store_it() -
     assert message_of([b"k", b'{"number":1}'], New) == New(key="k", number=1)
     with pytest.raises(ValueError, match="plain JSON"):
         message_of([b"k", b'{"number":{"zactor.value":"01"}}'], New)
+
+
+class Limits(TypedDict, total=False):
+    limit: int
+
+
+class Configured(Message[None]):
+    limits: Limits
+
+
+def test_a_key_that_was_overlooked_before_is_tolerated() -> None:
+    tolerated: list[WrongValueError] = []
+
+    assert message_of([b"k", b'{"limits":{"limt":1}}'], Configured, tolerated) == Configured(limits={})
+    assert [each.path for each in tolerated] == [("limt",)]

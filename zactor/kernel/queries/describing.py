@@ -41,12 +41,14 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 
-class Encoded(msgspec.Struct, frozen=True):
+class Encoded(msgspec.Struct, frozen=True, omit_defaults=True):
     """An encoded message or answer: the body, the pieces of bulk, and the layout of the class."""
 
     body: bytes
     blobs: tuple[bytes, ...]
     layout: Layout | None
+    warnings: tuple[str, ...] = ()
+    """Warnings about the arguments from which a message was made."""
 
 
 class Describe(Message[KindDescription], wire="$describe"):
@@ -68,9 +70,10 @@ class Write(Message[Encoded], wire="$write"):
 
     def answered(self, kind: type[Actor]) -> Encoded:
         """Return the answer for a node of this kind. Raises `UserError`."""
-        message = built(_message(kind, self.message), self.words)
+        warnings: list[str] = []
+        message = built(_message(kind, self.message), self.words, warn=warnings.append)
         body, blobs = split(message)
-        return Encoded(encoded(body), blobs, layout_of(type(message)))
+        return Encoded(encoded(body), blobs, layout_of(type(message)), tuple(warnings))
 
 
 class Show(Message[ShownAnswer], wire="$show"):
@@ -83,7 +86,8 @@ class Show(Message[ShownAnswer], wire="$show"):
 
     def answered(self, kind: type[Actor]) -> ShownAnswer:
         """Return the answer for a node of this kind."""
-        answer = _decoded(output_of(_message(kind, self.message)), *msgspec.structs.astuple(self.result))
+        result = self.result
+        answer = _decoded(output_of(_message(kind, self.message)), result.body, result.blobs, result.layout)
         return shown(answer, is_exact=self.is_exact)
 
 

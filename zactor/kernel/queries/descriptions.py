@@ -6,6 +6,7 @@ These functions run wherever the classes are: in the node's process (`describing
 from __future__ import annotations
 
 import inspect
+from collections.abc import Callable
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -155,8 +156,16 @@ def _takes(annotation: object) -> Takes:
     return "text" if str in kinds else "word"
 
 
-def built(message: type[Message[object]], given: tuple[FieldArgument, ...], start: object = None) -> Message[object]:
-    """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`."""
+def built(
+    message: type[Message[object]],
+    given: tuple[FieldArgument, ...],
+    start: object = None,
+    warn: Callable[[str], None] | None = None,
+) -> Message[object]:
+    """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`.
+
+    With `warn`, the errors that an earlier zactor has overlooked are only warnings.
+    """
     known = _fields(message)
     written: dict[str, object] = {}
     for word in given:
@@ -172,7 +181,7 @@ def built(message: type[Message[object]], given: tuple[FieldArgument, ...], star
         if name not in written and field.required and start is None:
             raise UserError(f"{message.__name__} needs {name!r}; it has {described(message).listed()}")
     values = {} if start is None else {name: getattr(start, name) for name in known}
-    values |= {name: _convert(value, known[name], message) for name, value in written.items()}
+    values |= {name: _convert(value, known[name], message, warn) for name, value in written.items()}
     for name, value in values.items():
         try:
             encoded(packed(value, known[name].type))
@@ -219,18 +228,19 @@ def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[M
         raise UserError(f"{message.__name__}.{field.name}: {text}") from None
 
 
-def _convert(value: object, field: msgspec.structs.FieldInfo, message: type[Message[object]]) -> object:
+def _convert(
+    value: object, field: msgspec.structs.FieldInfo, message: type[Message[object]], warn: Callable[[str], None] | None
+) -> object:
     """Check a value from `--body` or from an argument as strictly as a value from the wire."""
-    if has_rules_within(field.type):
-        from zactor.contracts.inputs import WrongField, converted  # few messages need it
-
-        try:
-            return converted(field.type, value)
-        except WrongField as wrong:
-            raise UserError(f"{join(message.__name__, field.name, *wrong.path)}: {wrong}") from None
+    tolerated: list[words.WrongValueError] = []
+    is_strict = warn is None or has_rules_within(field.type)  # a field with rules was always checked in full
     try:
-        return words.typed(value, field.type, is_code=True)
+        converted = words.typed(value, field.type, is_code=True, tolerated=None if is_strict else tolerated)
     except words.WrongValueError as problem:
         where = join(message.__name__, field.name, *problem.path)
         text = f"{problem.got}; it has {described(message).listed()}" if problem.got else str(problem)
         raise UserError(f"{where}: {text}") from None
+    if warn is not None:
+        for each in tolerated:
+            warn(f"{join(message.__name__, field.name, *each.path)}: {each.as_warning()}")
+    return converted

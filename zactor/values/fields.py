@@ -15,6 +15,7 @@ from zactor.values.shapes import (
     WRAPPERS,
     arms_of,
     class_of,
+    is_read_only,
     is_required_key,
     is_struct,
     is_typed_dict,
@@ -24,7 +25,7 @@ from zactor.values.shapes import (
 
 
 class CallerField(NamedTuple):
-    """A field of a class, as a caller of a gateway sees it.
+    """A field of a class, as its input from outside has it.
 
     The caller writes `name`, which differs from `attribute` in a struct with `rename`. A field without a default has
     `msgspec.NODEFAULT`.
@@ -51,16 +52,21 @@ def is_collection(own: Any) -> bool:
 
 
 @functools.lru_cache(maxsize=4096)
-def fields_in(kind: Any) -> tuple[CallerField, ...]:
-    """Return the fields that a caller gives to make an object of a class, or of a generic class such as `Page[int]`."""
+def fields_in(kind: Any, *, has_all: bool = False) -> tuple[CallerField, ...]:
+    """Return the fields that a caller gives to make an object of a class, or of a generic class such as `Page[int]`.
+
+    With `has_all`, a dataclass also has the fields that its `__init__` does not take. They are never required.
+    """
     own = class_of(kind)
     types = types_of(kind)
     if is_typed_dict(own):
-        return tuple(CallerField(name, name, each, is_required_key(own, name, each)) for name, each in types.items())
+        return tuple(
+            CallerField(name, name, _unmarked(each), is_required_key(own, name, each)) for name, each in types.items()
+        )
     fields: Any
     missing: object
     if dataclasses.is_dataclass(own):
-        fields = [each for each in dataclasses.fields(own) if each.init]
+        fields = [each for each in dataclasses.fields(own) if each.init or has_all]
         missing = dataclasses.MISSING
     else:
         fields = msgspec.structs.fields(own)
@@ -70,12 +76,22 @@ def fields_in(kind: Any) -> tuple[CallerField, ...]:
             name=getattr(each, "encode_name", each.name),
             attribute=each.name,
             type=types[each.name],
-            is_required=each.default is missing and each.default_factory is missing,
+            is_required=each.default is missing and each.default_factory is missing and getattr(each, "init", True),
             default=msgspec.NODEFAULT if each.default is missing else each.default,
             factory=None if each.default_factory is missing else each.default_factory,
         )
         for each in fields
     )
+
+
+def _unmarked(annotation: Any) -> Any:
+    """Return the type of a typed dict's key without `Required`, `NotRequired` and `ReadOnly`, which msgspec refuses."""
+    origin: object = typing.get_origin(annotation)
+    if origin is typing.Annotated:
+        inner, *extras = typing.get_args(annotation)
+        return typing.Annotated[_unmarked(inner), *extras]
+    is_marked = origin in (typing.Required, typing.NotRequired) or is_read_only(origin)
+    return _unmarked(typing.get_args(annotation)[0]) if is_marked else annotation
 
 
 class StructTag(msgspec.Struct, frozen=True):

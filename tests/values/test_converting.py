@@ -1,0 +1,247 @@
+"""One table of types and inputs, for each way in: a setting, `--set`, `zactor ask`, and the body of a request."""
+
+import dataclasses
+import datetime as dt
+import json
+from collections import OrderedDict, deque
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Any, Generic, NamedTuple, NewType, NotRequired, TypeVar
+
+import msgspec
+import pydantic
+import pytest
+from typing_extensions import TypeAliasType, TypedDict
+
+from tests.values.test_words import actor_of
+from zactor import Duration, Secret, UserError
+from zactor.contracts.inputs import WrongField, accepted
+from zactor.kernel.queries.describing import Write
+from zactor.kernel.queries.descriptions import FieldArgument
+from zactor.message import decoder
+from zactor.plugins import registry
+from zactor.testing.settings import stage_settings
+from zactor.topology import model
+from zactor.topology.read import read
+from zactor.topology.settings import typed_settings
+from zactor.values import codec, words
+from zactor.values.text import join
+
+T = TypeVar("T")
+
+SECOND = 10**9
+
+
+class Rule(msgspec.Struct, frozen=True):
+    limit: int = 100
+
+
+class Options(TypedDict):
+    limit: NotRequired[int]
+    wait: NotRequired[Duration]
+
+
+class Pair(NamedTuple):
+    rule: Rule
+    weight: int = 1
+
+
+class Page(msgspec.Struct, Generic[T]):
+    item: T
+
+
+class Allow(msgspec.Struct, tag=True):
+    limit: int = 100
+
+
+class Deny(msgspec.Struct, tag=True):
+    limit: int = 100
+
+
+class Exact(pydantic.BaseModel, strict=True):
+    limit: int
+
+
+@pydantic.dataclasses.dataclass
+class Checked:
+    limit: pydantic.PositiveInt = 100
+
+
+@dataclasses.dataclass
+class Login:
+    password: Secret
+    tries: pydantic.PositiveInt = 1
+
+
+NamedRule = NewType("NamedRule", Rule)
+Rules = TypeAliasType("Rules", list[Rule])
+
+RIGHT: list[tuple[Any, str, Any]] = [
+    (int, "5.0", 5),
+    (float | int, "5", 5),
+    (list[Decimal | int], "[5]", [5]),
+    (Sequence[Rule], '[{"limit": 5}]', [Rule(5)]),
+    (Mapping[str, Rule], '{"a": {}}', {"a": Rule()}),
+    (deque[Rule], "[{}]", deque([Rule()])),
+    (Rules, '[{"limit": 5}]', [Rule(5)]),
+    (Pair, '[{"limit": 5}]', Pair(Rule(5))),
+    (Options, '{"limit": 5, "wait": "2s"}', {"limit": 5, "wait": 2 * SECOND}),
+    (Sequence[Duration], '["2s"]', [2 * SECOND]),
+    (Sequence[Decimal], "[1.10]", [Decimal("1.10")]),
+    (Page[Decimal], '{"item": 1.10}', Page(Decimal("1.10"))),
+    (list[Allow | Deny], '[{"type": "Deny"}]', [Deny()]),
+    (list[dt.timedelta], '["PT2S"]', [dt.timedelta(seconds=2)]),
+    (list[Annotated[str, pydantic.AfterValidator(str.lower)]], '["Ada"]', ["ada"]),
+    (Checked, '{"limit": 5}', Checked(5)),
+]
+
+WRONG: list[tuple[Any, str, str]] = [
+    (list[Rule], '[{"limt": 5}]', "value[0].limt"),
+    (dict[str, Rule | None], '{"a": {"limt": 5}}', "value.a.limt"),
+    (Page[Rule], '{"item": {}, "itm": 1}', "value.itm"),
+    (Sequence[Rule], '[{"limit": "5"}]', "value[0].limit"),
+    (Mapping[str, int], '{"a": 1, "b": 1.5}', "value.b"),
+    (Sequence[Duration], '["soon"]', "value[0]"),
+    (Allow | Deny, '{"limit": 5}', "value.type"),
+    (Page[Rule], "{}", "value.item"),
+]
+
+OVERLOOKED: list[tuple[Any, str, str, Any]] = [
+    (Sequence[Rule], '[{"limt": 5}]', "value[0].limt", [Rule()]),
+    (Mapping[str, Rule], '{"a": {"limt": 5}}', "value.a.limt", {"a": Rule()}),
+    (OrderedDict[str, Rule], '{"a": {"limt": 5}}', "value.a.limt", OrderedDict(a=Rule())),
+    (list[Options], '[{"limt": 5}]', "value[0].limt", [{}]),
+    (Pair, '[{"limt": 5}]', "value[0].limt", Pair(Rule())),
+    (NamedRule, '{"limt": 5}', "value.limt", Rule()),
+    (Page[Rule], '{"item": {"limt": 5}}', "value.item.limt", Page(Rule())),
+    (Allow | Deny, '{"type": "Deny", "limt": 5}', "value.limt", Deny()),
+    (Rule | int, '{"limt": 5}', "value.limt", Rule()),
+    (Exact, '{"limit": "5"}', "value.limit", Exact(limit=5)),
+]
+"""Errors that zactor 0.4.0 has found only in a request."""
+
+
+class Taken(NamedTuple):
+    value: Any
+    warnings: Sequence[str] = ()
+
+
+def _setting(annotation: Any, written: str, *overrides: str) -> Taken:
+    kind = actor_of(annotation, has_field=False)[0]
+    text = f"name: t\nnodes:\n  a: {{kind: '{registry.lend(kind)}'{written}}}\n"
+    topology = read(text, Path("t.yaml"), inline=True, overrides={"--set": overrides})
+    sent = msgspec.json.decode(words.encode(topology.processes[0].instances[0]), type=model.Instance)
+    return Taken(typed_settings(kind, sent.settings)["value"], topology.notices)
+
+
+def by_topology(annotation: Any, text: str) -> Taken:
+    return _setting(annotation, f", settings: {{value: {text}}}")
+
+
+def by_set(annotation: Any, text: str) -> Taken:
+    return _setting(annotation, "", f"a.value={text}")
+
+
+def by_ask(annotation: Any, text: str) -> Taken:
+    kind, told = actor_of(annotation)
+    made = Write(node="a", message="Told", words=(FieldArgument("value", text.encode()),)).answered(kind)
+    return Taken(codec.read(decoder(told), told, made.body).value, made.warnings)
+
+
+def by_request(annotation: Any, text: str) -> Taken:
+    try:
+        return Taken(accepted(actor_of(annotation)[1], f'{{"value": {text}}}'.encode(), "json").value)
+    except WrongField as wrong:
+        raise UserError(f"{join(*wrong.path)}: {wrong}") from None
+
+
+Way = Callable[[Any, str], Taken]
+
+OF_PEOPLE = [by_topology, by_set, by_ask]
+
+
+@pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
+@pytest.mark.parametrize(("annotation", "text", "value"), RIGHT, ids=str)
+def test_each_way_gives_the_same_value(way: Way, annotation: Any, text: str, value: Any) -> None:
+    taken = way(annotation, text)
+
+    assert repr(taken.value) == repr(value)
+    assert not taken.warnings
+
+
+@pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
+@pytest.mark.parametrize(("annotation", "text", "place"), WRONG, ids=str)
+def test_each_way_refuses_the_same_part(way: Way, annotation: Any, text: str, place: str) -> None:
+    with pytest.raises(UserError) as raised:
+        way(annotation, text)
+
+    assert f"{place}: " in str(raised.value)
+
+
+@pytest.mark.parametrize(("annotation", "text", "place", "value"), OVERLOOKED, ids=str)
+def test_input_that_passed_before_passes_with_a_warning(annotation: Any, text: str, place: str, value: Any) -> None:
+    for way in OF_PEOPLE:
+        taken = way(annotation, text)
+        [warning] = taken.warnings
+        assert taken.value == value
+        assert f"{place}: " in warning
+    with pytest.warns(UserWarning, match="as earlier versions did"):
+        assert stage_settings(actor_of(annotation)[0], {"value": json.loads(text)}) == {"value": value}
+    with pytest.raises(UserError) as raised:
+        by_request(annotation, text)
+    assert f"{place}: " in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "text"),
+    [(pydantic.PositiveInt, "-1"), (list[pydantic.PositiveInt], "[-1]"), (Checked, '{"limit": -1}')],
+    ids=str,
+)
+def test_a_broken_rule_is_a_warning_in_a_setting_and_an_error_in_a_message(annotation: Any, text: str) -> None:
+    taken = by_topology(annotation, text)
+
+    assert "-1" in repr(taken.value)
+    assert "greater than 0" in taken.warnings[0]
+    for way in (by_ask, by_request):
+        with pytest.raises(UserError, match="greater than 0"):
+            way(annotation, text)
+
+
+def test_a_validator_that_has_never_run_on_a_setting_does_not_stop_the_node() -> None:
+    taken = by_topology(Annotated[int, pydantic.AfterValidator(len)], "5")
+
+    assert taken.value == 5
+    assert "has raised TypeError" in taken.warnings[0]
+
+
+def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:
+    taken = by_topology(Sequence[Duration], "[5]")
+
+    assert taken.value == [5]
+    assert "value[0]: " in taken.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "text", "value"),
+    [
+        (Sequence[dt.timedelta], '["2s"]', [dt.timedelta(seconds=2)]),
+        (list[float | str], '["inf"]', [float("inf")]),
+        (Allow, "{}", Allow()),
+        (list[Annotated[Duration, pydantic.Field(gt=0)]], '["2s"]', [2 * SECOND]),
+    ],
+    ids=str,
+)
+@pytest.mark.parametrize("way", OF_PEOPLE)
+def test_a_person_may_write_short_forms(way: Way, annotation: Any, text: str, value: Any) -> None:
+    assert way(annotation, text) == (value, ())
+
+
+def test_no_error_and_no_warning_quotes_a_value_beside_a_secret() -> None:
+    tolerated: list[words.WrongValueError] = []
+    words.typed([{"password": "hush-hush", "tries": 0, "pasword": "hush-hush"}], Sequence[Login], tolerated=tolerated)
+    with pytest.raises(words.WrongValueError) as raised:
+        words.typed(["hush-hush"], Sequence[Login])
+
+    assert tolerated
+    assert "hush" not in f"{tolerated} {raised.value}"

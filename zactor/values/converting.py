@@ -1,0 +1,559 @@
+"""Converts plain values from outside to declared types: for settings, command lines and gateways alike.
+
+A *plain* value has texts, numbers, lists and mappings, as YAML and JSON have them. Types are as strict as on the wire:
+`5` is no text, and `"5"` is no number. msgspec converts the standard types, in C. pydantic checks its own models, and
+each type that has pydantic's rules. `Converter` goes through all other types, and hands the parts to those two.
+
+zactor 0.4.0 did not check rules in settings, nor keys and quantities in some containers, such as a `Sequence`. Input
+that it accepted must still pass. So a caller may *tolerate* such errors: it gets them in a list, and warns the user.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+import enum
+import functools
+import re
+import typing
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Any, TypeAlias
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.units import ByteSize, Duration, Nanoseconds, Unit, parse_duration
+from zactor.values import arrays, classes, models, rules
+from zactor.values.fields import fields_in, has_named_fields, is_collection, limits_of, tag_of, union_arms
+from zactor.values.reading import concrete, value_of
+from zactor.values.secret import BLANK, holds_secret
+from zactor.values.shapes import (
+    arms_of,
+    bare,
+    class_of,
+    hints_of,
+    is_model,
+    is_row,
+    is_struct,
+    item_types,
+    names_of,
+    pair_types,
+    resolved,
+    types_of,
+    unit_of,
+)
+from zactor.values.text import did_you_mean, word
+
+FieldPath: TypeAlias = tuple[str | int, ...]
+
+Leaf: TypeAlias = Callable[[Any, Any, FieldPath], Any]
+"""A function for each innermost part of a plain value. It gets the part's type, value and path."""
+
+SEARCHED_MAX = 10_000
+"""The most items of a collection that are converted again one by one, only to find the key of the wrong item."""
+
+_ANY_KEY = "..."
+"""The step that msgspec writes for each key of a dict."""
+
+_PROBLEM = re.compile(r"(.*?)(?: - at `(?:key` in `)?\$(.*)`)?", re.DOTALL)
+_STEP = re.compile(r"\.([^.\[]+)|\[([0-9]+)\]|\[(\.\.\.)\]")
+_FIELD_PROBLEM = re.compile(r"Object (missing required|contains unknown) field `(.*)`", re.DOTALL)
+_MISMATCH = re.compile(r"expected ([\w |]+), got [\w.]+")
+_NOT_FINITE = re.compile(r"([+-]?)(?:\.?nan|\.?inf|infinity)", re.IGNORECASE)
+_STANDARD_MODULES = ("builtins", "datetime", "uuid", "typing", "collections.abc", "types")
+
+
+class WrongValueError(Exception):
+    """A plain value does not fit its declared type. `path` has the keys and indexes of the wrong part.
+
+    `got` is msgspec's own wording of the problem, or "" if msgspec did not find the problem.
+    """
+
+    def __init__(self, path: FieldPath, message: str, got: str = "") -> None:
+        super().__init__(message)
+        self.path = path
+        self.got = got
+
+    def as_warning(self) -> str:
+        """Return the text of an error that was tolerated."""
+        return f"{self} (zactor goes on, as earlier versions did)"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Converter:
+    """Converts plain values to declared types."""
+
+    is_written: bool = True
+    """Whether a person has written the value. A person may write `inf` and `5s` for a float and a `timedelta`, name a
+    renamed field by its attribute, and leave out a tag that tells nothing apart. A gateway keeps to its JSON Schema."""
+    has_decimals: bool = True
+    """Whether a number may be a `Decimal`, because a float would lose its digits."""
+    is_code: bool = True
+    """Whether a quantity may also be the bare number that Python code uses, such as nanoseconds for a `Duration`."""
+    whole: Any = None
+    """The type of the whole value. If that type holds a secret, errors quote no part of the value."""
+    tolerated: list[WrongValueError] | None = None
+    """Gets the errors that zactor 0.4.0 has overlooked. With None, they are raised like all others."""
+
+    def value(self, annotation: Any, plain: Any, path: FieldPath = ()) -> Any:
+        """Convert a plain value to a type. Raises `WrongValueError`, and all else that a user's validator raises."""
+        if self.tolerated is None or _was_checked(annotation):
+            return self._converted(annotation, plain, path)
+        return self._tolerantly(annotation, plain, path)
+
+    def _converted(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        if _is_standard(annotation):
+            try:
+                return self._by_msgspec(annotation, plain, path, has_words=self.is_written)
+            except WrongValueError as wrong:
+                if _ANY_KEY not in wrong.path[len(path) :] or len(plain) > SEARCHED_MAX:
+                    raise
+                # msgspec has not named the key of the wrong item. The code below finds the key.
+        kind = resolved(annotation)
+        own = class_of(kind)
+        if rules.has_rules(annotation) or rules.is_checked_dataclass(kind):
+            return self._with_rules(annotation, plain, path)
+        if (arms := union_arms(kind)) != (kind,):
+            return self._one_of(arms, plain, path)
+        if is_model(own):
+            return self._by_pydantic(own, plain, path)
+        if unit_in(annotation) is not None or (self.is_written and isinstance(plain, list) and _is_array_like(own)):
+            return self._by_msgspec(annotation, plain, path)
+        if has_named_fields(own):
+            return self._object(kind, plain, path)
+        if is_collection(own):
+            return self._collection(annotation, plain, path)
+        return self._by_msgspec(annotation, plain, path)
+
+    def _tolerantly(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        """Convert a part that zactor 0.4.0 left to msgspec. If only msgspec takes the part, tolerate the error."""
+        assert self.tolerated is not None
+        try:
+            return self._converted(annotation, plain, path)
+        except WrongValueError as wrong:
+            try:
+                value = msgspec.convert(digits_kept(plain, annotation), annotation, str_keys=True, dec_hook=_custom)
+            except (msgspec.ValidationError, TypeError):
+                raise wrong from None
+            self.tolerated.append(wrong)
+            return value
+
+    # --- unions, objects and collections
+    def _one_of(self, arms: tuple[Any, ...], plain: Any, path: FieldPath) -> Any:
+        """Convert a value to the first type of a union that takes it. If none does, raise the most useful error."""
+        if plain is None and type(None) in arms:
+            return None
+        others = [arm for arm in arms if arm is not type(None)]
+        if len(others) == 1:
+            return self.value(others[0], plain, path)
+        if plain.__class__ in (int, float):  # as in msgspec, 5 stays an int in `float | int`
+            others.sort(key=lambda arm: arm is not plain.__class__)
+        elif isinstance(plain, str) and str in others and self.tolerated is not None:
+            others.sort(key=rules.has_rules)  # a setting "2" has always been a text in `PositiveInt | str`
+        tags = [tag for arm in others if (tag := tag_of(class_of(resolved(arm)))) is not None]
+        errors: list[WrongValueError] = []
+        for is_tolerant in (False,) if self.tolerated is None else (False, True):
+            for arm in others:
+                tolerated: list[WrongValueError] = []
+                trial = dataclasses.replace(self, tolerated=tolerated if is_tolerant else None)
+                try:
+                    if len(tags) > 1:
+                        _check_tag(class_of(resolved(arm)), plain, path, is_required=True)
+                    value = trial.value(arm, plain, path)
+                except WrongValueError as error:
+                    errors.append(error)
+                    continue
+                if self.tolerated is not None:
+                    self.tolerated.extend(tolerated)
+                return value
+        # The writer probably meant the type whose tag fits, and in which the conversion came furthest.
+        of_tags = {(*path, tag.field) for tag in tags}
+        raise max(errors, key=lambda each: (each.path not in of_tags, len(each.path)))
+
+    def _object(self, kind: Any, plain: Any, path: FieldPath) -> Any:
+        own = class_of(kind)
+        if not isinstance(plain, dict):
+            plain = self._checked(dict, kind, floats(plain), path)
+        _check_tag(own, plain, path, is_required=not self.is_written)
+        plain = self._known_keys(kind, plain, path)
+        values = {}
+        for field in fields_in(kind, has_all=self.is_written):
+            place = (*path, field.name)
+            if field.name not in plain:
+                if field.is_required:
+                    raise WrongValueError(place, "missing field")
+            elif self.tolerated is not None and field.type != hints_of(own)[field.attribute]:  # a type variable
+                values[field.attribute] = self._tolerantly(field.type, plain[field.name], place)
+            else:
+                values[field.attribute] = self.value(field.type, plain[field.name], place)
+        try:
+            return _without_init(own, values) if self.is_written and dataclasses.is_dataclass(own) else own(**values)
+        except (ValueError, TypeError) as refusal:  # of `__post_init__`
+            raise WrongValueError(path, str(refusal)) from None
+
+    def _known_keys(self, kind: Any, plain: dict[Any, Any], path: FieldPath) -> dict[Any, Any]:
+        """Return the input for an object by the names of its fields. Raises `WrongValueError` for any other key."""
+        own = class_of(kind)
+        names = [each.name for each in fields_in(kind, has_all=self.is_written)]
+        tag = tag_of(own)
+        if self.is_written:
+            plain = _by_wire_names(own, plain)
+        for key in plain:
+            if key in names or (tag is not None and key == tag.field):
+                continue
+            hint = did_you_mean(str(key), names)
+            if self.is_written:
+                text = f"{own.__name__} has no field {word(key)}.{hint or f' It has: {_listed(names)}.'}"
+            else:
+                text = f"unknown field.{hint or f' {own.__name__} has: {_listed(names)}'}"
+            raise WrongValueError((*path, str(key)), text)
+        return plain
+
+    def _collection(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        kind = resolved(annotation)
+        own = class_of(kind)
+        container = dict if issubclass(own, Mapping) else list
+        if not isinstance(plain, container):
+            plain = self._checked(container, kind, floats(plain), path)
+        if limits := limits_of(annotation):
+            self._checked(typing.Annotated[container, *limits], kind, plain, path)
+        items: Any
+        if isinstance(plain, dict):
+            key, item = pair_types(kind)
+            items = {
+                self._key(key, name, path): self.value(item, each, (*path, str(name))) for name, each in plain.items()
+            }
+        else:
+            types = _item_types(kind, len(plain))
+            required_count = len(types) - len(getattr(own, "_field_defaults", ()))
+            if not required_count <= len(plain) <= len(types):
+                raise WrongValueError(path, f"expected an array of length {len(types)}")
+            items = [self.value(types[index], each, (*path, index)) for index, each in enumerate(plain)]
+        try:
+            if is_row(own):
+                return own(*items)
+            if own is defaultdict:
+                return own(None, items)
+            return (concrete(kind) or own)(items)
+        except (ValueError, TypeError) as refusal:  # a set of lists; the constructor of a subclass
+            raise WrongValueError(path, str(refusal)) from None
+
+    def _key(self, annotation: Any, name: Any, path: FieldPath) -> Any:
+        """Convert the key of a mapping. JSON has each key as a text, also if the declared type is a number."""
+        with contextlib.suppress(msgspec.ValidationError, TypeError):
+            return next(iter(msgspec.convert({name: None}, dict[annotation, None], str_keys=True)))
+        return self.value(annotation, name, (*path, str(name)))
+
+    # --- by pydantic
+    def _with_rules(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        """Convert a value to a type with pydantic's rules. zactor 0.4.0 has not applied them to a setting."""
+        try:
+            return self._by_pydantic(annotation, plain, path)
+        except Exception as problem:  # also of a validator that has never run before, or of a missing pydantic
+            if self.tolerated is None:
+                raise
+            kind = resolved(annotation)
+            if rules.is_checked_dataclass(kind):
+                value = self._object(kind, plain, path)
+            else:
+                value = self.value(_without_rules(annotation), plain, path)
+            unchecked = WrongValueError(path, f"checking its rules has raised {type(problem).__name__}")
+            self.tolerated.append(problem if isinstance(problem, WrongValueError) else unchecked)
+            return value
+
+    def _by_pydantic(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        adapter, reads_plain = rules.adapter_for(annotation)
+        try:
+            if not reads_plain:
+                return adapter.validate_python(self.value(_without_rules(annotation), plain, path))
+            if self.is_written:
+                plain = _PartMapper(self._for_pydantic, self._known_keys).mapped(annotation, plain, path)
+            elif self.has_decimals:
+                plain = digits_kept(plain, annotation)
+            return rules.validated(annotation, plain)
+        except ValueError as problem:
+            steps, because = rules.first_error(problem)
+            raise WrongValueError((*path, *steps), because) from None
+
+    def _for_pydantic(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        try:
+            return _with_digits(annotation, self._from_words(annotation, plain, path), path)
+        except WrongValueError:
+            if unit_in(annotation) is not None:
+                raise
+            return plain  # pydantic has more forms of a timedelta
+
+    # --- by msgspec
+    def _by_msgspec(self, annotation: Any, plain: Any, path: FieldPath, *, has_words: bool = True) -> Any:
+        if has_words:
+            prepared = _PartMapper(self._from_words).mapped(annotation, plain, path)
+        else:
+            prepared = floats(plain) if self.has_decimals else plain
+        try:
+            return msgspec.convert(prepared, annotation, str_keys=True, dec_hook=_custom)
+        except msgspec.ValidationError as error:
+            if lacks_whole_number(error) and (whole := _with_whole_numbers(plain)) is not None:
+                return self._by_msgspec(annotation, whole, path, has_words=has_words)
+            raise self._wrong(error, annotation, plain, path) from None
+        except TypeError as error:  # the fault is in the class, and not in the input
+            raise WrongValueError(path, f"a value of this type cannot be written: {error}") from error
+
+    def _checked(self, container: Any, kind: Any, plain: Any, path: FieldPath) -> Any:
+        """Return the input for a type as `container`, a dict or a list, without a look at the items."""
+        try:
+            return msgspec.convert(plain, container)
+        except msgspec.ValidationError as error:
+            raise self._wrong(error, kind, plain, path) from None
+
+    def _from_words(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        """Turn a quantity, a timedelta or a word such as `inf` into a value that msgspec takes."""
+        kind = resolved(annotation)
+        unit = unit_in(annotation)
+        try:
+            if unit is not None:
+                return plain if self.is_code and type(plain) in (int, Nanoseconds) else unit.parse(plain)
+            if kind is datetime.timedelta and isinstance(plain, str) and plain.lstrip("+-")[:1] not in ("P", "p"):
+                return _timedelta(plain)
+        except UserError as error:
+            raise WrongValueError(path, str(error)) from error
+        if kind is float and isinstance(plain, str) and _NOT_FINITE.fullmatch(plain):
+            return float(plain.replace(".", ""))  # YAML writes `.inf`
+        return plain if kind is Decimal else floats(plain)
+
+    def _wrong(self, error: msgspec.ValidationError, annotation: Any, plain: Any, path: FieldPath) -> WrongValueError:
+        """Reword an error of msgspec. A person is also told the value that was found."""
+        steps, got = problem_in(error)
+        if not self.is_written:
+            return WrongValueError((*path, *steps), got, got)
+        text = got
+        if mismatch := _MISMATCH.fullmatch(got):
+            forms = [] if steps else [arm._written_as for arm in arms_of(annotation) if hasattr(arm, "_written_as")]
+            text = f"expected {forms[0] if forms else mismatch[1]}"
+        found = _part_at(plain, steps)
+        is_explained = isinstance(found, dict) and text.endswith((".", "?"))  # by a sentence from the value's class
+        if not is_explained:
+            text += f", found {BLANK if holds_secret(self.whole) else word(found)}"
+        return WrongValueError((*path, *steps), text, got)
+
+
+class _PartMapper:
+    """Goes through a plain value and its type together, and replaces each innermost part by the result of `leaf`.
+
+    `keys` gets the type, the input and the path of each object, and returns the input by the names on the wire.
+    """
+
+    def __init__(self, leaf: Leaf, keys: Leaf | None = None) -> None:
+        self._leaf = leaf
+        self._keys = keys
+
+    def mapped(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        """Return a plain value of the same shape. Raises whatever `leaf` and `keys` raise."""
+        kind = resolved(annotation)
+        own = class_of(kind)
+        if len(arms_of(kind)) > 1:
+            return self._in_union(arms_of(kind), plain, path)
+        if unit_of(annotation) is not None:
+            return self._leaf(annotation, plain, path)
+        if isinstance(plain, dict) and is_model(own):
+            return _model_with_digits(own, plain)
+        if isinstance(plain, dict) and has_named_fields(own):
+            plain = _by_wire_names(own, plain) if self._keys is None else self._keys(kind, plain, path)
+            types = {each.name: each.type for each in fields_in(kind, has_all=True)}
+            return {key: self.mapped(types.get(key, Any), item, (*path, key)) for key, item in plain.items()}
+        if isinstance(plain, dict) and is_collection(own) and issubclass(own, Mapping):
+            _, item_type = pair_types(kind)
+            return {key: self.mapped(item_type, item, (*path, key)) for key, item in plain.items()}
+        if isinstance(plain, list) and is_collection(own) and len(inner := _item_types(kind, len(plain))) >= len(plain):
+            return [self.mapped(inner[index], item, (*path, index)) for index, item in enumerate(plain)]
+        return self._leaf(annotation, plain, path)
+
+    def _in_union(self, arms: tuple[Any, ...], plain: Any, path: FieldPath) -> Any:
+        """Go on with the first type of a union that takes the value."""
+        others = [arm for arm in arms if arm is not type(None)]
+        if plain is None and len(others) < len(arms):
+            return None
+        if len(others) == 1:
+            return self.mapped(others[0], plain, path)
+        for arm in others:
+            with contextlib.suppress(WrongValueError):
+                Converter(tolerated=[]).value(arm, plain)
+                return self.mapped(arm, plain, path)
+        return floats(plain)
+
+
+def with_parts(annotation: Any, plain: Any, leaf: Leaf) -> Any:
+    """Return a plain value in which `leaf` has replaced each innermost part."""
+    return _PartMapper(leaf).mapped(annotation, plain, ())
+
+
+def unit_in(annotation: Any) -> Unit | None:
+    """Return the unit of a quantity, also behind an alias, a `NewType` or `NotRequired`; or None."""
+    return unit_of(annotation) or unit_of(resolved(annotation, kept=(ByteSize, Duration)))
+
+
+# --- numbers
+def digits_kept(plain: Any, annotation: Any) -> Any:
+    """Return a plain value for JSON: a `Decimal` becomes a text where the type declares `Decimal`, else a float."""
+    return with_parts(annotation, plain, _with_digits)
+
+
+def floats(plain: Any) -> Any:
+    """Return a plain value with each `Decimal` replaced by a float, as is usual in JSON."""
+    if isinstance(plain, Decimal):
+        return float(plain)
+    if isinstance(plain, list):
+        return [floats(item) for item in plain]
+    return {key: floats(item) for key, item in plain.items()} if isinstance(plain, dict) else plain
+
+
+def lacks_whole_number(error: Exception) -> bool:
+    """Return whether msgspec has refused a float where it expects an int. JSON Schema counts `5.0` as an integer."""
+    return re.match(r"Expected `[^`]*\bint\b[^`]*`, got `float`", str(error)) is not None
+
+
+def _with_digits(annotation: Any, plain: Any, _path: FieldPath) -> Any:
+    return str(plain) if isinstance(plain, Decimal) and resolved(annotation) is Decimal else floats(plain)
+
+
+def _model_with_digits(model: Any, plain: dict[str, Any]) -> dict[str, Any]:
+    """Return the input for a model with the digits of its decimals. pydantic converts everything else."""
+    types = {key: field.annotation for name, field in model.model_fields.items() for key in (name, field.alias)}
+    return {
+        key: digits_kept(item, types.get(key, Any)) if isinstance(item, Decimal | list | dict) else item
+        for key, item in plain.items()
+    }
+
+
+def _with_whole_numbers(plain: Any) -> Any:
+    """Return a plain value with each number such as 5.0 replaced by an int, or None if there is no such number."""
+    count = 0
+
+    def changed(part: Any) -> Any:
+        nonlocal count
+        if isinstance(part, float | Decimal) and -(2**53) <= part <= 2**53 and part == int(part):
+            count += 1
+            return int(part)
+        if isinstance(part, dict):
+            return {key: changed(each) for key, each in part.items()}
+        return [changed(each) for each in part] if isinstance(part, list) else part
+
+    whole = changed(plain)
+    return whole if count else None
+
+
+def _timedelta(text: str) -> datetime.timedelta:
+    microseconds, rest = divmod(parse_duration(text), 1000)
+    if rest:
+        raise UserError(f"a timedelta has whole microseconds, found {word(text)}")
+    return datetime.timedelta(microseconds=microseconds)
+
+
+# --- errors
+def problem_in(error: msgspec.ValidationError) -> tuple[FieldPath, str]:
+    """Return the path and the reason of an error of msgspec, which writes `...` for each key of a dict."""
+    matched = _PROBLEM.fullmatch(str(error))
+    assert matched is not None, "the pattern takes any text"
+    text, steps = matched.groups("")
+    path = tuple(name or key or int(index) for name, index, key in _STEP.findall(steps))
+    if about_field := _FIELD_PROBLEM.fullmatch(text):
+        problem, name = about_field.groups()
+        return (*path, name), "missing field" if problem == "missing required" else "unknown field"
+    return path, text[:1].lower() + text[1:].replace("`", "")
+
+
+def _part_at(plain: Any, path: FieldPath) -> Any:
+    """Return the part of a plain value at a path, or the last part on the way there."""
+    with contextlib.suppress(LookupError, TypeError):
+        for step in path:
+            plain = plain[step]
+    return plain
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(names) or "no fields"
+
+
+def _check_tag(own: Any, plain: Any, path: FieldPath, *, is_required: bool) -> None:
+    tag = tag_of(own)
+    if tag is None or not isinstance(plain, dict):
+        return
+    if plain.get(tag.field) != tag.value and (is_required or tag.field in plain):
+        raise WrongValueError((*path, tag.field), f"expected {tag.value!r}")
+
+
+# --- types
+def _custom(kind: Any, plain: Any) -> Any:
+    """Convert input to a type that msgspec does not know. The validators of a model run here."""
+    if is_model(kind) and not isinstance(plain, kind):
+        return models.validated(kind, plain)
+    if arrays.is_array_type(kind) and isinstance(plain, dict):  # only messages have an array as a mapping
+        raise ValueError("expected an array as nested lists")
+    try:
+        return value_of(kind, plain, _custom)
+    except ValueError:
+        if holds_secret(kind):  # the error of pydantic repeats the value
+            raise ValueError("a Secret is a text: put it in quotes") from None
+        raise
+
+
+def _without_init(own: Any, values: dict[str, Any]) -> Any:
+    """Make a dataclass as msgspec does: by its fields and `__post_init__`, whatever its `__init__` takes."""
+    value = classes.made(own, values)
+    if hasattr(value, "__post_init__"):
+        value.__post_init__()
+    return value
+
+
+def _without_rules(annotation: Any) -> Any:
+    """Return a type without pydantic's rules, but with its unit and msgspec's limits."""
+    kept = [each for each in (unit_of(annotation), *limits_of(annotation)) if each is not None]
+    inner = rules.without_rules(annotation)
+    return typing.Annotated[inner, *kept] if kept else inner
+
+
+def _by_wire_names(own: Any, plain: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the input for an object in which each attribute of a renamed field has become its name on the wire."""
+    renamed = dict(names_of(own))
+    return {key if key in renamed.values() else renamed.get(key, key): item for key, item in plain.items()}
+
+
+def _item_types(kind: Any, count: int) -> tuple[Any, ...]:
+    return tuple(types_of(kind).values()) if is_row(class_of(kind)) else item_types(kind, count)
+
+
+def _is_array_like(own: Any) -> bool:
+    return hasattr(own, "__struct_config__") and bool(own.__struct_config__.array_like)
+
+
+def _was_checked(annotation: Any) -> bool:
+    """Return whether zactor 0.4.0 has checked the keys or the unit of a type itself, and gone on to its parts."""
+    kind = bare(annotation)
+    arms = [arm for arm in arms_of(kind) if arm is not type(None)]
+    if len(arms_of(kind)) > 1:
+        return len(arms) == 1
+    own = class_of(kind)
+    return own in (list, tuple, set, frozenset, dict) or is_struct(own) or unit_of(annotation) is not None
+
+
+def _is_standard(annotation: Any) -> bool:
+    """Return whether a type has only standard types and enums as parts, so that `msgspec.convert` alone can read it."""
+    try:
+        return _is_standard_type(annotation)
+    except TypeError:  # the metadata has no hash, or msgspec cannot tell the types of a union apart
+        return False
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_standard_type(annotation: Any) -> bool:
+    kind = resolved(annotation)
+    own = class_of(kind)
+    is_enum = isinstance(own, type) and issubclass(own, enum.Enum)
+    if unit_in(annotation) is not None or not (is_enum or getattr(own, "__module__", "") in _STANDARD_MODULES):
+        return False
+    if rules.has_rules(annotation):
+        return False
+    msgspec.msgpack.Decoder(annotation)
+    return own is typing.Literal or all(part is Ellipsis or _is_standard(part) for part in typing.get_args(kind))
