@@ -487,5 +487,5 @@ PyMODINIT_FUNC PyInit__scan(void)
     if (tape == NULL)
         return NULL;
     Py_DECREF(tape);
-    return PyModule_Create(&scan_module);
+    return created(&scan_module);
 }

@@ -14,6 +14,11 @@
 #define big_endian(number) __builtin_bswap64(number)
 #endif
 
+#ifndef Py_BEGIN_CRITICAL_SECTION /* before Python 3.13 there is always a GIL */
+#define Py_BEGIN_CRITICAL_SECTION(object) {
+#define Py_END_CRITICAL_SECTION() }
+#endif
+
 #define HEADER 8 /* checksum and size, 4 bytes each; as many zeros stand behind the last record */
 #define RECORD_BYTES 32768 /* of a record that is encoded here; others are few */
 #define DEPTH 8 /* of tuples in tuples */
@@ -162,7 +167,7 @@ static int has_secret(const char *bytes, size_t size)
 }
 
 /* --- the tape */
-static int write_record(Tape *tape, const void *first, size_t size, const void *second, size_t more)
+static int write_locked(Tape *tape, const void *first, size_t size, const void *second, size_t more)
 {
     size_t whole = size + more;
     if (tape->place.buf == NULL || tape->end < tape->at + HEADER || whole > (size_t)(tape->end - tape->at - HEADER))
@@ -180,6 +185,16 @@ static int write_record(Tape *tape, const void *first, size_t size, const void *
     memcpy(start + 4, &header[1], 4); /* at once, and last: a process that dies before it leaves the end where it was */
     tape->at += HEADER + (Py_ssize_t)whole;
     return 1;
+}
+
+/* Without a GIL, the tape's own lock keeps another thread from moving or closing it during a write. */
+static int write_record(Tape *tape, const void *first, size_t size, const void *second, size_t more)
+{
+    int done;
+    Py_BEGIN_CRITICAL_SECTION(tape);
+    done = write_locked(tape, first, size, second, more);
+    Py_END_CRITICAL_SECTION();
+    return done;
 }
 
 static PyObject *tape_keep(Tape *tape, PyObject *entries)
@@ -216,11 +231,13 @@ static void let_go(Tape *tape)
 
 static PyObject *tape_close(Tape *tape, PyObject *Py_UNUSED(nothing))
 {
+    Py_BEGIN_CRITICAL_SECTION(tape);
     let_go(tape);
+    Py_END_CRITICAL_SECTION();
     Py_RETURN_NONE;
 }
 
-static PyObject *tape_move(Tape *tape, PyObject *arguments)
+static PyObject *move_locked(Tape *tape, PyObject *arguments)
 {
     PyObject *place;
     let_go(tape);
@@ -233,6 +250,15 @@ static PyObject *tape_move(Tape *tape, PyObject *arguments)
         return PyErr_Format(PyExc_ValueError, "that range is not within the place");
     }
     Py_RETURN_NONE;
+}
+
+static PyObject *tape_move(Tape *tape, PyObject *arguments)
+{
+    PyObject *result;
+    Py_BEGIN_CRITICAL_SECTION(tape);
+    result = move_locked(tape, arguments);
+    Py_END_CRITICAL_SECTION();
+    return result;
 }
 
 static PyObject *tape_new(PyTypeObject *type, PyObject *arguments, PyObject *Py_UNUSED(names))
@@ -289,6 +315,17 @@ static PyMethodDef functions[] = {{"checksum", checksum_of, METH_VARARGS, NULL},
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_tape", NULL, 0, functions, NULL, NULL, NULL, NULL};
 
+/* Creates a module whose import leaves the GIL of a free-threaded Python off. */
+static PyObject *created(struct PyModuleDef *definition)
+{
+    PyObject *found = PyModule_Create(definition);
+#ifdef Py_GIL_DISABLED
+    if (found != NULL && PyUnstable_Module_SetGIL(found, Py_MOD_GIL_NOT_USED) < 0)
+        Py_CLEAR(found);
+#endif
+    return found;
+}
+
 PyMODINIT_FUNC PyInit__tape(void)
 {
     for (int entry = 0; entry < 8 * 256; entry++)
@@ -297,7 +334,7 @@ PyMODINIT_FUNC PyInit__tape(void)
     if (__builtin_cpu_supports("sse4.2"))
         checksum = checksum_x86;
 #endif
-    PyObject *found = PyModule_Create(&module), *type = PyType_FromSpec(&spec);
+    PyObject *found = created(&module), *type = PyType_FromSpec(&spec);
     if (found == NULL || type == NULL || PyModule_AddObjectRef(found, "Tape", type) < 0)
         Py_CLEAR(found);
     Py_XDECREF(type);
