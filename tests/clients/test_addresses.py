@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from zactor import AsyncClient, Client
 from zactor.clients.addresses import check_keyed, is_routed, node_of
 from zactor.errors import UserError
 from zactor.live.book import Book
@@ -42,3 +43,12 @@ def test_only_a_keyed_node_has_keys(node: str) -> None:
     check_keyed(BOOK, "carts")
     with pytest.raises(UserError, match="the keyed nodes are: carts"):
         check_keyed(BOOK, node)
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_a_client_has_no_tell_and_names_send(kind: type) -> None:
+    client = object.__new__(kind)
+
+    assert not hasattr(client, "tell")
+    with pytest.raises(AttributeError, match=r"use client\.send\(node, message\)"):
+        client.tell("greeter", None)

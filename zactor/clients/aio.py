@@ -23,6 +23,7 @@ from zactor.clients.addresses import check_keyed, is_routed, node_of, without_ke
 from zactor.clients.awaitables import marked_async
 from zactor.clients.connection import AskFuture, RetriedAskTask, RunConnection, SharedAskFuture
 from zactor.clients.mapping import ClientTransport
+from zactor.clients.misnamed import MissingTell
 from zactor.clients.platform_calls import CLIENT_CALLS, PlatformCalls, QueryParameters
 from zactor.clients.run_calls import AsyncRunCalls
 from zactor.clients.streams import AsyncStream
@@ -99,6 +100,9 @@ class AsyncClient(AsyncRunCalls):
     """
 
     _name_prefix = "@"
+
+    if not TYPE_CHECKING:  # a type checker must report the call
+        tell = MissingTell()
 
     def __init__(self, topology: str | os.PathLike[str] | Home | Books | None = None) -> None:
         self.is_gateway = False  # a gateway sets this before entering: its failed requests then end no node

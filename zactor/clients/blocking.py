@@ -31,6 +31,7 @@ from zactor.clients.awaitables import RunInLoop
 from zactor.clients.blocking_map import blocking_map
 from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
 from zactor.clients.mapping import ClientTransport
+from zactor.clients.misnamed import MissingTell
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.streams import AsyncStream, BlockingStream
@@ -94,6 +95,9 @@ class Client(RunCalls):
         NotRunning: The topology does not run.
         RuntimeError: An asyncio loop runs here, as in a notebook, and a wait would hold it up. Use `AsyncClient`.
     """
+
+    if not TYPE_CHECKING:  # a type checker must report the call
+        tell = MissingTell()
 
     def __init__(
         self, topology: str | os.PathLike[str] | Home | None = None, *, may_block: bool = False, lazy: bool = False
