@@ -71,6 +71,21 @@ def test_send_to_a_paused_node_says_that_the_message_may_arrive(alone: Place) ->
 
 @pytest.mark.extra
 @pytest.mark.live
+def test_send_to_a_stopped_node_fails_also_if_its_process_goes_on(alone: Place) -> None:
+    nodes = "nodes: {left: {kind: hello.greeter}, right: {kind: hello.greeter}}"
+    (alone.folder / "pair.yaml").write_text(f"name: pair\nprocesses: {{both: {{nodes: [left, right]}}}}\n{nodes}")
+    alone.run("zactor up -d pair.yaml")
+    alone.command("zactor stop left")
+
+    done = alone.command("zactor send left Greet name=world")
+
+    assert (done.code, "left is stopped" in done.err) == (1, True)
+    alone.command("zactor start left")
+    assert alone.command("zactor send left Greet name=world").code == 0
+
+
+@pytest.mark.extra
+@pytest.mark.live
 def test_a_paused_store_is_not_waited_for_beyond_the_timeout(alone: Place) -> None:
     alone.run("zactor up -d kv.yaml")
     alone.command("zactor fault pause kv")

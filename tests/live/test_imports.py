@@ -162,10 +162,11 @@ def test_restart_sees_changed_files_and_says_what_it_does_not_pass_on(shop: Path
     (shop / "password").write_text("two\n")
 
     words, environment = command("restart", "shop", "-t", "t.yaml"), os.environ | {"TOKEN": "new"}
+    environment["ZACTOR_LOG_LEVEL"] = "debug"
     done = subprocess.run(words, cwd=shop, env=environment, capture_output=True, text=True, check=True)
 
     assert done.stdout == "shop: restarted\n"
-    assert "they do not get your TOKEN;" in done.stderr
+    assert "they do not get your TOKEN, ZACTOR_LOG_LEVEL;" in done.stderr
     assert [ask(shop, "shop", "Variable", f"name={name}") for name in ("URL", "password")] == ["second", "two"]
 
 

@@ -121,14 +121,17 @@ class NodeAsker:
         return await self._answer(found.instances, query, may_fail=False)
 
     async def send(self, name: str, fields: Sequence[str], body: str | None) -> None:
-        """Send a message, and wait until the node's process has received it."""
+        """Send a message, and wait until the node's process has received it. Raises `ActorStopped`."""
         self._is_send = True
         _, message = await self._message(name, fields, body)
+        stopped = self._client.book.stopped.get(self._node)  # read first, since the message may stop the node
         await self._client.send(self._node, message, self._left_s())
         if self._is_routed:
             await self._client.flush(self._left_s())
         else:
             await self._taken(self._left_s())
+        if stopped is not None and not self._is_routed:
+            raise ActorStopped(f"{self._node} is stopped ({stopped}), so the message is a dead letter")
 
     async def _taken(self, timeout_s: float) -> None:
         try:

@@ -21,9 +21,9 @@ NAMES_MAX = 5
 _OF_A_SESSION = re.compile(
     r"_|PWD|OLDPWD|SHLVL|SHELL|COLUMNS|LINES|DISPLAY|WINDOW(ID)?|STY|MAIL|PS[0-4]|(NO|FORCE)_COLOR|INVOCATION_ID"
     r"|JOURNAL_STREAM|NOTIFY_SOCKET|(LS_|COLOR|TERM|TMUX|SSH_|XDG_|DBUS_|GPG_|SUDO_|BASH_|HIST|LESS|VSCODE_|VTE_|GNOME_"
-    r"|KONSOLE_|KITTY_|WAYLAND_|WT_|WSL|SYSTEMD_|DIRENV_|PYTEST_|ZACTOR_).*"
+    r"|KONSOLE_|KITTY_|WAYLAND_|WT_|WSL|SYSTEMD_|DIRENV_|PYTEST_|ZACTOR_(?!LOG_LEVEL$|COMPILED$)).*"
 )
-"""Variables that shells, terminals and service managers set by themselves. Differences in them get no warning."""
+"""Variables that shells, terminals and service managers set, or that only commands read. They get no warning."""
 
 
 def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
