@@ -11,8 +11,11 @@ A bug in zactor itself is an `assert`.
 from __future__ import annotations
 
 import contextlib
+import functools
 import sys
 from typing import ClassVar
+
+_SHIPPED_FOLDER = __file__.rsplit("/", 2)[0] + "/nodes/"
 
 
 class ZactorError(Exception):
@@ -50,6 +53,13 @@ def other_plugin_name(module: str) -> str:
     *folders, stem = module.split(".")
     file: str = getattr(sys.modules.get(module), "__file__", None) or ""
     return stem if folders or "/" not in file else file.split("/")[-2]
+
+
+@functools.cache
+def is_own_module(module: str) -> bool:
+    """Return whether an imported module is part of zactor or of its kinds. A user's package may be `nodes`, too."""
+    file: str = getattr(sys.modules.get(module), "__file__", None) or ""
+    return module.startswith("zactor.") or (module.startswith("nodes.") and file.startswith(_SHIPPED_FOLDER))
 
 
 class Failure(ZactorError):
@@ -100,7 +110,7 @@ class Failure(ZactorError):
             if isinstance(found, type) and issubclass(found, Failure) and plugin_name(module) == package:
                 return found
         # A script has the name `__main__`, and the processes of its topology know the script by its file.
-        of_users = (each for each in cls.by_wire.values() if not each.__module__.startswith(("zactor.", "nodes.")))
+        of_users = (each for each in cls.by_wire.values() if not is_own_module(each.__module__))
         namesakes = {each for each in of_users if each.__name__ == name and "__main__" in (package, each.__module__)}
         return namesakes.pop() if len(namesakes) == 1 else None
 

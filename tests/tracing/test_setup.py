@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import random
+import sys
 from contextvars import copy_context
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,6 +17,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 from nodes.gateway.zeromq import protocol
 from tests.tracing.traced import PARENT_ID, SAMPLED, TRACE_ID, current
 from zactor import UserError
+from zactor.errors import is_own_module
 from zactor.launchers.remote.sources import gathered
 from zactor.live import telemetry
 from zactor.plugins import libraries, loaded_code
@@ -139,3 +142,46 @@ def test_an_app_that_makes_its_own_span_gets_no_second_one(marks, seen):
     assert variables.run(beginning_for(wrapped, SpanMaker(TracerProvider(shutdown_on_exit=False))), SCOPE) is None
     assert variables.run(current) == seen
     assert variables.run(caller_trace).hex().startswith(TRACE_ID)
+
+
+def test_a_provider_that_the_code_has_set_is_used_without_any_variable(monkeypatch):
+    provider = TracerProvider(shutdown_on_exit=False)
+    monkeypatch.setattr(telemetry, "_provider", lambda: provider)
+    assignment = SimpleNamespace(topology="shop", environment={})
+
+    assert telemetry.span_export(assignment).provider is provider
+    monkeypatch.setenv("OTEL_TRACES_EXPORTER", "none")
+    assert telemetry.span_export(assignment) == ""
+
+
+def test_a_seed_of_the_users_code_does_not_repeat_the_ids():
+    spans = SpanMaker(TracerProvider(shutdown_on_exit=False))
+    before = random.getstate()
+    found = []
+    for _ in range(2):
+        random.seed(7)
+        found.append(spans.start("request", "SERVER", None, {}).span.get_span_context())
+    random.setstate(before)
+
+    assert found[0].trace_id != found[1].trace_id
+    assert found[0].span_id != found[1].span_id
+
+
+def test_an_exception_with_a_lone_surrogate_keeps_its_text_and_stack_in_the_span():
+    opened = SpanMaker(TracerProvider(shutdown_on_exit=False)).start("request", "SERVER", None, {})
+    error = ValueError("no file caf\udce9")
+    error.__cause__ = OSError("\ud800")
+
+    opened.end(error)
+
+    [event] = opened.span.events
+    assert event.attributes["exception.message"] == r"no file caf\udce9"
+    assert rb"OSError: \ud800" in event.attributes["exception.stacktrace"].encode()
+
+
+def test_a_module_in_a_users_package_named_nodes_is_not_zactors(monkeypatch, tmp_path):
+    monkeypatch.setitem(sys.modules, "nodes.cart", SimpleNamespace(__file__=str(tmp_path / "nodes/cart.py")))
+
+    assert not is_own_module("nodes.cart")
+    assert is_own_module(protocol.__name__)
+    assert is_own_module(telemetry.__name__)

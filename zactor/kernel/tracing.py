@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from zactor.errors import is_own_module
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.envelopes import shown_name
 from zactor.message import Opaque, format_id
@@ -29,8 +30,6 @@ from zactor.tracing.w3c import FLAGS_AT, SAMPLED, is_same_trace
 if TYPE_CHECKING:
     from zactor.kernel.interface import RuntimeKernel
     from zactor.tracing.spans import OpenSpan, SpanMaker
-
-_SHIPPED = ("zactor.", "nodes.")
 
 LINKS_MAX = 128
 """The most links of a batch's span. The SDK keeps no more by default."""
@@ -46,7 +45,7 @@ def enter(cell: Cell, function: Any, mail: Mail, variables: Context, message: ob
     if cell.durable is not None and message is None:  # this function only passes the mail on to a transaction
         return function
     trace = mail.trace
-    if function.__module__.startswith(_SHIPPED):
+    if is_own_module(function.__module__):
         if message is None and mail.message.__class__ is not Opaque:
             mail.trace = None
         return function
@@ -64,7 +63,7 @@ def enter_batch(cell: Cell, function: Any, whole: Mail, mails: list[Mail], varia
     A batch belongs to a trace only if all its messages do. Its span has a link to the context of each message.
     """
     whole.trace = None
-    if function.__module__.startswith(_SHIPPED):
+    if is_own_module(function.__module__):
         return function
     spans = cell.spans
     traces = [mail.trace for mail in mails if mail.trace is not None]

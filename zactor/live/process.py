@@ -139,6 +139,9 @@ class NodeProcess:
         if because := self._folders.stamps.look():
             self.world.kernel.life.end(None, because)
         self._report_crash()
+        if not self._export and telemetry.has_provider():
+            self._export = telemetry.LATE_PROVIDER
+            telemetry.connect(self.world, self._export)
         self.looked()
 
     def _report_crash(self) -> None:

@@ -37,10 +37,12 @@ if TYPE_CHECKING:
 FLUSH_S = 0.5
 """How long a process that stops waits for the collector to take its last spans."""
 
+LATE_PROVIDER = "a TracerProvider was set after the start of the process, and gets no spans of zactor; set it in setup"
+
 _OF_THE_EXTRA = [each for each in LIBRARIES if "otel" in each.extras]
 
-_called: dict[tuple[str, str], bool] = {}
-"""The set-up functions that this program has called, by name and folder. True: it has set a `TracerProvider`."""
+_called: set[tuple[str, str]] = set()
+"""The set-up functions that this program has called, by name and folder."""
 
 
 class SpanExport(NamedTuple):
@@ -52,26 +54,20 @@ class SpanExport(NamedTuple):
 
 def run_setup(assignment: Assignment) -> None:
     """Call the topology's `setup`, unless this program has done so. Raises `UserError`."""
-    key = _setup_of(assignment)
-    name, folder = key
-    if not name or key in _called:
+    name = assignment.environment.get(SETUP, "")
+    folder = assignment.instances[0].folder if assignment.instances else ""
+    if not name or (name, folder) in _called:
         return
     function = registry.load(name, Path(folder))
     if not callable(function) or inspect.iscoroutinefunction(function):
         raise UserError(f"setup: {name} must be a plain function without parameters")
-    before = _provider()
     try:
         function()
     except (Exception, SystemExit) as error:
         place = registry.place_of(error, Path(folder))
         raise UserError(f"{place}the setup {name} has raised {type(error).__name__}: {error}") from None
-    _called[key] = _provider() is not before
+    _called.add((name, folder))
     note_package(Path(folder), getattr(function, "__module__", None) or "")  # `up` then notices a change of its code
-
-
-def _setup_of(assignment: Assignment) -> tuple[str, str]:
-    folder = assignment.instances[0].folder if assignment.instances else ""
-    return assignment.environment.get(SETUP, ""), folder
 
 
 def missing_sdk(topology: str, own: Mapping[str, str]) -> str:
@@ -94,8 +90,7 @@ def span_export(assignment: Assignment) -> SpanExport | str:
 
     A provider that the user's code has set stays as it is.
     """
-    is_set_up = _called.get(_setup_of(assignment)) and not are_spans_off(os.environ)
-    if not (is_set_up or asking_variable(os.environ)):
+    if not (has_provider() or asking_variable(os.environ)):
         return ""
     if _provider() is None:
         if warning := missing_sdk(assignment.topology, assignment.environment):
@@ -107,6 +102,11 @@ def span_export(assignment: Assignment) -> SpanExport | str:
                 raise
             return str(problem)
     return _export_at(_provider())
+
+
+def has_provider() -> bool:
+    """Return whether somebody has set a `TracerProvider` in this program, and no variable forbids spans."""
+    return _provider() is not None and not are_spans_off(os.environ)
 
 
 def _provider() -> Any:

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from zactor.errors import is_own_module
 from zactor.kernel.cell import Cell
 from zactor.kernel.delivery.busy import SIGN_EVERY_NS
 from zactor.kernel.formats.wire import CONTROL
@@ -131,7 +132,7 @@ class LoopWatchdog:
             if code in CALLERS_OF_CALLBACKS:
                 break
             package = entry.module.partition(".")[0]
-            if package not in ("zactor", "nodes") and package not in sys.stdlib_module_names:
+            if not is_own_module(entry.module) and package not in sys.stdlib_module_names:
                 cause = f"{code.co_qualname} ({os.path.basename(code.co_filename)}:{entry.line})"
         if cause:
             return f"its loop is blocked by {cause}"

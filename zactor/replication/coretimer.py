@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from zactor.errors import is_own_module
 from zactor.message import Message
 
 from .former_rules import replays_former_rules
@@ -148,5 +149,5 @@ class CoreTimer:
 
 
 def _has_periodic_hook(kind: type) -> bool:
-    users = [each for each in kind.__mro__ if not each.__module__.startswith(("zactor.", "nodes."))]
+    users = [each for each in kind.__mro__ if not is_own_module(each.__module__)]
     return any(name in vars(each) for each in users for name in PERIODIC_HOOKS)

@@ -19,6 +19,7 @@ from typing import Any
 from zactor.tracing.current import make_current
 from zactor.tracing.w3c import log_fields
 from zactor.values.secret import Secret
+from zactor.values.text import readable
 
 FAILURES_LOGGER = "zactor.failures"
 
@@ -45,7 +46,7 @@ def write_record(
         extra |= log_fields(trace)
         variables.run(make_current, trace)
     copy = None if error is None else masked_copy(error)
-    variables.run(logging.getLogger(FAILURES_LOGGER).error, Secret.masked(what), exc_info=copy, extra=extra)
+    variables.run(logging.getLogger(FAILURES_LOGGER).error, _safe(what), exc_info=copy, extra=extra)
 
 
 def masked_copy(error: BaseException) -> BaseException:
@@ -62,13 +63,13 @@ def _copy(error: BaseException, copies: dict[int, BaseException]) -> BaseExcepti
     if isinstance(error, BaseExceptionGroup):
         members = [_copy(each, copies) for each in error.exceptions[: max(1, COPIES_MAX - len(copies))]]
         kind: Any = type(error)
-        copy: BaseException = _group_namesake(kind)(Secret.masked(error.message), members)
+        copy: BaseException = _group_namesake(kind)(_safe(error.message), members)
     else:
         copy = _with_masked_text(error)
     copies[id(error)] = copy
     copy.__traceback__ = error.__traceback__
     if notes := getattr(error, "__notes__", None):
-        copy.__notes__ = [Secret.masked(str(note)) for note in notes]
+        copy.__notes__ = [_safe(str(note)) for note in notes]
     if error.__cause__ is not None and len(copies) < COPIES_MAX:
         copy.__cause__ = _copy(error.__cause__, copies)
     if error.__context__ is not None and len(copies) < COPIES_MAX:
@@ -81,10 +82,10 @@ def _with_masked_text(error: BaseException) -> BaseException:
     """Return a bare exception with the masked text of another: of its class if that shows the text, or a namesake."""
     kind: Any = type(error)
     try:
-        text = Secret.masked(str(error))
+        text = _safe(str(error))
     except Exception:  # its `__str__` is people's code
         text = "<exception str() failed>"
-    only_texts = tuple(Secret.masked(each) for each in error.args if each.__class__ is str)  # a KeyError shows a repr
+    only_texts = tuple(_safe(each) for each in error.args if each.__class__ is str)  # a KeyError shows a repr
     for arguments in ((text,), only_texts):
         with contextlib.suppress(Exception):  # the class needs more than its arguments
             copy: BaseException = kind.__new__(kind)
@@ -118,4 +119,9 @@ def _group_namesake(kind: type[BaseException]) -> Any:
 
 
 def _masked(value: object) -> object:
-    return Secret.masked(value) if isinstance(value, str) else value
+    return _safe(value) if isinstance(value, str) else value
+
+
+def _safe(text: str) -> str:
+    """Return a text without secrets, and without lone surrogates, for which an exporter would drop the whole text."""
+    return readable(Secret.masked(text))

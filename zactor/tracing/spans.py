@@ -11,6 +11,7 @@ only an end in a new turn counts: see `ReplayedCode`.
 from __future__ import annotations
 
 import functools
+import os
 import time
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
@@ -126,6 +127,9 @@ def _steer_ids(generator: Any) -> None:
     """Let a generator give the wanted ids, and those of replayed code. All tracers of a provider share the object."""
     draw_trace_id = generator.generate_trace_id
     draw_span_id = generator.generate_span_id
+    if type(generator).__name__ == "RandomIdGenerator":  # it draws from `random`, which the user's code may seed
+        draw_trace_id = functools.partial(_random_id, SPAN_ID_AT)
+        draw_span_id = functools.partial(_random_id, FLAGS_AT - SPAN_ID_AT)
 
     def trace_id() -> Any:
         wanted = _wanted_ids.get()
@@ -139,6 +143,10 @@ def _steer_ids(generator: Any) -> None:
 
     generator.generate_trace_id = trace_id
     generator.generate_span_id = span_id
+
+
+def _random_id(size_bytes: int) -> int:
+    return int.from_bytes(os.urandom(size_bytes)) or 1  # 0 is no valid id
 
 
 def _replay_processor() -> Any:
