@@ -91,11 +91,22 @@ def test_a_class_is_launched_as_by_its_file(folder: Path) -> None:
         build.load_class(script.Item)
 
 
-def test_a_script_whose_name_no_module_can_have_runs_only_inline(folder: Path) -> None:
-    script = run_script(folder / "my-kiosk.py", KIOSK)
+@pytest.mark.parametrize("stem", ["my-kiosk", "01_kiosk"])
+def test_a_script_whose_name_is_no_identifier_runs_and_keeps_its_inline_names(folder: Path, stem: str) -> None:
+    script = run_script(folder / f"{stem}.py", KIOSK)
 
     assert topology_of(script.Seller, inline=True) == "__main__:Seller"
-    with pytest.raises(UserError, match="rename the file"):
+    assert script.Buy.wire == "__main__.Buy"
+    assert topology_of(script.Seller) == f"./{stem}.py:Seller"
+    assert class_named(stem, "Item") is script.Item
+
+
+def test_a_script_from_standard_input_launches_its_classes_only_inline(folder: Path) -> None:
+    script = run_script(folder / "kiosk.py", KIOSK)
+    script.__file__ = "<stdin>"
+
+    assert topology_of(script.Seller, inline=True) == "__main__:Seller"
+    with pytest.raises(UserError, match="only this program knows Seller"):
         topology_of(script.Seller)
 
 

@@ -356,10 +356,10 @@ def test_a_message_is_taken_however_its_file_was_imported(tmp_path: Path) -> Non
 
 
 def test_a_file_whose_stem_is_no_name_must_be_renamed(tmp_path: Path) -> None:
-    (tmp_path / "my-baker.py").write_text(KIND.format(name="Baker"))
+    (tmp_path / "my.baker.py").write_text(KIND.format(name="Baker"))
 
-    with pytest.raises(UserError, match="rename the file to letters, digits and _"):
-        registry.find("./my-baker.py:Baker", tmp_path)
+    with pytest.raises(UserError, match="rename the file to letters, digits, _ and -"):
+        registry.find("./my.baker.py:Baker", tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -432,7 +432,7 @@ def test_a_class_has_the_name_by_which_other_processes_find_it(tmp_path: Path, s
     assert registry.name_of(registry.find("bakery.oven", None)) == "bakery.oven"
     assert registry.name_of(lonely) == f"{tmp_path}/lonely.py:Lonely"
     assert registry.name_of(sys.modules["lonely"].Box.Inner) is None
-    assert registry.name_of(Lent) is None
+    assert registry.name_of(Lent) == f"{__name__}:Lent"
 
 
 def test_a_class_that_is_lent_is_found_here_and_nowhere_else() -> None:

@@ -26,6 +26,7 @@ from typer.exceptions import TyperException
 
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
 from zactor.live.collector import uncollected
+from zactor.live.commandline import take_arguments
 from zactor.live.exit import end_after
 from zactor.plugins import unimported
 from zactor.seams.seam import missing_platform
@@ -196,8 +197,9 @@ def main() -> None:
     _open_closed_streams()
     show_all(sys.stdout)
     show_all(sys.stderr)
+    arguments = take_arguments()
     try:
-        code = complete(sys.argv[1:]) if COMPLETE in os.environ else run(sys.argv[1:])
+        code = complete(arguments) if COMPLETE in os.environ else run(arguments)
         sys.stdout.flush()
     except KeyboardInterrupt:
         code = 130  # Ctrl-C came while modules were being imported

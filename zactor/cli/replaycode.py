@@ -26,7 +26,7 @@ from zactor.home.folders import FILE_SUFFIXES, Home
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.moved.main_names import MAIN
 from zactor.plugins import kept_code, kept_imports, main_file, registry
-from zactor.plugins.apart import quietly
+from zactor.plugins.apart import import_as_launched, quietly
 from zactor.plugins.kept_code import KeptCode
 from zactor.recording.file import Recording
 from zactor.supervision import Supervision
@@ -88,7 +88,7 @@ class Project:
         """
         for instance in instances_of(recording):
             if node == instance.name or node.startswith(instance.name + "/"):
-                os.environ.update(self._environment(recording.head[2]))
+                self._be_like(recording.head[2], instance)
                 dropped_fields.accepted.update(instance.dropped_fields or ())
                 self._choose_code(recording, instance)
                 with quietly():
@@ -145,11 +145,16 @@ class Project:
             self._stack.enter_context(main_file.as_script(registry.module_of(file)))
         return kind
 
-    def _environment(self, process: str) -> dict[str, str]:
-        with contextlib.suppress(OSError, msgspec.MsgspecError):  # a simulation has no such file
+    def _be_like(self, name: str, instance: Instance) -> None:
+        """Take the variables of a recorded process, and its import path unless the project has moved since."""
+        try:
             topology = msgspec.json.decode((self._run / "run.json").read_bytes(), type=Topology)
-            return next((each.environment for each in topology.processes if each.name == process), {})
-        return {}
+        except (OSError, msgspec.MsgspecError):  # a simulation has no such file
+            return
+        for process in (each for each in topology.processes if each.name == name):
+            os.environ.update(process.environment)
+            if self._moved(instance)[1] == Path(instance.folder):
+                import_as_launched(process.import_path)
 
     def _moved(self, instance: Instance) -> tuple[str, Path]:
         """Return the kind of a node, and the folder that has the kind's file now."""

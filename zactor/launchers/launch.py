@@ -37,10 +37,11 @@ from zactor.launchers.terminal.node_output import showing_output
 from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live.loop import NodeLoop
 from zactor.moved.main_names import MAIN, present_module
-from zactor.plugins import main_file
+from zactor.plugins import import_path, main_file
 from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
 from zactor.topology.hosts import off_hosts
+from zactor.topology.imports import with_import_path
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
 from zactor.values.text import harmless
@@ -89,12 +90,17 @@ def launch(
         raise UserError(f"overrides is a list of texts, such as overrides=[{overrides!r}]")
     main_file.check_not_importing()
     with _reading:
+        path = import_path.of_program()
         if isinstance(topology, type):
             checked = build.load_class(topology, inline=inline, overrides=overrides)
         elif isinstance(topology, build.Topology):
             checked = build.load(topology, inline=inline, overrides=overrides)
         else:
             checked = read.load(Path(topology), inline=inline, overrides=overrides)
+    for notice in checked.notices:
+        _log.warning("%s", notice)
+    if not inline:
+        checked = with_import_path(checked, path)
     if not inline and _has_kinds_of_script(checked):
         main_file.check_guard()
         if warning := main_file.warning_of_arguments():

@@ -455,6 +455,7 @@ class Processes:
             environment=process.environment,
             is_on_hold=self.is_on_hold,
             code=self.code.place_for(process) if process.code else None,
+            import_path=process.import_path,
         )
 
     def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:

@@ -11,6 +11,7 @@ from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.stamps import Expected, Stamped
+from zactor.plugins.import_path import ImportPath
 from zactor.topology.model import Instance
 from zactor.values.words import encode
 
@@ -67,6 +68,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     is_on_hold: bool = False
     """Whether the topology is held: see `zactor.launchers.backup.hold`."""
     code: CodePlace | None = None
+    import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -25,13 +25,14 @@ from zactor.kernel.queries.inspection import activity
 from zactor.live import rehearsal, stdout
 from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
 from zactor.live.collector import Collector
+from zactor.live.commandline import take_arguments
 from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
 from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, end_leftovers
 from zactor.live.process import NodeProcess, calm_allocator
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
-from zactor.plugins import kept_imports
+from zactor.plugins import import_path, kept_imports
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.system.own_process import die_with_parent
 
@@ -179,6 +180,8 @@ async def _end_tasks() -> None:
 async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: NodeEnding) -> tuple[int, Unfinished]:
     """Load the nodes and run them. Return the exit code, and a function that reports unfinished work."""
     pipes.folder = next((each.folder for each in assignment.instances), "/")
+    if assignment.import_path:
+        import_path.use(assignment.import_path, filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep)))
     try:
         _use_code(assignment.code or CodePlace(), pipes.folder)
         host = NodeProcess(assignment, pipes.report)
@@ -215,8 +218,9 @@ def _print(what: str) -> None:
 
 def main() -> NoReturn:
     """Run one process of a topology, and end it."""
+    _name, parent = take_arguments()
     # Where no fork server ends the orphans of a killed launcher, each process ends its own.
-    die_with_parent(int(sys.argv[2]), before=partial(end_leftovers, {os.getpid(): os.environ.get(MARK, "none")}))
+    die_with_parent(int(parent), before=partial(end_leftovers, {os.getpid(): os.environ.get(MARK, "none")}))
     ignore_interrupts()
     pipes = Pipes()
     assignment = msgspec.json.decode(pipes.first_line(), type=Assignment)

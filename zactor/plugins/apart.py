@@ -26,7 +26,8 @@ from typing import Any, NoReturn, TypeVar, get_type_hints
 import msgspec
 
 from zactor.errors import Refused, UserError, ZactorError
-from zactor.plugins import kept_code, progress
+from zactor.plugins import import_path, kept_code, progress
+from zactor.plugins.import_path import ImportPath
 from zactor.system.files import open_handles
 from zactor.system.processes import ChildProcess
 from zactor.system.sockets import leave_the_network
@@ -144,7 +145,9 @@ def within(environment: Mapping[str, str]) -> Iterator[None]:
     os.environ.update(environment)
     if _may_import.get():  # the folders stay, for the imports that the code makes later
         folders = [os.path.abspath(each) for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
-        sys.path[:0] = [folder for folder in folders if folder not in sys.path]
+        missing = [folder for folder in folders if folder not in sys.path]
+        sys.path[:0] = missing
+        import_path.added.update(set(missing) - import_path.added.keys())
     try:
         yield
     finally:
@@ -153,6 +156,12 @@ def within(environment: Mapping[str, str]) -> Iterator[None]:
                 os.environ.pop(name, None)
             else:
                 os.environ[name] = value
+
+
+def import_as_launched(path: ImportPath | msgspec.UnsetType) -> None:
+    """Import from now on as a process does that a program has launched with this path; not within `only_shipped`."""
+    if path is not msgspec.UNSET and _may_import.get():
+        import_path.use(path)
 
 
 @contextlib.contextmanager

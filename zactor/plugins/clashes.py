@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zactor.plugins import kept_code, registry
+from zactor.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
 
@@ -50,8 +51,8 @@ def files_of(names: Iterable[object], base: Path) -> list[UsersFile]:
         file = name.rpartition(":")[0] if isinstance(name, str) and registry.names_class(name) else ""
         path, project = registry.file_and_project(file, base)
         if file.endswith(".py") and kept_code.is_file(path):
-            modules, root = registry.module_names(path, project)
-            found.append(UsersFile(path, modules[0], registry.folders_for(path, root, project)))
+            modules, root = module_names(path, project)
+            found.append(UsersFile(path, modules[0], folders_for(path, root, project)))
     return found
 
 
@@ -89,6 +90,37 @@ def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:
                 return ""
             return f"{each.file}:{each.line} imports {top}, and its process does not find {next(iter(got.values()))}"
     return ""
+
+
+def hidden(file: UsersFile) -> Iterator[str]:
+    """Describe each module in a file's own folders that the file imports in vain, since an installed one hides it."""
+    # Within a package, `logging.py` is imported by its full name, and so is not meant by `import logging`.
+    folders = [each for each in file.folders if "." not in file.module or not kept_code.is_file(each / "__init__.py")]
+    texts = {name: text for folder in folders for name in _names_in(folder) if (text := hiding(name, folders))}
+    for each in _imports_from(file) if texts else ():
+        if text := texts.pop(each.name.partition(".")[0], ""):
+            yield f"{each.file}:{each.line} {text}"
+
+
+def hiding(top: str, folders: Sequence[Path]) -> str:
+    """Describe the installed module that an import gets in place of the module `top` in these folders; or ""."""
+    own = _files_for(top, folders).get(top)
+    origin = "" if own is None or top == registry.SHIPPED else _installed_at(top)
+    if own is None or not origin or kept_code.is_same(own, origin):
+        return ""
+    return f"imports {top} from {origin}, and not from {own}"
+
+
+def _installed_at(top: str) -> str:
+    """Return the file of a module that a process finds before it looks into the users' folders; or ""."""
+    if top in sys.builtin_module_names:
+        return "Python itself"
+    # Under `python -m zactor`, the command has the current folder on its path, and its processes do not.
+    is_command = getattr(sys.modules.get("__main__"), "__package__", "") == "zactor" and not sys.flags.safe_path
+    added = registry.added_folders()
+    path = [each for each in (sys.path[1:] if is_command else sys.path) if Path(each) not in added]
+    spec = importlib.machinery.PathFinder.find_spec(top, path)
+    return "" if spec is None else spec.origin or ""
 
 
 def _imports_from(file: UsersFile) -> Iterator[_Import]:

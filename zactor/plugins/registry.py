@@ -13,7 +13,6 @@ names are possible, the module is found under both.
 
 from __future__ import annotations
 
-import ast
 import contextlib
 import functools
 import importlib
@@ -24,17 +23,18 @@ import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Sequence
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from zactor.actor import Actor, describe
-from zactor.errors import UserError, other_plugin_name
+from zactor.errors import UserError, is_own_module, other_plugin_name
 from zactor.moved.main_names import MAIN, present_module, script_named
-from zactor.plugins import kept_code, main_file, shipped, unimported
+from zactor.plugins import import_path, kept_code, main_file, shipped, unimported
 from zactor.plugins.apart import before_import, import_failed
 from zactor.plugins.loaded_code import note_code, note_modules, note_package
+from zactor.plugins.module_names import folders_for, module_names, needs_package
 from zactor.plugins.nearest import missing_file, missing_module
 from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
@@ -66,7 +66,7 @@ _added: set[str] = set()
 """The folders of users' files that were added to `sys.path`."""
 
 _OWN_FOLDER = str(Path(__file__).parents[1]) + os.sep
-_MAY_IMPORT_RELATIVELY = re.compile(rb"from[\s\\]*\.")
+_MODULE_NAME = re.compile(r"[\w-]+")
 
 _LIBRARY_FOLDER = str(Path(importlib.__file__).parent) + os.sep
 
@@ -109,11 +109,12 @@ def note_named(module: str) -> None:
 
 
 def name_of(kind: type[Actor], project: Path | None = None) -> str | None:
-    """Return the name by which any process on this computer finds a class: in a plugin or a file. None without a name.
+    """Return the name by which the processes that this program launches find a class. None without a name.
 
-    The class's module must be named after its file and packages, or its messages would have other names in other
-    processes. Folders within `project` count as packages also without an `__init__.py`. A class of the running script
-    gets the name of its file here. Raises `UserError` if that file cannot be a module.
+    A class gets the name of its file if its module is named after that file and its packages: else its messages would
+    have other names in other processes. Folders within `project` count as packages also without an `__init__.py`. Any
+    other class gets the name of its module, if `sys.path` leads there. A class of the running script gets the name of
+    its file here. Raises `UserError` if that file cannot be a module.
     """
     for name, known in _collect().kinds.items():
         if known is kind:
@@ -123,12 +124,23 @@ def name_of(kind: type[Actor], project: Path | None = None) -> str | None:
     if file is None or vars(module).get(kind.__name__) is not kind:  # it stands within another class, or a function
         return None
     path = Path(os.path.abspath(file))
+    if not kept_code.is_file(path):  # standard input, or an archive
+        return _by_module(kind, path)
     project = project if project in path.parents else None
     if module is main_file.script_at(path) and path.suffix == ".py":
         _load(path, project)
     elif kind.__module__ not in module_names(path, project)[0]:
-        return None
+        return _by_module(kind, path)
     return f"{path}:{kind.__name__}"
+
+
+def _by_module(kind: type[Actor], path: Path) -> str | None:
+    """Return `module:Class` if the path of this program finds the class's file under that name; else None."""
+    parts = kind.__module__.split(".")
+    stem = path.parent if path.stem == "__init__" else path.with_suffix("")
+    program = import_path.of_program()
+    is_found = any(Path(folder, *parts) == stem for folder in (*program.before, *program.after))
+    return f"{kind.__module__}:{kind.__name__}" if is_found and kind.__module__ != MAIN else None
 
 
 def lend(kind: type[Actor]) -> str:
@@ -381,7 +393,7 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
         if missing is None or not f"{module}.".startswith(f"{missing}."):  # the module is there, and its code fails
             raise
         raise UserError(missing_module(module, missing, name, base)) from None
-    if not module.startswith((f"{SHIPPED}.", "zactor.")):
+    if not is_own_module(module):
         main_file.note_candidate(module, imported)
     found = _guarded(f"{kind} cannot be loaded", None, lambda: getattr(imported, name, None))
     if found is None:
@@ -474,12 +486,6 @@ def file_and_project(file: str, base: Path) -> tuple[Path, Path | None]:
     return path, None if os.path.isabs(file) else Path(os.path.commonpath([os.path.abspath(base), path.parent]))
 
 
-def folders_for(path: Path, root: Path, project: Path | None) -> tuple[Path, ...]:
-    """Return the folders in which the imports of a file are looked for, in their order."""
-    real = [Path(os.path.realpath(path)).parent] if os.path.islink(path) else []  # as Python does for a script
-    return tuple(dict.fromkeys((path.parent, root, project or root, *real)))
-
-
 def added_folders() -> tuple[Path, ...]:
     """Return the folders that `sys.path` has for the users' files that were imported so far, in their order."""
     return tuple(Path(folder) for folder in sys.path if folder in _added)
@@ -491,8 +497,8 @@ def check_file(file: Path) -> None:
     # Not Path.is_file, which raises for a name that is too long.
     if not kept_code.is_file(path):
         raise UserError(missing_file(path))
-    if not path.stem.isidentifier():
-        raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _, no digit first")
+    if not (path.stem.isidentifier() or _MODULE_NAME.fullmatch(path.stem)):
+        raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits, _ and -")
 
 
 def _load(path: Path, project: Path | None) -> ModuleType:
@@ -521,6 +527,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
             # At the end: a neighbour of the file must not hide a module of Python.
             sys.path.append(folder)
             _added.add(folder)
+            import_path.added[folder] = 1
     holders = {name: _holder(name, path, root) for name in names}
     free = [name for name, holder in holders.items() if holder is None]
     what = f"{path.name} cannot be imported"
@@ -531,46 +538,6 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
             raise UserError(f"{path}: {other}: rename the file")
         what += f" by itself, and {other}: rename the folder {top!r}, or fix this"
     return _guarded(what, root, lambda: _execute(free, path))
-
-
-def module_names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Path]:
-    """Return the possible names of a file's module, the best name first; and the folder in which its packages are
-    found.
-
-    The module is in a package if a folder of the project above the file is a package, or if the file has relative
-    imports. The project's own folder counts only in the latter case, since files beside a topology are usually no
-    package.
-    """
-    is_relative = _imports_relatively(path)
-    above = [path.parent]
-    if project is not None:
-        above = [each for each in path.parents if each.is_relative_to(project) and (is_relative or each != project)]
-    packages = list(filter(_is_package, above))
-    root = packages[-1] if packages else project or path.parent
-    while packages and _is_package(root):
-        root = root.parent
-    if "." in "".join(path.parent.relative_to(root).parts):  # no package can be called so
-        root = path.parent
-    parts = path.relative_to(root).with_suffix("").parts
-    whole = ".".join(parts[:-1] if path.stem == "__init__" and len(parts) > 1 else parts)
-    # In a user's `nodes`, a file that can stand alone gives its own name to its messages.
-    is_in_package = packages and (parts[0] != SHIPPED or path.is_relative_to(shipped.FOLDER))
-    return ((whole, path.stem) if is_in_package or is_relative else (path.stem, whole)), root
-
-
-def _is_package(folder: Path) -> bool:
-    return folder.name.isidentifier() and kept_code.is_file(folder / "__init__.py")
-
-
-def _imports_relatively(path: Path) -> bool:
-    try:
-        source = kept_code.read_bytes(path)
-        if not _MAY_IMPORT_RELATIVELY.search(source):  # to parse a file takes longer than to import it
-            return False
-        tree = ast.parse(source)
-    except (SyntaxError, ValueError, RecursionError):  # to import it says more
-        return False
-    return any(isinstance(each, ast.ImportFrom) and each.level > 0 for each in ast.walk(tree))
 
 
 def _holder(name: str, path: Path, root: Path) -> str | None:
@@ -605,10 +572,14 @@ def _execute(names: Sequence[str], path: Path) -> ModuleType:
             return known
     if (script := main_file.script_at(path)) is not None:
         return _take_script(names, script)
-    spec = importlib.util.spec_from_file_location(names[0], path)
+    # A module with the name of its file alone gets its package as `python -m` gives it to `__main__`: by the spec.
+    is_alone = bool(packages) and names[0] not in packages
+    whole = next(iter(packages)) if is_alone and needs_package(path) else names[0]
+    spec = importlib.util.spec_from_file_location(whole, path, loader=SourceFileLoader(names[0], str(path)))
     assert spec is not None, "a name that ends in .py has a loader"
     assert spec.loader is not None, "a name that ends in .py has a loader"
     module = importlib.util.module_from_spec(spec)
+    module.__name__ = names[0]
     # Before it runs: type hints of its classes are looked up in sys.modules while they are made.
     sys.modules.update(dict.fromkeys(names, module))
     try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -134,17 +135,21 @@ def _settings(node: Node) -> dict[str, Any]:
 def _kind(kind: type[Actor], folder: Path, *, inline: bool) -> str:
     """Return the name by which other processes can import a class. With `inline`, any class gets a name."""
     name = None
-    with contextlib.suppress(UserError) if inline else contextlib.nullcontext():  # a script may be called `my-app.py`
-        name = registry.name_of(kind, folder)
-    if inline and (name is None or kind.__module__ == MAIN):  # such a script was also imported, and so has twins
+    # Inline, a class of `my-app.py` has always had the names of `__main__`, and so has its state.
+    file = Path(getattr(sys.modules.get(kind.__module__), "__file__", None) or "")
+    if not inline or file.stem.isidentifier():
+        with contextlib.suppress(UserError) if inline else contextlib.nullcontext():
+            name = registry.name_of(kind, folder)
+    is_by_module = name is not None and registry.is_by_class(name) and not registry.is_file(name)
+    if inline and (name is None or is_by_module or kind.__module__ == MAIN):  # such a script has twins by an import
         return registry.lend(kind)
     if name is None:
         raise UserError(
             f"only this program knows {kind.__qualname__} of {kind.__module__}: put it into a file of its own, such as "
             "actors.py, and import it from there, or at the top level of your script; or launch it with inline=True"
         )
-    file, colon, word = name.rpartition(":")
-    if not colon or not file.startswith(f"{folder}{os.sep}"):
+    place, colon, word = name.rpartition(":")
+    if not colon or not place.startswith(f"{folder}{os.sep}"):
         return name
     # The name is as in a file here, since the state of a node belongs to the kind of that name.
-    return f"./{os.path.relpath(file, folder)}:{word}"
+    return f"./{os.path.relpath(place, folder)}:{word}"

@@ -9,17 +9,26 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 from collections.abc import Iterator, Mapping
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 from types import ModuleType
 
+from msgspec.structs import replace
+
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.message import Message
-from zactor.plugins import registry
+from zactor.plugins import registry, shipped
 from zactor.plugins.apart import is_throwaway, within
+from zactor.plugins.import_path import ImportPath
+from zactor.topology.model import Process, Topology
+from zactor.tracing.variables import SETUP
+
+_NAME_OF_CODE = re.compile(r"\w:[^\W\d]")
+"""Finds a setting such as `shop.web:app`, but no address such as `localhost:8000`."""
 
 
 class Imports:
@@ -65,6 +74,26 @@ class Imports:
             os.environ.update(later_environment)
             for name, module in hidden.items():
                 sys.modules.setdefault(name, module)
+
+
+def with_import_path(topology: Topology, path: ImportPath) -> Topology:
+    """Return a topology whose processes on this computer import as the program with this path does.
+
+    A process without code of the user keeps its own path: a `calendar.py` beside the script would break its libraries.
+    """
+    processes = [
+        replace(each, import_path=path) if not each.host and _may_run_users_code(each) else each
+        for each in topology.processes
+    ]
+    return replace(topology, processes=tuple(processes))
+
+
+def _may_run_users_code(process: Process) -> bool:
+    for instance in process.instances:
+        is_shipped = os.path.isdir(os.path.join(shipped.FOLDER, instance.kind.partition(".")[0]))
+        if registry.is_by_class(instance.kind) or not is_shipped or _NAME_OF_CODE.search(str(instance.settings)):
+            return True
+    return SETUP in process.environment
 
 
 def _must_stay(module: ModuleType) -> bool:

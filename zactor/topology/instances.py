@@ -9,6 +9,7 @@ from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.kernel.actors.life import Lifecycle
 from zactor.plugins import registry
+from zactor.plugins.apart import import_as_launched
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.settings import typed_settings
@@ -31,6 +32,9 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     Commands call this in a throwaway process: see `zactor.plugins.apart`. Raises `UserError`.
     """
     found: dict[str, type[Actor]] = {}
+    processes = list(processes)
+    for path in {each.import_path for each in processes}:
+        import_as_launched(path)
     imports = Imports()
     for process in processes:
         chosen = [each for each in process.instances if names is None or each.name in names]

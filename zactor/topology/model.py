@@ -14,6 +14,7 @@ import msgspec
 
 from zactor.actor import Need
 from zactor.kernel.addresses import Sharding
+from zactor.plugins.import_path import ImportPath
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.topics import Interests, Keep
 from zactor.topology.trials import Fault, Trial
@@ -279,6 +280,8 @@ class Process(msgspec.Struct, frozen=True):
     code: str | msgspec.UnsetType = msgspec.UNSET
     """The id of the kept code that the process runs, or "" for the disk. Unset in a run without releases."""
     reload: Reload | msgspec.UnsetType = msgspec.UNSET
+    import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
+    """The `sys.path` of the program that has launched the topology. Unset under `zactor up`, and on other hosts."""
 
     @property
     def stop_timeout_ns(self) -> int:

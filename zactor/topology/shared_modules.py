@@ -1,4 +1,7 @@
-"""Refuses the placements in which an import of a user's file would get another module than in a process of its own."""
+"""Refuses the placements in which an import of a user's file would get another module than in a process of its own.
+
+An import that gets an installed module in place of the user's own has always done so, and only gets a warning.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +39,24 @@ def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagno
                 report.add(*place, f"{found}, since process {process.name} has only one module of a name; {_FIX}")
             elif found := clashes.borrowed(file, folders, others):
                 report.add(*place, f"{found}; import it by its folder, or move it beside the topology")
+    _warn_of_hidden(first, files, tree, report)
+
+
+def _warn_of_hidden(
+    first: dict[str, Instance], files: dict[str, list[UsersFile]], tree: SourceTree, report: Diagnostics
+) -> None:
+    """Add a notice for each module of the user that an installed module hides."""
+    places: dict[str, str] = {}  # the first node by each text
+    first_nodes = {file: name for name in reversed(files) for file in files[name]}
+    for file, node in first_nodes.items():
+        places |= dict.fromkeys(clashes.hidden(file), node)
+    for node, instance in first.items():
+        if registry.is_by_class(instance.kind) and not registry.is_file(instance.kind):
+            top = instance.kind.partition(":")[0].partition(".")[0]
+            if text := clashes.hiding(top, [Path(instance.folder)]):
+                places.setdefault(f"the kind {instance.kind} {text}", node)
+    for text, node in places.items():
+        report.add_notice(tree.place(node, "kind"), f"{text}; if you mean your own, rename it, or remove the other")
 
 
 def check_here(instance: Instance) -> None:

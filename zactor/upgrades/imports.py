@@ -9,7 +9,7 @@ from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.plugins import registry
-from zactor.plugins.apart import within
+from zactor.plugins.apart import import_as_launched, within
 from zactor.topology.instances import change_of, kinds_in
 from zactor.topology.model import GET_RESULT, Instance, Process, Topology
 from zactor.topology.settings import convert_settings
@@ -22,6 +22,7 @@ def import_code(topology: Topology, names: Collection[str]) -> dict[str, type[Ac
     Commands call this in a throwaway process. Raises `UserError`.
     """
     for process, instance in _one_of_each_node(topology, names):
+        import_as_launched(process.import_path)
         if setup := process.environment.get(SETUP):
             with within(process.environment):
                 registry.load(setup, Path(instance.folder))

@@ -182,13 +182,16 @@ def test_threads_launch_at_once(folder: Path) -> None:
 
 
 def test_inline_takes_a_class_that_only_the_program_has_and_runs_it_there(folder: Path) -> None:
-    mine = Topology(name="mine", nodes={"here": Node(Here), "echo": Node(f"{ACTORS}:Echo")})
+    class Inner(Here):
+        pass
+
+    mine = Topology(name="mine", nodes={"here": Node(Inner), "echo": Node(f"{ACTORS}:Echo")})
 
     with zactor.launch(mine, inline=True) as run:
         assert run.ask("here", Ask()) == os.getpid()
         assert run.ask("echo", word("Pid")()) == os.getpid()
     with pytest.raises(
-        UserError, match=r"only this program knows Here of .*put it into a file of its own.*inline=True"
+        UserError, match=r"only this program knows .*Inner of .*put it into a file of its own.*inline=True"
     ):
         zactor.launch(mine)
 

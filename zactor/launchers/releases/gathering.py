@@ -21,6 +21,7 @@ from zactor.launchers.remote.sources import Shipment, origin_of
 from zactor.plugins import kept_code, registry, shipped
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.plugins.loaded_code import is_of_library
+from zactor.plugins.module_names import folders_for, module_names
 from zactor.topology.model import Topology
 from zactor.tracing.variables import SETUP
 from zactor.units import format_size
@@ -112,7 +113,7 @@ class _ProjectFiles(Shipment):
     def _add_kind(self, path: Path, project: Path | None) -> None:
         if os.path.isfile(path) and not is_of_library(str(path)):
             self._add_tree(path.parent, path.parent)
-            self._add_named(path, registry.folders_for(path, registry.module_names(path, project)[1], project))
+            self._add_named(path, folders_for(path, module_names(path, project)[1], project))
             if project is not None:
                 self._add_tree(self.folder, self.folder)
 

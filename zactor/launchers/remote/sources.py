@@ -19,6 +19,7 @@ from typing import NamedTuple
 from zactor.errors import UserError
 from zactor.launchers.remote.scan import Import, scan
 from zactor.plugins import kept_code, registry, shipped
+from zactor.plugins.module_names import module_names, outermost_root
 from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, NodeSpec, Topology
 from zactor.tracing.variables import SETUP
@@ -134,10 +135,11 @@ class Shipment:
             path = Path(os.path.abspath(self.folder / file))
             project = Path(os.path.commonpath([self.folder, path.parent]))
             _content(path)  # raises if the file was removed since the topology was read
-            root = registry.module_names(path, project)[1]
-            self._anchors.add(root)
+            root = module_names(path, project)[1]
+            outermost = outermost_root(path, root)
+            self._anchors |= {root, outermost}
             elsewhere = [Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
-            own = {each: each for each in (path.parent, root, project)}
+            own = {each: each for each in (path.parent, root, project, outermost)}
             self._roots = own | self._roots | {each: project for each in elsewhere if each not in own | self._roots}
             self._add_tree(path.parent, path.parent)
             self._follow(path, path)
