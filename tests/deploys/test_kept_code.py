@@ -14,6 +14,7 @@ import shutil
 import sys
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -24,12 +25,13 @@ from zactor.errors import Refused, UserError
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
-from zactor.plugins import kept_code, kept_imports, loaded_code, registry
+from zactor.plugins import kept_code, kept_imports, loaded_code, registry, undeployed
 from zactor.plugins.apart import apart, before_import
 from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
 from zactor.topology.model import Env, Topology
 from zactor.tracing.variables import SETUP
 from zactor.upgrades.code_check import new_code_of
+from zactor.upgrades.reported_files import changed_files_of
 
 
 @pytest.fixture(autouse=True)
@@ -371,3 +373,106 @@ def found_after_invalidation(folder: Path) -> list[bool]:
 def test_a_new_file_counts_as_generated_only_if_it_is_younger_than_the_process_that_asks_for_it(tmp_path) -> None:
     with kept_code.viewing(present_code(project(tmp_path, {"app.py": ""})).code):
         assert apart(found_after_invalidation, tmp_path) == [False, False]
+
+
+# --- code outside the release
+def failure_of(folder: Path, statement: str) -> list[str]:
+    before_import()
+    registry.module_of(folder / "app.py")
+    try:
+        exec(statement, {})
+    except ImportError as error:
+        return [type(error).__name__, str(error)]
+    return []
+
+
+@pytest.mark.parametrize(
+    ("statement", "file"),
+    [
+        ("import newer", "newer.py"),
+        ("from newer import WORD", "newer.py"),
+        ("import plugins.b", "plugins/b.py"),
+        ("from plugins import b", "plugins/b.py"),
+        ("import fresh.part", "fresh/__init__.py"),
+        ("import bare.part", "bare"),
+        ("import importlib; importlib.import_module('.b', 'plugins')", "plugins/b.py"),
+        ("import nowhere", ""),
+    ],
+)
+def test_a_failed_import_says_that_its_file_is_not_deployed(tmp_path: Path, statement: str, file: str) -> None:
+    code = present_code(project(tmp_path, {"app.py": "", "plugins/__init__.py": ""})).code
+    project(tmp_path, dict.fromkeys(["newer.py", "plugins/b.py", "fresh/__init__.py", "bare/part.py"], "WORD = 1"))
+
+    with kept_code.viewing(code):
+        kind, text = apart(failure_of, tmp_path, statement)
+
+    assert (kind, text.startswith("No module named '")) == ("ModuleNotFoundError", True)
+    assert text.endswith(f"{tmp_path / file} is not deployed; deploy it with: zactor up --code") == bool(file)
+
+
+LOADER = """
+import importlib.util
+def load(path):
+    spec = importlib.util.spec_from_file_location("step", path)
+    spec.loader.exec_module(module := importlib.util.module_from_spec(spec))
+    return module.WORD
+"""
+
+
+def loaded_by_path(folder: Path, name: str) -> tuple[str, str, dict[str, dict[str, Any]]]:
+    before_import()
+    kept_imports._began_ns = 2**62
+    word = registry.module_of(folder / "app.py").load(str(folder / name))
+    return word, undeployed.warning(), {"files": loaded_code.loaded_files(0), "listed": loaded_code.listed_folders()}
+
+
+@pytest.mark.parametrize("has_bytecode", [False, True])
+@pytest.mark.parametrize(
+    ("name", "word", "advice"),
+    [("steps/a.py", "old", ""), ("steps/b.py", "new", "up --code"), ("../far/c.py", "new", "`files`")],
+)
+def test_a_file_by_its_path_comes_from_the_release_or_with_a_warning(tmp_path, name, word, advice, has_bytecode):
+    topology = project(folder := tmp_path / "p", {"app.py": LOADER, "steps/a.py": "WORD = 'old'"})
+    code = present_code(topology).code
+    project(folder, {name: "WORD = 'new'"})
+    if has_bytecode:
+        py_compile.compile(str(folder / name))
+
+    with kept_code.viewing(code):
+        found, warning, report = apart(loaded_by_path, folder, name)
+    with kept_code.viewing(present_code(topology).code):
+        changed = changed_files_of(topology.processes, {"a": report})["a"]
+
+    assert (found, bool(warning), advice in warning) == (word, bool(advice), True)
+    assert not advice or os.path.abspath(folder / name) in warning
+    assert changed == (set() if name.startswith("..") else {os.path.basename(name)})
+
+
+def test_a_new_file_beside_one_that_was_loaded_by_its_path_is_changed_code(tmp_path: Path) -> None:
+    topology = project(tmp_path, {"app.py": LOADER, "steps/a.py": "WORD = 'old'"})
+    with kept_code.viewing(present_code(topology).code):
+        _, _, report = apart(loaded_by_path, tmp_path, "steps/a.py")
+
+    project(tmp_path, {"steps/b.py": "", "script.py": ""})
+
+    assert changed_files_of(topology.processes, {"a": report}) == {"a": {"b.py"}}
+
+
+@pytest.mark.parametrize("way", ["import", "kind", "extend_path", "finder", "library first"])
+def test_all_parts_of_a_namespace_package_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
+    first = "site-packages" if way == "library first" else "one"
+    files = {f"../{first}/acme_ns/fees.py": "", "../two/acme_ns/rates/__init__.py": "", "app.py": "import acme_ns.fees"}
+    if way == "extend_path":
+        files["../one/acme_ns/__init__.py"] = "__path__ = __import__('pkgutil').extend_path(__path__, __name__)"
+    if way == "kind":
+        del files["app.py"]
+    topology = project(tmp_path / "deploy", files, "acme_ns.fees:App" if way == "kind" else "./app.py:App")
+    if way == "finder":
+        module = SimpleNamespace(MAPPING={"acme_ns.rates": str(tmp_path / "two/acme_ns/rates")})
+        monkeypatch.setitem(sys.modules, "__editable___two_finder", module)
+        monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, SimpleNamespace(__module__="__editable___two_finder")])
+    else:
+        monkeypatch.syspath_prepend(tmp_path / "two")
+    monkeypatch.syspath_prepend(tmp_path / first)
+
+    assert kept_names(topology) == sorted(name for name in files if "site-packages" not in name)

@@ -249,3 +249,44 @@ def test_a_python_file_and_a_launched_script_have_releases() -> None:
         shutil.move(project.folder, project.place.folder / "elsewhere")
         project.zactor(f"up -d --back {project.place.folder}/elsewhere/teller.py")
         assert project.ask("teller Say") == "one"
+
+
+STEPS = """
+import importlib.util, pathlib
+from zactor import Actor, Message, on
+
+NAMES = []
+for path in sorted(pathlib.Path(__file__).with_name("steps").glob("*.py")):
+    spec = importlib.util.spec_from_file_location(path.stem, path)
+    spec.loader.exec_module(module := importlib.util.module_from_spec(spec))
+    NAMES.append(module.NAME)
+
+class Names(Message[list[str]]):
+    pass
+
+class Till(Actor):
+    @on
+    def names(self, _: Names) -> list[str]:
+        return NAMES
+"""
+
+
+def test_ps_and_why_warn_of_a_file_from_the_disk_until_it_is_deployed() -> None:
+    topology = "name: till\nnodes: {till: {kind: ./till.py:Till}}\n"
+    with project_with("till", {"till.py": STEPS, "steps/a.py": "NAME = 'a'", "topology.yaml": topology}) as project:
+        project.zactor("up -d")
+        assert "WARNING" not in project.zactor("ps").out
+        project.write({"steps/b.py": "NAME = 'b'"})
+        project.crash("till")
+
+        assert project.ask("till Names") == ["a", "b"]
+        for words in ("ps", "why till"):
+            assert (
+                f"WARNING undeployed_code: {project.folder}/steps/b.py came from the disk" in project.zactor(words).out
+            )
+
+        assert "1 restarted" in project.zactor("up --code").out
+        assert "WARNING" not in project.zactor("ps").out
+        project.write({"steps/a.py": "NAME = 'changed'"})
+        project.zactor("up --code")
+        assert project.ask("till Names") == ["changed", "b"]

@@ -80,6 +80,9 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
     stopped = client.book.stopped.get(node)
     actor: dict[str, Any] = next((each for each in about.get("actors", ()) if each["name"] == node), {})
     fallback_state = "stopped" if stopped is not None else about.get("state", "stopped")
+    warnings = dict(actor.get("warnings", {}))
+    if actor and about.get("undeployed"):
+        warnings["undeployed_code"] = about["undeployed"]
     return {
         "node": node,
         "process": process,
@@ -98,5 +101,5 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         "awaits": actor.get("awaits"),
         "restarts_in_all": (actor.get("restarts") or 0) + entry.incarnation - 1,
         **actor.get("durable", {}),
-        **({"warnings": actor["warnings"]} if "warnings" in actor else {}),
+        **({"warnings": warnings} if warnings else {}),
     }

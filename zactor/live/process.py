@@ -42,7 +42,7 @@ from zactor.live.state_folders import StateFolders
 from zactor.live.watchdog import LoopWatchdog
 from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
-from zactor.plugins import registry
+from zactor.plugins import registry, undeployed
 from zactor.plugins.libraries import require_libraries
 from zactor.plugins.loaded_code import checksums, listed_folders, loaded_files
 from zactor.system.own_process import keep_freed_memory
@@ -186,6 +186,7 @@ class NodeProcess:
             "code": dict(checksums),
             "files": loaded_files(started_ns),
             "listed": listed_folders(),
+            "undeployed": undeployed.warning(),
             "folders": {name: folder for name, folder in self._kinds},  # noqa: C416 - its keys are the pairs
             "interfaces": {name: msgspec.to_builtins(interface_of(kind)) for (name, _), kind in self._kinds.items()},
         }

@@ -2,7 +2,8 @@
 
 A finder decides which modules the project's folders have. It would not be enough: editable installs, plugin loaders and
 zactor's registry name a file themselves. All of them read by `SourceFileLoader`, so that class is changed, too.
-A new Python that `multiprocessing` starts gets the code before it imports anything of the user.
+A new Python that `multiprocessing` starts gets the code before it imports anything of the user. `undeployed.py` reports
+the files that the kept code lacks.
 
 Python's bytecode belongs to the file on the disk. It is used only while that file equals the kept file.
 """
@@ -30,7 +31,7 @@ from importlib.machinery import (
 from types import ModuleType
 from typing import Any
 
-from zactor.plugins import kept_code, searches
+from zactor.plugins import kept_code, searches, undeployed
 from zactor.plugins.kept_code import KeptCode
 
 _LOADERS = (
@@ -59,6 +60,7 @@ def use(code: KeptCode | None) -> None:
         _began_ns = time.time_ns()
         _install()
     kept_code.imported = code
+    undeployed.hidden.clear()
     for each in filter(None, (before, code)):
         for folder in [folder for folder in sys.path_importer_cache if _is_served(each, folder)]:
             del sys.path_importer_cache[folder]
@@ -100,6 +102,8 @@ class _KeptFinder(FileFinder):
         if origin and not origin.endswith(".py"):
             return on_disk
         if not _is_namespace(stem, may_be_written=self._is_invalidated):
+            if on_disk is not None:
+                undeployed.hidden[fullname] = origin or stem
             return None
         namespace = ModuleSpec(fullname, None)
         namespace.submodule_search_locations = [stem]
@@ -175,6 +179,8 @@ def _get_data(loader: SourceFileLoader, path: str) -> bytes:
 
 def _path_stats(loader: SourceFileLoader, path: str) -> Any:
     """Return the time and size by which Python checks bytecode. After an OSError, it neither reads nor writes any."""
+    if kept_code.imported is not None:  # each load of a source begins with this call, also one from its bytecode
+        undeployed.note_load(kept_code.imported, os.fspath(path), _began_ns, sys._getframe(1))
     content = _content_of(path)
     if content is None:
         return _usual_path_stats(loader, path)
@@ -235,6 +241,7 @@ class _ChildWatcher:
 def _install() -> None:
     watcher = _ChildWatcher()
     sys.meta_path.insert(0, watcher)
+    sys.meta_path.append(undeployed.HiddenFileFinder())
     for name in _NEW_PYTHONS & sys.modules.keys():
         watcher.find_spec(name)
     loader: Any = SourceFileLoader

@@ -70,6 +70,13 @@ def note_modules(project: Path | None, package: str = "") -> None:
             _absent.update(each for each in _looked_for(name, file) if not kept_code.is_file(each))
 
 
+def note_file(path: str) -> None:
+    """Record a file that is loaded by its path. One that the kept code lacks differs from the file of each release."""
+    if path not in _files:
+        checksum = checksum_of(path)
+        _files[path] = UNKNOWN if checksum is None else checksum
+
+
 def _unnoted_modules(package: str) -> Iterator[str]:
     """Yield the modules without a checksum that may be in a project, or in `package`. Libraries are skipped quickly."""
     for name, module in sys.modules.copy().items():

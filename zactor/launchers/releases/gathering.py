@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from zactor.errors import UserError
 from zactor.launchers.remote import sources
-from zactor.launchers.remote.sources import Shipment, origin_of
+from zactor.launchers.remote.sources import Shipment, origins_of
 from zactor.plugins import kept_code, registry, shipped
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.plugins.loaded_code import is_of_library
@@ -44,6 +44,8 @@ _IMPORT = re.compile(rb"^[ \t]*(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t
 
 _PATH_CHANGE = re.compile(rb"sys\.path\.(?:append|insert|extend)\((.*)")
 _QUOTED = re.compile(rb"""["']([^"'\0]*)["']""")
+_OLD_NAMESPACE = re.compile(rb"\b(extend_path|declare_namespace)\(")
+"""Marks the `__init__.py` of a package that has further parts in other folders."""
 
 
 class PresentCode(NamedTuple):
@@ -119,15 +121,13 @@ class _ProjectFiles(Shipment):
 
     def _add_module(self, top: str) -> None:
         """Add a module or package that is not installed as a library, but found in the user's folders."""
-        path = _users_module(_first_module(top, (*self._path, self.folder)) or origin_of(top))
-        if path is None:
-            return
-        if path.is_dir():
-            self._add_tree(path, path)
-            for file in [each for each in self.files if each.is_relative_to(path)]:
-                self._add_named(file, [path.parent])
-        elif path.suffix == ".py":
-            self._add_named(path, [path.parent])
+        for path in _users_parts(top, [*_modules_in(top, (*self._path, self.folder)), *origins_of(top)]):
+            if path.is_dir():
+                self._add_tree(path, path)
+                for file in [each for each in self.files if each.is_relative_to(path)]:
+                    self._add_named(file, [path.parent])
+            elif path.suffix == ".py":
+                self._add_named(path, [path.parent])
 
     def _add_named(self, path: Path, roots: Iterable[Path]) -> None:
         self._named.append(path)
@@ -157,9 +157,9 @@ class _ProjectFiles(Shipment):
             known |= names
             added |= dict.fromkeys(each for path in waiting for each in _added_folders(path, self.files[path]))
             for name in sorted(names):
-                path = _users_module(origin_of(name) or _first_module(name, added))
-                if path is not None and not any(map(path.is_relative_to, self._walked)):
-                    self._add_if_small(path)
+                for path in _users_parts(name, [*origins_of(name), *_modules_in(name, (*self._path, *added))]):
+                    if not any(map(path.is_relative_to, self._walked)):
+                        self._add_if_small(path)
 
     def _add_if_small(self, path: Path) -> None:
         """Add a module or a package. One that passes the limits, such as a checkout of numpy, counts as a library."""
@@ -206,15 +206,35 @@ def _added_folders(file: Path, source: bytes) -> Iterator[Path]:
         yield from (Path(os.path.abspath(os.path.join(base, *texts))) for base in file.parents[:PARENTS_MAX])
 
 
-def _first_module(name: str, folders: Iterable[Path]) -> str | Path:
-    """Return the first package or module with a name in some folders, or ""."""
-    places = (each for folder in folders for each in (folder / name, folder / f"{name}.py"))
-    return next(filter(os.path.exists, places), "")
+def _modules_in(name: str, folders: Iterable[str | Path]) -> list[Path]:
+    """Return the packages and modules with a name in some folders."""
+    places = (each for folder in folders for each in (Path(folder, name), Path(folder, f"{name}.py")))
+    return list(filter(os.path.exists, places))
 
 
-def _users_module(origin: str | Path) -> Path | None:
-    """Return the file of a module, or the folder of a package. None for a library, and for an origin without a file."""
-    path = Path(origin)
-    if path.name == "__init__.py":
-        path = path.parent
-    return path if path.is_absolute() and not is_of_library(os.path.join(path, "")) else None
+def _users_parts(name: str, origins: Iterable[str | Path]) -> list[Path]:
+    """Return the first of a module's `origins`, or all parts of a namespace package. Libraries are left out."""
+    paths = [path.parent if path.name == "__init__.py" else path for path in map(Path, origins)]
+    if paths and _is_namespace(paths[0]):
+        paths += [*_modules_in(name, sys.path), *_mapped_below(name)]
+    else:
+        del paths[1:]
+    return [each for each in dict.fromkeys(paths) if each.is_absolute() and not is_of_library(os.path.join(each, ""))]
+
+
+def _is_namespace(path: Path) -> bool:
+    try:
+        return _OLD_NAMESPACE.search((path / "__init__.py").read_bytes()) is not None
+    except OSError as problem:
+        return isinstance(problem, FileNotFoundError)
+
+
+def _mapped_below(name: str) -> Iterator[Path]:
+    """Yield the parts of a namespace package that only the finder of an editable install of setuptools knows."""
+    for finder in sys.meta_path:
+        module = getattr(finder, "__module__", "")
+        if module.startswith("__editable__"):
+            mapping: dict[str, str] = getattr(sys.modules.get(module), "MAPPING", {})
+            for package, path in mapping.items():
+                if package.partition(".")[0] == name:
+                    yield from _modules_in(os.path.basename(path), [os.path.dirname(path)])

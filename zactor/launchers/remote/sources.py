@@ -258,11 +258,16 @@ class Shipment:
 
 def origin_of(module: str) -> str:
     """Return where this Python finds a top-level module, without importing the module; "" if it is not found."""
+    return next(iter(origins_of(module)), "")
+
+
+def origins_of(module: str) -> list[str]:
+    """Return the file of a top-level module, or the folders of a namespace package. Nothing is imported."""
     for finder in sys.meta_path:
         spec = finder.find_spec(module, None) if hasattr(finder, "find_spec") else None
         if isinstance(spec, importlib.machinery.ModuleSpec):
-            return spec.origin or next(iter(spec.submodule_search_locations or ()), module)
-    return ""
+            return [spec.origin] if spec.origin else [*(spec.submodule_search_locations or [module])]
+    return []
 
 
 def _is_module(path: Path, module: str) -> bool:
