@@ -289,6 +289,14 @@ def test_a_start_keeps_the_consent_to_drop_a_field_and_does_not_ask_again(histor
     assert dropped == {"a/0": ("Paid.unit",), "a/1": ("Paid.unit",), "b": ("Paid.tax", "Paid.unit"), "plain": ()}
 
 
+def test_the_consent_of_one_node_drops_no_field_of_another(history, checks) -> None:
+    wanted = return_of(history, with_dropped(SHARDED, ["Paid.tax"], ["b"]))
+    checks.verdict.losses = {"Paid.tax": ["3 entities of a", "the state of b"]}
+
+    with pytest.raises(Refused, match=r"--drop-field Paid\.tax"):
+        check_stored(history.home, wanted, Consent(), (), may_erase=False)
+
+
 # --- the end of a release
 @pytest.mark.parametrize(
     ("end", "outcome"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -83,6 +84,7 @@ def test_timers_and_runs_of_the_newer_code_are_listed_and_can_be_removed(project
     assert [
         word for word in ("of ledger", "boxes:1", "boxes:2", "trips:1", "boxes --remove Ring") if word not in refusal
     ] == []
+    assert ("; the earlier code " in refusal, "new code" in refusal) == (True, False)
     assert sorted(each["address"] for each in project.rows("state timers boxes")) == ["boxes:1", "boxes:2"]
     assert "--yes" in project.zactor("state timers boxes --remove Ring", 2).err
     assert "Did you mean" in project.zactor("state timers boxes --remove Rnig --yes").err
@@ -123,6 +125,31 @@ def test_a_dropped_field_stays_dropped_until_a_class_has_it_again(project: Proje
     project.zactor("restart --changed")
     project.edit("depot.py", "unit", "measure")
     assert "Line.unit is stored" in project.zactor("up --code", 1).err
+
+
+@pytest.mark.parametrize("has_consent", [True, False], ids=["a save of today", "a save without its consent"])
+def test_the_code_that_ran_starts_a_save_on_a_new_disk_after_a_dropped_field(project: Project, has_consent) -> None:
+    project.edit("depot.py", *FIELD)
+    project.zactor("up --code")
+    put(project)
+    project.zactor("workflow start trips:1 Put")
+    project.zactor("up --back --drop-field Line.unit")
+    project.write({"depot.py": CODE})
+    project.zactor("down")
+    if not has_consent:
+        shutil.rmtree(project.home.folder / "releases")
+    project.zactor("save saved")
+    shutil.rmtree(project.home.folder)
+
+    project.zactor("restore saved --check", 0 if has_consent else 1)
+    project.zactor("restore saved")
+    if not has_consent:
+        assert "zactor up --drop-field Line.unit" in project.zactor("up -d", 1).err
+    project.zactor("up -d" if has_consent else "up -d --drop-field Line.unit")
+
+    assert put(project) == [2, 2, 2]
+    project.zactor("ask trips:1 Go")
+    assert project.zactor("workflow result trips:1").out == "1\n"
 
 
 def test_the_way_back_over_an_upgrade_is_a_save(project: Project) -> None:

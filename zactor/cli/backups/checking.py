@@ -16,6 +16,7 @@ from zactor.launchers.backup.coverage import uncovered, with_known_state
 from zactor.launchers.backup.forms import given_save, has_shards, sharded_saves
 from zactor.launchers.backup.restoring import check_kinds
 from zactor.launchers.changes import listing
+from zactor.launchers.releases.dropped import with_consents
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology
 from zactor.upgrades.state_checks import SaveVerdict, state_checks
@@ -84,4 +85,4 @@ def _try_code(
         return SaveVerdict(objections=[str(problem)])
     if not any(node.durable or node.sharding for node in wanted.nodes.values()):
         return SaveVerdict()
-    return state_checks().try_save(folder / STATE, saved, wanted)
+    return state_checks().try_save(folder / STATE, saved, with_consents(wanted, head.dropped_fields))

@@ -85,6 +85,8 @@ def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topo
     for path in (f"{node}/{SETBACK}" for node in given.saved.plain):
         for name in places_of(path, wanted):
             places[name].add(path, [setback])
+    store = ReleaseStore(home, say)
+    store.keep_consents({**store.consents(), **given.head.dropped_fields})
     forget(home)  # the old memory would refuse the restored state as an older copy
     for place in places.values():
         place.commit(is_part=bool(wanted.hosts))

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import typer
+from msgspec.structs import replace
 
 from zactor.cli.backups.hosts import free_hosts, instances_in
 from zactor.cli.common import FAILED, say
@@ -25,6 +26,8 @@ from zactor.launchers.backup.tarstream import TarSaveWriter
 from zactor.launchers.backup.transfer import Source, sources
 from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
+from zactor.launchers.releases.dropped import consents_of
+from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.storage.statefolder import DURABLE
@@ -49,7 +52,8 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
     moment_s = time.time()
     target = places.named(target, home.name)
     is_stream = target == places.STANDARD or is_url(target)
-    head = head_of(topology, home)
+    store = ReleaseStore(home, say)
+    head = replace(head_of(topology, home), dropped_fields=consents_of(store.accepted_if_whole(), store.consents()))
     known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
     left_out: dict[str, str] = {}
     read: list[Source] = []

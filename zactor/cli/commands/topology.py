@@ -46,7 +46,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.time_limit import left_s, time_limit
 from zactor.errors import UserError
-from zactor.home.discovery import require_files, running
+from zactor.home.discovery import require_files, running, where_rehearsal_is
 from zactor.home.folders import (
     FolderRemoved,
     Home,
@@ -93,7 +93,7 @@ def up(
     drop_field: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="CLASS.FIELD", help="With --back: lose the stored values of this newer field; repeatable."
+            metavar="CLASS.FIELD", help="In a return: lose the stored values of this newer field; repeatable."
         ),
     ] = None,
     accepted: Annotated[
@@ -182,7 +182,7 @@ def up(
     # The fork server does its imports while this process reads the topology.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
     with contextlib.nullcontext() if inline else uncollected():
-        kept_in = releases.home_with_releases(file, folder) if back or accepted else None
+        kept_in = releases.home_with_releases(file, folder, set_ or ()) if back or accepted else None
         wanted = None if kept_in is None else releases.of_store(kept_in, set_ or (), goes_back=back)
         wanted = wanted or releases.of_files(
             given_file(file, set_ or (), http), began_ns, inline=inline, limit_s=limit_s
@@ -193,6 +193,7 @@ def up(
     for with_one_code in wanted.by_code():
         check_file_on_hosts(with_one_code)
     wanted.topology = msgspec.structs.replace(recorded(wanted.topology, record), metrics=metrics)
+    wanted.discarded = consent.discard
     home = kept_in if kept_in is not None and wanted.is_kept else home_for(wanted.topology, folder)
     home.check_not_removed()
     home.patience_s = startup_s
@@ -210,11 +211,12 @@ def up(
     launch = functools.partial(
         run_up, home=home, prepared=prepared, apart=apart, consent=consent, watcher=watcher, is_quiet=quiet
     )
-    if take:
-        raise typer.Exit(_take_over(wanted, home, flags, launch))
-    if lock is None:
-        raise typer.Exit(_start(wanted, home, flags, launch))
-    raise typer.Exit(_change(wanted, home, lock, flags, watcher))
+    with wanted.advising():
+        if take:
+            raise typer.Exit(_take_over(wanted, home, flags, launch))
+        if lock is None:
+            raise typer.Exit(_start(wanted, home, flags, launch))
+        raise typer.Exit(_change(wanted, home, lock, flags, watcher))
 
 
 def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
@@ -223,13 +225,15 @@ def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callab
     from zactor.cli.deploys.starting import after_takeover, prepare_launch
     from zactor.cli.takeover import find_left
 
-    release = prepare_launch(home, wanted, flags.dropped)
+    release = prepare_launch(home, wanted, flags.dropped, flags.consent)
     topology = wanted.topology
     left = find_left(topology, home, may_start=flags.yes)
     for with_one_code in wanted.by_code() if flags.yes else ():
         warn_of_runs(home, with_one_code, None if left is None else left.changes, flags.consent)
     if left is not None:
-        topology = after_takeover(topology, left.topology, left.changes)
+        wanted.topology = after_takeover(topology, left.topology, left.changes)
+        wanted.end_consents()
+        topology = wanted.topology
         if topology.metrics not in (None, left.topology.metrics):
             say(f"--metrics has no effect, since {topology.name} is taken over as it runs; bring it down first")
     return launch(topology, startup_s=flags.startup_s, left=left, yes=flags.yes, release=release)
@@ -240,7 +244,7 @@ def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[.
     from zactor.cli.deploys.starting import check_stored, prepare_launch
     from zactor.cli.prometheus import bound
 
-    release = prepare_launch(home, wanted, flags.dropped)
+    release = prepare_launch(home, wanted, flags.dropped, flags.consent)
     topology = wanted.topology
     check_stored(home, wanted, flags.consent, flags.dropped, may_erase=flags.yes)
     if flags.hold:
@@ -487,6 +491,8 @@ def ls(as_json: JsonOption = False) -> None:
     for home, lock in found:
         if isinstance(home, RemovedHome):
             say(str(FolderRemoved(home.folder, lock)))
+        if lock.is_rehearsal:
+            say(where_rehearsal_is(home))
         for host, because in _away(home, lock).items():
             say(f"{home.name}: host {host} does not answer ({because})")
 

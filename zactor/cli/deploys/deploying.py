@@ -16,6 +16,7 @@ from zactor.cli import apply
 from zactor.cli.common import OK, say
 from zactor.cli.deploys.plan import DEPLOY, PlannedChange
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
+from zactor.cli.deploys.returning import check_leftovers
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.restart import has_pods
 from zactor.errors import Refused, UserError
@@ -23,7 +24,7 @@ from zactor.home.folders import command_name
 from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.dropped import with_dropped, with_dropped_of, without_revived
+from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.releases.store import release_before, way_on
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
@@ -68,8 +69,14 @@ class Deploy:
         with command.alone(is_dry=is_dry):
             running = self._running()
             warn_after_return(command.store, wanted)
+            check_leftovers(command.home, wanted, self._consent)
+            wanted.take_over_from(command.home, running, is_running=True)
             survey = survey_code(command.home, PATIENCE_S if wanted.present is None else command.timeout_s)
-            self._mark_restarts(running, survey)
+            try:
+                self._mark_restarts(running, survey)
+                wanted.end_consents()
+            except UserError as problem:
+                raise Refused(f"nothing was changed: {problem}") from None
             preview = apply.preview(wanted.topology, command.home, command.lock, command.timeout_s, self._consent)
             self._show(preview)
             changes = (*preview.changes, *preview.following)
@@ -119,38 +126,35 @@ class Deploy:
     def _mark_restarts(self, running: Topology, survey: CodeSurvey) -> None:
         """Put an order to restart into each wanted process that has imported a file which the release changes."""
         wanted = self._wanted
-        wanted.topology = with_dropped_of(running, staying(wanted.topology, running))
+        wanted.topology = staying(wanted.topology, running)
+        age = "new" if wanted.restores is None else "earlier"
         before = {process.name: process for process in running.processes}
         token = secrets.token_hex(8)
         marked: dict[str, Process] = {}
         for part in wanted.by_code():
-            try:
-                changed = changed_processes(survey, part)
-                part = without_revived(part)
-            except UserError as problem:
-                raise Refused(f"nothing was changed: {problem}") from None
+            changed = changed_processes(survey, part)
             for process in part.processes:
                 old = before.get(process.name, process)
                 state = survey.unknown.get(process.name)
-                because = f"new code in {listing(changed[process.name])}" if process.name in changed else ""
+                because = f"{age} code in {listing(changed[process.name])}" if process.name in changed else ""
                 if state not in (None, "gone") and old.code != process.code:
                     self._check_answers(process, state)
-                    because = "new code"
+                    because = f"{age} code"
                 if state == "away" and because and old.host == process.host:
-                    say(f"the host of {process.name} does not answer, so old code goes on there; call this again later")
+                    say(f"the host of {process.name} does not answer, so its code stays; call this again later")
                     marked[process.name] = replace(process, code=old.code)
                 else:
                     marked[process.name] = replace(process, reload=Reload(token, because)) if because else process
         topology = replace(wanted.topology, processes=tuple(marked[each.name] for each in wanted.topology.processes))
         if self._dropped:
-            topology = _dropping(topology, self._dropped, token)
+            topology = _dropping(topology, running, self._dropped, token)
         wanted.topology = topology
 
     def _check_answers(self, process: Process, state: str | None) -> None:
         """Refuse to deploy over a process that hangs, whose state cannot be checked. A return may have to end that."""
         if state in SILENT and self._wanted.present is not None:
             hint = f"try again, or first: {command_name()} kill {process.instances[0].name}"
-            raise Refused(f"nothing was changed: {process.name} does not answer, so its code is unknown; {hint}")
+            raise UserError(f"{process.name} does not answer, so its code is unknown; {hint}")
 
     def _show(self, plan: ChangePlan) -> None:
         """Print the lines of a plan that were not printed before."""
@@ -183,10 +187,12 @@ class Deploy:
         apply.print_line(f"{name}{back}: {what} in {took_s:.2f} s")
 
 
-def _dropping(topology: Topology, fields: Collection[str], token: str) -> Topology:
-    """Return a topology whose restarted processes drop some fields. If none restarts, all that lack the consent do."""
+def _dropping(topology: Topology, running: Topology, fields: Collection[str], token: str) -> Topology:
+    """Return a topology whose starting processes drop some fields. If none restarts, all that lack the consent do."""
+    everything = {each.name for each in topology.processes}
     restarted = {each.name for each in topology.processes if each.reload}
-    changed = with_dropped(topology, fields, restarted or {each.name for each in topology.processes})
+    added = everything - {each.name for each in running.processes}
+    changed = with_dropped(topology, fields, restarted | added if restarted else everything)
     reload = Reload(token, f"drops {listing(fields)}")
     pairs = zip(topology.processes, changed.processes, strict=True)
     return replace(

@@ -124,10 +124,12 @@ def show_changes(
 
 def _plan_up(command: ReleaseCommand, wanted: WantedRelease, consent: Consent) -> _UpPlan:
     home = command.home
+    running = command.running()
+    if command.has_releases:
+        wanted.take_over_from(home, running, is_running=True)
     topology = wanted.topology if command.has_releases else without_code(wanted.topology)
     plan = apply.preview(topology, home, command.lock, command.timeout_s, consent)
     survey = survey_code(home)
-    running = command.running()
     if running is not None and command.has_releases:
         topology = for_changes(staying(topology, running), running, plan.changes, survey)
         if any(each.reload for each in topology.processes):

@@ -16,7 +16,7 @@ from zactor.cli.apply import print_outcome
 from zactor.cli.checks import check_states, checked_at_a_start
 from zactor.cli.common import say
 from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.returning import check_return, is_return
+from zactor.cli.deploys.returning import as_stored, check_return, is_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
@@ -170,9 +170,9 @@ class PlannedChange:
     def _check_state(self) -> None:
         """Try the code on the stored state."""
         command = self.command
-        wanted = self.wanted
-        goes_back = self.part.is_whole and is_return(command.store, wanted, self.dropped)
-        names = with_state(wanted.topology, command.home, self.changes, self.consent, is_all=goes_back)
+        goes_back = self.part.is_whole and is_return(command.store, self.wanted, self.dropped)
+        names = with_state(self.wanted.topology, command.home, self.changes, self.consent, is_all=goes_back)
+        wanted, names = as_stored(command.home, self.wanted, names, self.consent)
         answering = self._answering(names) if self.part.is_whole else set()
         if goes_back:
             check_return(
@@ -195,7 +195,7 @@ class PlannedChange:
         """Return the instances that must show their state, since all processes of their node answer."""
         silent = {
             each.node
-            for process in self.wanted.topology.processes
+            for process in (*self.running.processes, *self.wanted.topology.processes)
             if process.name in self.survey.unknown
             for each in process.instances
         }

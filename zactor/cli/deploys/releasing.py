@@ -12,6 +12,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import UseCode, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.releases.kept_topology import changed_secrets
 from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import writing
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
@@ -82,6 +83,8 @@ class ReleaseCommand:
                 is_whole=is_whole,
                 file_checksum=wanted.file_checksum,
                 lacks_code=wanted.present is not None and bool(wanted.present.warning),
+                unkept=changed_secrets(before, wanted.topology),
+                discarded=wanted.discarded,
             )
         try:
             yield outcome

@@ -1,16 +1,22 @@
-"""The checks of stored state for a return to earlier code: which values would be lost, and what forbids the return."""
+"""The checks of a return to earlier code: which values would be lost, what forbids the return, and what it leaves."""
 
 from __future__ import annotations
 
 import re
 import shlex
 from collections.abc import Collection
+from fnmatch import fnmatchcase
+
+from msgspec.structs import replace
 
 from zactor.cli.common import say
-from zactor.cli.deploys.wanted import WantedRelease
+from zactor.cli.deploys.wanted import WantedRelease, known_instances
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
+from zactor.launchers.changes import is_named
 from zactor.launchers.releases.store import DONE, ReleaseStore
+from zactor.launchers.state.memory import Consent, StateMemory, read_memory
+from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
 
 _FIELD = re.compile(r"\w+\.\w+")
@@ -27,20 +33,82 @@ def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[st
     """Return whether the nodes go back to classes with which they have run, also after a revert of the user's files.
 
     Only then is a missing field known to be new, and not renamed. Raises `UserError` for `dropped` fields otherwise.
+    Without releases, as after a restore on a new disk, only the operator can know.
     """
     if wanted.present is None:
         return wanted.restores is not None or bool(dropped)
     codes = [
         {each.code for each in release.topology.processes} for release in store.releases() if release.outcome == DONE
     ]
-    has_run = bool(wanted.present.id) and any(wanted.present.id in each for each in codes)
+    if not codes:
+        return bool(dropped)
+    code = wanted.present.id
+    first = {each: index for index in reversed(range(len(codes))) for each in codes[index]}
+    found = bool(code) and code in first
+    if found and code in codes[-1]:  # only some processes have this code, so it may also be the newest
+        found = any(first[each] > first[code] for each in codes[-1])
     latest = store.latest()
     # The files from which an operator has gone back have run, too. To load them again is a step forward.
-    found = has_run and latest is not None and not latest.has_returned and codes[-1] != {wanted.present.id}
+    found = found and latest is not None and not latest.has_returned
     if dropped and not found:
-        hint = "new code drops a field by an `upgrade`"
-        raise UserError(f"nothing was changed: --drop-field is for a return to the code of an earlier release; {hint}")
+        hint = "add --back; new code drops a field by an `upgrade`"
+        raise UserError(f"nothing was changed: --drop-field is for a return to the code of an earlier release: {hint}")
     return found
+
+
+def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None:
+    """Name what `up --back` cannot undo. Raise `Refused` if a node would go on with the state of another node."""
+    if wanted.restores is None:
+        return
+    topology = wanted.topology
+    later = [each for each in ReleaseStore(home, say).releases() if each.number > wanted.restores.number]
+    known = {name.partition("/")[0] for name in known_instances(home, None)}
+    nodes = dict(topology.nodes)
+    for name, node in topology.nodes.items():
+        if node.was != name and node.was in nodes:
+            if node.was in known and not is_named(topology, node.was, (*consent.adopt, *consent.discard)):
+                text = (
+                    f"a later release has given the state of {name} to {node.was}, and the earlier one has both nodes"
+                )
+                hint = f"restore a save from before, or leave it: {command_name()} up --back --adopt-state {node.was}"
+                raise Refused(f"nothing was changed: {text}; {hint}")
+            node = nodes[name] = replace(node, was="")
+        if (node.durable or node.sharding) and known and known.isdisjoint((name, node.was)):
+            say(f"{name} has no state any more, and starts empty")
+    wanted.topology = replace(topology, nodes=nodes)
+    for release in later:
+        if release.unkept:
+            what = f"release {release.number} has changed {', '.join(release.unkept)}"
+            say(f"{what}; secrets and the values of env_files are not kept, so this return cannot put them back")
+        if release.discarded:
+            what = f"release {release.number} has discarded the state of {', '.join(release.discarded)}"
+            say(f"{what}; only a save has it")
+
+
+def as_stored(
+    home: Home, wanted: WantedRelease, names: Collection[str], consent: Consent
+) -> tuple[WantedRelease, set[str]]:
+    """Give each durable actor of a release the name of the state that it takes over, for the checks of that state.
+
+    Returns this release, and the instances to check: `names`, and the renamed ones unless their state is discarded.
+    """
+    topology = wanted.topology
+    there = placed(topology)
+    pairs = [(old, new) for old, new in predecessors(topology) if old not in there and there[new].instance.durable]
+    records = (read_memory(home) or StateMemory()).records if pairs else {}
+    stems = {name: name.partition("/")[0] for name in records}
+    kept = {
+        name for name in records if not any(word == stems[name] or fnmatchcase(name, word) for word in consent.discard)
+    }
+    former = {new: old for old, new in reversed(pairs) if old in kept and new not in kept}
+    if not former:
+        return wanted, set(names)
+    processes = tuple(
+        replace(each, instances=tuple(replace(one, name=former.get(one.name, one.name)) for one in each.instances))
+        for each in topology.processes
+    )
+    checked = {*names, *former.values()} - former.keys()
+    return replace(wanted, topology=replace(topology, processes=processes)), checked
 
 
 def check_return(
@@ -58,10 +126,13 @@ def check_return(
     `answering` are the instances that must show their state, or None if the topology is down.
     """
     verdict = ReturnVerdict()
-    accepted = set(dropped)
+    consents: set[tuple[str, str]] = set()
+    earlier = (
+        "the code" if wanted.present is not None and ReleaseStore(home, say).latest() is None else "the earlier code"
+    )
     for part in wanted.by_code(names):
         own = [each for process in part.processes for each in process.instances if each.name in names]
-        accepted.update(*(each.dropped_fields or () for each in own))
+        consents.update((field, _node_in(each.name)) for each in own for field in each.dropped_fields or ())
         if stored := [each.name for each in own if each.durable or each.sharding]:
             verdict.add(state_checks().try_return(home, part, stored, timeout_s, answering))
     for line in verdict.warnings:
@@ -74,8 +145,9 @@ def check_return(
     if verdict.erased and not may_erase:
         problems += [*verdict.erased, "to erase them, add --yes"]
     losses = {field: f"{field} is stored in {', '.join(places)}" for field, places in sorted(verdict.losses.items())}
-    if lost := [field for field in losses if field not in accepted]:
-        problems += [f"{losses[field]}, and the earlier code has no such field" for field in lost]
+    unasked = {field for field in losses for place in verdict.losses[field] if (field, _node_in(place)) not in consents}
+    if lost := sorted(unasked.difference(dropped)):
+        problems += [f"{losses[field]}, and {earlier} has no such field" for field in lost]
         flags = shlex.join(word for field in (*dropped, *lost) for word in ("--drop-field", field))
         problems.append(f"to lose these values: {up} {flags}")
     if problems:
@@ -84,3 +156,8 @@ def check_return(
         say(line)
     for field in dropped:
         say(f"{losses[field]}: these values are dropped" if field in losses else f"no value of {field} is stored now")
+
+
+def _node_in(place: str) -> str:
+    """Return the node of an instance, or of a place of `ReturnVerdict.losses`."""
+    return place.rpartition(" of ")[2].partition("/")[0]

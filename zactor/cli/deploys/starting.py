@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -11,22 +12,26 @@ from msgspec.structs import replace
 from zactor.cli.common import say
 from zactor.cli.deploys.partial import without_code
 from zactor.cli.deploys.releasing import warn_after_return
-from zactor.cli.deploys.returning import check_field_names, check_return, is_return
+from zactor.cli.deploys.returning import as_stored, check_field_names, check_leftovers, check_return, is_return
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.errors import UserError
+from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, is_named
-from zactor.launchers.releases.dropped import with_dropped, with_dropped_of, without_revived
+from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
 from zactor.launchers.releases.gathering import PresentCode, present_code
+from zactor.launchers.releases.kept_topology import changed_secrets
 from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import DONE, ReleaseStore, way_on
-from zactor.launchers.state.memory import Consent
+from zactor.launchers.state.custodian import last_run
+from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 
 RETURN_S = 30.0
 """The timeout of the check of a return, which for a topology that is down asks no node."""
+
+_LOST_FIELD = re.compile(r"(\w+\.\w+) is stored, and the class has no such field")
 
 
 class UpFlags(NamedTuple):
@@ -62,29 +67,40 @@ def check_flags(
         raise UserError(f"--inline runs the present files; leave out {chosen[0]}")
     if take and (back or code):
         raise UserError(f"--take goes on with what runs; call `up {chosen[0]}` afterwards")
-    if dropped and not (back or accepted or code):
-        raise UserError("--drop-field is for a return; add --back")
+    if dropped and (watch or inline or take) and not (accepted or code):
+        raise UserError("--drop-field is for a return; give it without --watch, --inline and --take")
     check_field_names(dropped)
 
 
-def prepare_launch(home: Home, wanted: WantedRelease, dropped: Collection[str]) -> LaunchRelease | None:
+def prepare_launch(
+    home: Home, wanted: WantedRelease, dropped: Collection[str], consent: Consent = NO_CONSENT
+) -> LaunchRelease | None:
     """Complete the wanted topology by what earlier releases have left, and return its release; None for inline."""
     store = ReleaseStore(home, say)
-    wanted.topology = with_dropped_of(store.accepted_if_whole(), wanted.topology)
-    if wanted.present is not None:
-        warn_after_return(store, wanted)
-        for part in wanted.by_code():
-            wanted.topology = without_revived(part)
-    wanted.topology = with_dropped(
-        wanted.topology, dropped, [each.name for each in wanted.topology.processes] if dropped else ()
-    )
+    warn_after_return(store, wanted)
+    check_leftovers(home, wanted, consent)
+    wanted.take_over_from(home, store.accepted_if_whole(), is_running=False)
+    if dropped:
+        wanted.topology = with_dropped(wanted.topology, dropped, [each.name for each in wanted.topology.processes])
+    wanted.end_consents()
     if is_inline(wanted.topology):
         return None
+    last = last_run(home)
+    unkept = changed_secrets(last, wanted.topology) if last is not None and keeps_code(last) else []
+    is_new = True
     if wanted.is_kept and wanted.restores is None:
         _say_what_starts(store, wanted)
-        return LaunchRelease(PresentCode(), "up --accepted", is_new=False)
-    words = "up" if wanted.restores is None else "up --back"
-    return LaunchRelease(wanted.present or PresentCode(), words, restores=wanted.restores)
+        latest = store.latest()
+        is_new = bool(unkept or wanted.discarded) and latest is not None and latest.outcome == DONE
+    return LaunchRelease(
+        wanted.present or PresentCode(),
+        wanted.command if wanted.is_kept else "up",
+        restores=wanted.restores,
+        is_new=is_new,
+        reads_file=not wanted.is_kept,
+        unkept=unkept,
+        discarded=wanted.discarded,
+    )
 
 
 def _say_what_starts(store: ReleaseStore, wanted: WantedRelease) -> None:
@@ -102,7 +118,8 @@ def check_stored(
     topology = wanted.topology
     if not any(node.sharding or (node.durable and home.state.is_dir()) for node in topology.nodes.values()):
         return
-    if (dropped or wanted.restores is not None) and is_return(ReleaseStore(home, say), wanted, dropped):
+    store = ReleaseStore(home, say)
+    if (dropped or wanted.restores is not None) and is_return(store, wanted, dropped):
         named = (*consent.adopt, *consent.discard)
         names = [
             name
@@ -110,12 +127,20 @@ def check_stored(
             if not is_named(topology, node.name, named)
             for name in node.instances()
         ]
-        check_return(home, wanted, names, RETURN_S, None, dropped, may_erase=may_erase)
+        check_return(home, *as_stored(home, wanted, names, consent), RETURN_S, None, dropped, may_erase=may_erase)
         return
     from zactor.upgrades.state_checks import state_checks
 
-    for part in wanted.by_code():
-        state_checks().check_stored(home, part, consent, say, may_erase=may_erase)
+    try:
+        for part in wanted.by_code():
+            state_checks().check_stored(home, part, consent, say, may_erase=may_erase)
+    except Refused as refusal:
+        lost = _LOST_FIELD.search(str(refusal))
+        if lost is None or any(each.outcome == DONE for each in store.releases()):
+            raise
+        # A save of 0.4.0 has no consents, nor has a state folder that was copied.
+        hint = f"if a return has dropped that field, repeat its consent: {command_name()} up --drop-field {lost[1]}"
+        raise Refused(f"{refusal}\n{hint}") from None
 
 
 def after_takeover(wanted: Topology, running: Topology, changes: Sequence[NodeChange]) -> Topology:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,29 +12,45 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from zactor.cli.common import DEFAULT_FILE, STANDARD, find_running, home_of_file, is_given, loaded, say, shown
+from zactor.cli.common import (
+    DEFAULT_FILE,
+    STANDARD,
+    find_running,
+    given_file,
+    home_of_file,
+    is_given,
+    loaded,
+    say,
+    shown,
+)
 from zactor.cli.time_limit import time_limit
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, NotRunning, chosen_folder, command_name, file_of
+from zactor.home.folders import Home, NotRunning, chosen_folder, command_name, file_of, home_of
 from zactor.launchers.changes import listing
+from zactor.launchers.releases.dropped import with_consents, with_dropped_of, without_consents, without_revived
 from zactor.launchers.releases.gathering import QUIET_NS, PresentCode, present_code
 from zactor.launchers.releases.kept_topology import with_secrets
 from zactor.launchers.releases.process_code import with_code
+from zactor.launchers.releases.renames import renamed_again, renamed_back
 from zactor.launchers.releases.running import checksum_of_file
 from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before
+from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.plugins import kept_code
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.topology.model import Topology, file_and_class
 from zactor.topology.placement import is_inline
+from zactor.topology.resizes import placed
 
 if TYPE_CHECKING:
     from zactor.topology.loading import GivenTopology
+
+_STATE_FLAGS = re.compile(r"( --(discard|adopt)-state \S+)+")
 
 
 class WantedRelease(msgspec.Struct):
     """A topology whose processes name their code, with that code by id. A return has the release that it `restores`.
 
-    `present` is None unless the release is made of the user's files.
+    `present` is None unless the release is made of the user's files. `discarded` has the values of `--discard-state`.
     """
 
     topology: Topology
@@ -42,6 +59,7 @@ class WantedRelease(msgspec.Struct):
     restores: Release | None = None
     file_checksum: int | None = None
     is_kept: bool = False
+    discarded: tuple[str, ...] = ()
 
     @property
     def command(self) -> str:
@@ -68,6 +86,32 @@ class WantedRelease(msgspec.Struct):
                 yield replace(
                     topology, processes=tuple(each for each in topology.processes if (each.code or "") == code)
                 )
+
+    def take_over_from(self, home: Home, before: Topology | None, *, is_running: bool) -> None:
+        """Add what belongs to the state that the topology `before` leaves: its names and its consents."""
+        store = ReleaseStore(home, say)
+        if not self.is_kept and before is not None and self.topology.nodes.keys() - before.nodes.keys():
+            known = known_instances(home, before if is_running else None)
+            self.topology = renamed_again(self.topology, before, store.releases(), known)
+        self.topology = with_dropped_of(before, with_consents(self.topology, store.consents()))
+
+    def end_consents(self) -> None:
+        """End the consent to drop a field wherever this release's code has the field. Raises `UserError`."""
+        processes = {each.name: each for each in self.topology.processes}
+        for part in self.by_code():
+            own = [each.name for each in part.processes if not each.code or each.code in self.codes or not self.codes]
+            processes |= {each.name: each for each in without_revived(part, own).processes}
+        self.topology = replace(self.topology, processes=tuple(processes.values()))
+
+    @contextlib.contextmanager
+    def advising(self) -> Iterator[None]:
+        """Add `--back` or `--accepted` to the commands in a refusal, which would otherwise load the user's files."""
+        try:
+            yield
+        except UserError as problem:
+            if self.is_kept and _STATE_FLAGS.search(str(problem)):
+                problem.args = (_STATE_FLAGS.sub(rf"{self.command.removeprefix('up')}\g<0>", str(problem)),)
+            raise
 
     def check_unchanged(self) -> None:
         """Raise `Refused` if the user's files are no longer those of this release: git may be halfway through."""
@@ -135,10 +179,20 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
     running = None
     with contextlib.suppress(FileNotFoundError):
         running = home.read_run(lock.run) if (lock := home.running()) is not None else None
+    if restores is not None:
+        later = [each for each in store.releases() if each.number > restores.number]
+        # A consent of that time may have ended since. Those that still hold come with the state.
+        kept = renamed_back(without_consents(kept), later, known_instances(home, running))
     try:
         return WantedRelease(with_secrets(kept, running, overrides), codes, restores=restores, is_kept=True)
     except UserError as problem:
         raise UserError(f"nothing was changed: {problem}") from None
+
+
+def known_instances(home: Home, running: Topology | None) -> set[str]:
+    """Return the instances that run, or have a state. Raises `UserError` if the memory of state cannot be read."""
+    records = (read_memory(home) or StateMemory()).records
+    return {*records, *(() if running is None else placed(running))}
 
 
 def _release_before(home: Home, store: ReleaseStore) -> Release:
@@ -151,10 +205,12 @@ def _release_before(home: Home, store: ReleaseStore) -> Release:
     return found
 
 
-def home_with_releases(file: Path, folder: Path | None) -> Home:
+def home_with_releases(file: Path, folder: Path | None, overrides: Sequence[str] = ()) -> Home:
     """Return the home of the topology in a file. The file may be broken or gone, since it is not what is to run."""
     if file == STANDARD:
         return home_of_file(file, folder)
+    if (named := _named_by_variables(file, overrides)) is not None:
+        return home_of(named, folder)
     path = file_and_class(file)[0]
     homes = []
     for accepted in sorted((chosen_folder(folder) or path.parent / ".zactor").glob(f"*/{FOLDER}/{ACCEPTED}")):
@@ -170,3 +226,15 @@ def home_with_releases(file: Path, folder: Path | None) -> Home:
         except NotRunning:
             raise UserError(f"there is no {shown(file)} in this folder; say which file is meant") from None
     return home_of_file(file, folder)
+
+
+def _named_by_variables(file: Path, overrides: Sequence[str]) -> Topology | None:
+    """Return the name and folder of a file's topology if variables choose the name, as in `name: shop-${stage}`."""
+    variables = [each for each in overrides if "." not in each.partition("=")[0]]
+    if not variables and not os.environ.get("ZACTOR_SET"):
+        return None
+    with contextlib.suppress(UserError):
+        given = given_file(file, variables)
+        if (named := given.only_named()) != replace(given, overrides={}).only_named():
+            return named
+    return None

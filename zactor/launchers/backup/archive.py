@@ -45,7 +45,8 @@ class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
     """The first line of a save. `zactor` is the version that wrote the save; `nodes` has the kind of each node.
 
     `faults` says why `save` has exited with 1, and `lacks` names the states that it has missed. Saves up to 0.4.0 tell
-    neither: their `faults` are None. `began_ns` is `time` exactly, or 0.
+    neither: their `faults` are None. `began_ns` is `time` exactly, or 0. `dropped_fields` has the consents of
+    `--drop-field` by node, without which the code that ran would refuse the state.
     """
 
     format: int = PLAIN_FORMAT
@@ -59,6 +60,7 @@ class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
     is_rehearsal: bool = False
     faults: tuple[str, ...] | None = None
     lacks: tuple[str, ...] = ()
+    dropped_fields: dict[str, tuple[str, ...]] = {}
 
 
 class SavedFile(msgspec.Struct, frozen=True, array_like=True):

@@ -2,11 +2,13 @@
 
 An entity keeps such a field until a message opens it, which may be years later. So the consent outlives the release.
 It ends when a node gets code that has the field again: else a later rename would lose the values without a word.
+The consent belongs to the state. So it stays while its node is out of the topology, and a save has it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from typing import TypeAlias
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -14,12 +16,25 @@ from msgspec.structs import replace
 from zactor.plugins.apart import apart
 from zactor.topology.model import Instance, Process, Topology
 
+Consents: TypeAlias = Mapping[str, tuple[str, ...]]
+"""The fields that each node may drop."""
+
+
+def consents_of(topology: Topology | None, others: Consents | None = None) -> dict[str, tuple[str, ...]]:
+    """Return the fields that the nodes of a topology drop, together with `others`."""
+    known = dict(others or {})
+    for instance in _dropping(() if topology is None else topology.processes):
+        known[instance.node] = tuple(sorted({*known.get(instance.node, ()), *(instance.dropped_fields or ())}))
+    return known
+
 
 def with_dropped_of(before: Topology | None, topology: Topology) -> Topology:
     """Return a topology whose nodes also drop the fields that they have dropped in the topology `before`."""
-    known: dict[str, set[str]] = {}
-    for instance in _dropping(() if before is None else before.processes):
-        known.setdefault(instance.node, set()).update(instance.dropped_fields or ())
+    return with_consents(topology, consents_of(before))
+
+
+def with_consents(topology: Topology, known: Consents) -> Topology:
+    """Return a topology whose nodes also drop the `known` fields of their present and their former names."""
 
     def carried(instance: Instance) -> set[str]:
         former = topology.nodes[instance.node].was if instance.node in topology.nodes else ""
@@ -31,6 +46,11 @@ def with_dropped_of(before: Topology | None, topology: Topology) -> Topology:
 def with_dropped(topology: Topology, fields: Collection[str], processes: Collection[str]) -> Topology:
     """Return a topology in which the durable nodes of these processes drop further fields."""
     return _changed(topology, processes, lambda instance: {*(instance.dropped_fields or ()), *fields})
+
+
+def without_consents(topology: Topology) -> Topology:
+    """Return a topology in which no node drops a field."""
+    return _changed(topology, None, lambda _instance: set())
 
 
 def without_revived(

@@ -2,6 +2,9 @@
 
 A secret from a file or a variable is read from there again, as are the `env_file`s. A secret that was written out has
 no such source. It comes from `--set`, else from the running topology, else from the topology's present file.
+
+Not even the hash of a secret is kept, since a short one could be guessed from it. A release only names those that it
+has changed, which it finds by comparing with the topology that has run before.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from msgspec.structs import replace
 
 from zactor.errors import UserError
 from zactor.topology.model import Env, Instance, NodeSpec, Process, Topology
+from zactor.topology.resizes import placed, predecessors
 
 Steps = tuple[str | int, ...]
 
@@ -35,22 +39,63 @@ def without_secrets(topology: Topology) -> Topology:
     """Return a topology without the values of secret settings, of `env_file`s, and of variables that sound secret."""
 
     def blanked(node: NodeSpec, settings: dict[str, Any], _environment: object) -> dict[str, Any]:
-        for steps in (*(each.path for each in node.sources), *(node.written_secrets or ())):
+        for steps in _secrets_of(node):
             settings = _with_value(settings, steps, "")
         return settings
 
-    def public(layer: Env) -> Env:
-        secret = (
-            name for name, text in layer.values.items() if _SECRET_NAME.search(name) or _SECRET_VALUE.search(text)
-        )
-        return replace(layer, values=layer.values | dict.fromkeys(secret, LEFT_OUT))
-
     processes = tuple(
-        replace(each, env=tuple(map(public, each.env)), environment={}, reload=UNSET) for each in topology.processes
+        replace(each, env=tuple(map(_public, each.env)), environment={}, reload=UNSET) for each in topology.processes
     )
-    nodes = {name: replace(node, env=public(node.env)) for name, node in topology.nodes.items()}
-    bare = replace(topology, nodes=nodes, processes=processes, env=public(topology.env), text="", taken={}, notices=())
+    nodes = {name: replace(node, env=_public(node.env)) for name, node in topology.nodes.items()}
+    bare = replace(topology, nodes=nodes, processes=processes, env=_public(topology.env), text="", taken={}, notices=())
     return _with_settings(bare, blanked)
+
+
+def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
+    """Return the names of the values that differ between two topologies, and that no release of `before` has."""
+    if before is None:
+        return []
+    old = placed(before)
+    former = {name: each for each, name in predecessors(after) if each in old}
+    found: set[str] = set()
+    for name, (process, instance) in placed(after).items():
+        if (earlier := old.get(name) or old.get(former.get(name, ""))) is None:
+            continue
+        found.update(f"env.{each}" for each in _changed_variables(earlier.process, process))
+        node = before.nodes.get(earlier.instance.node)
+        for steps in () if node is None else _secrets_of(node):
+            with contextlib.suppress(
+                LookupError, TypeError
+            ):  # a return reads a secret that was removed from its source
+                if _value_at(earlier.instance.settings, steps) != _value_at(instance.settings, steps):
+                    found.add(".".join(map(str, (earlier.instance.node, *steps))))
+    return sorted(found)
+
+
+def _changed_variables(before: Process, after: Process) -> Iterator[str]:
+    """Yield the variables that differ, but not those that the kept layers of `before` would set or unset rightly."""
+    if before.environment == after.environment:
+        return
+    kept = {name: text for layer in before.env for name, text in _public(layer).values.items()}
+    written = {name for layer in after.env for name in layer.values}
+    files = [{file for layer in each.env for file in layer.files} for each in (before, after)]
+    for name in before.environment.keys() | after.environment.keys():
+        value = before.environment.get(name)
+        if value is None:
+            is_put_back = name in written or files[0].isdisjoint(files[1])
+        else:
+            is_put_back = value in (kept.get(name), after.environment.get(name))
+        if not is_put_back:
+            yield name
+
+
+def _public(layer: Env) -> Env:
+    secret = (name for name, text in layer.values.items() if _SECRET_NAME.search(name) or _SECRET_VALUE.search(text))
+    return replace(layer, values=layer.values | dict.fromkeys(secret, LEFT_OUT))
+
+
+def _secrets_of(node: NodeSpec) -> tuple[Steps, ...]:
+    return (*(each.path for each in node.sources), *(node.written_secrets or ()))
 
 
 def with_secrets(kept: Topology, running: Topology | None, overrides: Sequence[str] = ()) -> Topology:
@@ -127,25 +172,33 @@ class _PresentSecrets:
     def _setting(self, node: str, steps: Steps, environment: dict[str, str]) -> Any:
         name = ".".join(map(str, (node, *steps)))
         is_set = any(f"{name}.".startswith(each.partition("=")[0] + ".") for each in self._overrides)
-        if self._running is not None and not is_set:
-            with contextlib.suppress(LookupError, TypeError):
-                return _value_at(self._running.nodes[node].settings, steps)
-        for tree, reader in self._written(("nodes", node, "settings", *steps)):
-            return reader.value_of(tree, steps, environment)
+        for each in self._names_of(node):
+            if self._running is not None and not is_set:
+                with contextlib.suppress(LookupError, TypeError):
+                    return _value_at(self._running.nodes[each].settings, steps)
+            for tree, reader in self._written(("nodes", each, "settings", *steps)):
+                return reader.value_of(tree, steps, environment)
         raise UserError(
             f"{name} is a secret, so it was not kept, and the file lacks it now; give it: --set {name}=@FILE"
         )
 
     def _variable(self, process: Process, name: str) -> str:
+        nodes = self._names_of(process.instances[0].node)
         for each in () if self._running is None else self._running.processes:
-            if each.name == process.name and name in each.environment:
+            is_same = each.name == process.name or any(one.node in nodes[1:] for one in each.instances)
+            if is_same and name in each.environment:
                 return each.environment[name]
-        for place in (("nodes", process.instances[0].node), ("processes", process.name), ()):
+        for place in (*(("nodes", each) for each in nodes), ("processes", process.name), ()):
             for tree, _ in self._written((*place, "env", name)):
                 return str(tree.plain())
         if (value := self.environments.take(name)) is None:
             raise UserError(f"env.{name} may be a secret, so it was not kept, and the file lacks it now; export {name}")
         return value
+
+    def _names_of(self, node: str) -> list[str]:
+        """Return the name of a kept node, and the name that the node has had until a return."""
+        former = self._kept.nodes[node].was if node in self._kept.nodes else ""
+        return [node, former] if former else [node]
 
     def _written(self, steps: Steps) -> Iterator[tuple[Any, Any]]:
         """Yield the tree at a path of the present file, if there is one, with a reader for its secret."""

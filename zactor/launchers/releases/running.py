@@ -71,16 +71,28 @@ class RunningCode:
 class LaunchRelease:
     """The release with which a launcher starts. `restores` is the release to which a launch goes back.
 
-    Without `is_new`, the launch only continues what was accepted before.
+    Without `is_new`, the launch only continues what was accepted before. Without `reads_file`, the topology is a kept
+    one. `unkept` and `discarded` are as in `Release`.
     """
 
     def __init__(
-        self, present: PresentCode, command: str, *, restores: Release | None = None, is_new: bool = True
+        self,
+        present: PresentCode,
+        command: str,
+        *,
+        restores: Release | None = None,
+        is_new: bool = True,
+        reads_file: bool = True,
+        unkept: Collection[str] = (),
+        discarded: Collection[str] = (),
     ) -> None:
         self._present = present
         self._command = command
         self._restores = restores
         self._is_new = is_new
+        self._reads_file = reads_file
+        self._unkept = unkept
+        self._discarded = discarded
 
     def keep(self, home: Home, warn: Callable[[str], None]) -> None:
         """Write the code. Raises `UserError`."""
@@ -105,14 +117,16 @@ class LaunchRelease:
             with writing(home):
                 with contextlib.suppress(Late):  # a command of the run before, which is about to fail
                     stack.enter_context(store.locked(self._command, 0))
-                checksum = checksum_of_file(topology)
                 release = store.begin(
                     topology,
                     self._command,
                     topology.nodes,
                     restores=self._restores,
-                    file_checksum=checksum,
+                    is_whole=self._reads_file,
+                    file_checksum=checksum_of_file(topology) if self._reads_file else None,
                     lacks_code=bool(self._present.warning),
+                    unkept=self._unkept,
+                    discarded=self._discarded,
                 )
             try:
                 yield failures

@@ -4,6 +4,8 @@
   `code/ID.written` lists the modules that its processes have generated.
 - `N.json` is a `Release`: what a command set out to run, and how that ended. The command writes it.
 - `accepted.json` is what has really started, also halfway through a deploy. The launcher writes it.
+- `consents.json` has the fields that each node may drop (`dropped.py`), also for state that has no accepted node: one
+  that was removed, or restored from a save. The launcher and `restore` write it.
 - `lock` is held by the one command that makes a release.
 
 Code is on the disk before any file names it, and is removed only when no file does. No file has a secret.
@@ -24,6 +26,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, Late, command_name
 from zactor.home.locks import FileLock, content_if_held
 from zactor.launchers.changes import differences
+from zactor.launchers.releases.dropped import Consents, consents_of
 from zactor.launchers.releases.kept_topology import without_secrets
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.storage.atomic import make_folders, write_whole
@@ -35,6 +38,7 @@ RELEASES_KEPT = 20
 
 FOLDER = "releases"
 ACCEPTED = "accepted.json"
+CONSENTS = "consents.json"
 
 DONE = "done"
 FAILED = "failed"
@@ -77,6 +81,15 @@ class Release(KeptTopology, kw_only=True):
     file_checksum: int | None = None
     lacks_code: bool = False
     """The project was too large to be kept."""
+    unkept: tuple[str, ...] = ()
+    """The names of the secrets and the variables of `env_file`s that this release has changed."""
+    discarded: tuple[str, ...] = ()
+    """The values of `--discard-state`, in this release or while it ran."""
+
+
+class _KeptConsents(msgspec.Struct):
+    dropped_fields: dict[str, tuple[str, ...]]
+    zactor: str = VERSION
 
 
 class ReleaseStore:
@@ -134,7 +147,26 @@ class ReleaseStore:
 
     def accept(self, topology: Topology) -> None:
         """Note durably that a topology without secrets has started. Raises OSError."""
+        names = {name for node in topology.nodes.values() for name in (node.name, node.was)}
+        others = {node: fields for node, fields in self.consents().items() if node not in names}
+        self.keep_consents(consents_of(topology, others))
         self._write(ACCEPTED, KeptTopology(topology=topology, home=str(self._home.folder)))
+
+    def consents(self) -> Consents:
+        """Return the fields that each node may drop. Up to 0.4.0, only the accepted topology had them."""
+        file = self._folder / CONSENTS
+        try:
+            return msgspec.json.decode(file.read_bytes(), type=_KeptConsents).dropped_fields
+        except (FileNotFoundError, NotADirectoryError):
+            return {}
+        except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as problem:
+            self._warn(f"{file} is damaged, so a field that was dropped may need `--drop-field` again: {problem}")
+            return {}
+
+    def keep_consents(self, consents: Consents) -> None:
+        """Note durably which fields each node may drop. Raises OSError."""
+        if consents or (self._folder / CONSENTS).exists():
+            self._write(CONSENTS, _KeptConsents(dict(consents)), only_if_changed=True)
 
     # --- the list
     def releases(self) -> list[Release]:
@@ -164,6 +196,8 @@ class ReleaseStore:
         is_whole: bool = True,
         file_checksum: int | None = None,
         lacks_code: bool = False,
+        unkept: Collection[str] = (),
+        discarded: Collection[str] = (),
     ) -> Release | None:
         """Note durably that a command is about to run a topology, whose code must be kept already. Raises OSError.
 
@@ -173,8 +207,11 @@ class ReleaseStore:
         known = self.releases()
         last = known[-1] if known else None
         done = next((each for each in reversed(known) if each.outcome == DONE), None)
-        is_known = done is not None and is_same(done.topology, kept)
+        unfinished = [each for each in known if done is not None and each.number > done.number]
+        has_other_secrets = bool(unkept) or any(each.unkept for each in unfinished)
+        is_known = done is not None and not has_other_secrets and is_same(done.topology, kept)
         if last is not None and last is done and is_known and restores is None:
+            last.discarded = tuple(dict.fromkeys((*last.discarded, *discarded)))
             last.has_returned &= not is_whole
             last.file_checksum = last.file_checksum if file_checksum is None else file_checksum
             self._write(f"{last.number}.json", last, only_if_changed=True)
@@ -187,10 +224,13 @@ class ReleaseStore:
             command=command,
             lacks_code=lacks_code,
             nodes=tuple(dict.fromkeys(name.partition("/")[0] for name in nodes)),
-            before=0 if done is None else done.before if is_known else done.number,
+            unkept=tuple(unkept),
+            discarded=tuple(discarded),
             has_returned=not is_whole and last is not None and last.has_returned,
             file_checksum=file_checksum if file_checksum is not None or last is None else last.file_checksum,
         )
+        if done is not None:
+            release.before = done.before if is_known else done.number
         if restores is None:
             release.commit = _commit_of(topology.folder)
         else:
@@ -284,11 +324,12 @@ class ReleaseStore:
                 return DONE  # the launcher has finished the last step alone
         return HALFWAY
 
-    def _write(self, name: str, value: KeptTopology, *, only_if_changed: bool = False) -> None:
+    def _write(self, name: str, value: msgspec.Struct, *, only_if_changed: bool = False) -> None:
         content = encode(value)
-        if not only_if_changed or (self._folder / name).read_bytes() != content:
+        file = self._folder / name
+        if not (only_if_changed and file.exists() and file.read_bytes() == content):
             make_folders(self._folder)
-            write_whole(self._folder / name, content, mode=0o600)
+            write_whole(file, content, mode=0o600)
 
     def _prune(self) -> None:
         if len(self._numbers()) <= RELEASES_KEPT:

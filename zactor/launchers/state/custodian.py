@@ -121,7 +121,7 @@ class StateCustodian:
             plan.notes += _former_names(self._home, wanted)
         if guests:
             plan.notes.append(f"{listing(guests)}: not in the file; started once more, until {listing(asked)} lets go")
-        forgotten = _last_run(self._home) if away and self._is_new else None  # that run's nodes may have had state
+        forgotten = last_run(self._home) if away and self._is_new else None  # that run's nodes may have had state
         founders = list(founders_of(first, {*records, *(forgotten.nodes if forgotten else ())}, away)) if away else []
         for group in founders:
             plan.notes.append(f"{listing(list(group))}: their group is new; they begin it if they are a majority")
@@ -162,7 +162,7 @@ class StateCustodian:
     def _adopt(self, wanted: Topology, look: Look) -> None:
         """Build the first `StateMemory` from the states on the disks. The last run shows which states were in use."""
         there = placed(wanted)
-        last = _last_run(self._home)
+        last = last_run(self._home)
         active = there if last is None else placed(last)
         hosts = [*(last.hosts.items() if last else ()), *wanted.hosts.items()]
         surveys = _surveyed(look, [*(StatePlace(name, host) for name, host in hosts), StatePlace()])
@@ -458,7 +458,7 @@ def _former_names(home: Home, wanted: Topology) -> list[str]:
     return notes
 
 
-def _last_run(home: Home) -> Topology | None:
+def last_run(home: Home) -> Topology | None:
     """Return the topology of the last run that got as far as an address book."""
     for run in reversed(home.runs()):
         with contextlib.suppress(OSError, msgspec.MsgspecError):
