@@ -18,6 +18,7 @@ from tests.nodes.ptp import mutants as ptp
 from tests.nodes.raft import mutants as raft
 from tests.replication import founder_mutants, half_fault_mutants
 from tests.sim import start_mutants
+from tests.stateful.deploys.campaign import RandomDeploys
 from tests.stateful.durable import mutants as durable
 from tests.stateful.entities import mutants as entities
 from tests.stateful.feeds import mutants as feeds
@@ -60,6 +61,7 @@ LAUNCHERS = (
         ["launchers/test_state_changes.py::test_the_state_is_there_after_any_change_or_up_has_refused"],
         parameter="how",
     ),
+    RandomDeploys("launchers/returns", "tests.stateful.deploys.test_random_deploys"),
 )
 
 _BALANCER_UNITS = ("nodes/balancer", "kernel/test_later.py", "kernel/test_map.py", "kernel/test_take_back.py")
