@@ -175,7 +175,14 @@ def test_an_expected_failure_passes_and_each_call_takes_one(virtual):
 
 @pytest.mark.parametrize(
     ("allowed", "passes"),
-    [((), True), ((KeyError, "shop"), True), (("milk",), True), ((Failure,), False), ((KeyError, "sho"), False)],
+    [
+        ((), True),
+        (((OSError, KeyError),), True),
+        ((KeyError, "shop"), True),
+        (("milk",), True),
+        ((Failure,), False),
+        ((KeyError, "sho"), False),
+    ],
 )
 @pytest.mark.parametrize("is_before", [True, False])
 def test_only_the_failures_that_fit_are_allowed(allowed, passes, is_before):

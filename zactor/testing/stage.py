@@ -527,7 +527,7 @@ class Stage(ClientCalls):
         """Let failures pass that nobody asked for, although the setting `zactor_strict` is on. They need not happen.
 
         Args:
-            kind: A class of exceptions, or a part of the failure's text, such as `"wrong_type"`.
+            kind: A class of exceptions, a tuple of them, or a part of the failure's text, such as `"wrong_type"`.
             node: Only the failures of this node, or of this entity.
         """
         self._unasked.allow(kind, None if node is None else name_of(node))

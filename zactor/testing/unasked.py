@@ -13,8 +13,8 @@ KEPT_MAX = 10_000
 is_strict = False
 """The setting `zactor_strict` of the present run of pytest. It also holds for a stage that a test makes itself."""
 
-FailureKind: TypeAlias = type[BaseException] | str
-"""A class of exceptions, or a part of the text of a failure."""
+FailureKind: TypeAlias = type[BaseException] | tuple[type[BaseException], ...] | str
+"""A class of exceptions, several classes, or a part of the text of a failure."""
 
 
 class UnaskedFailure(NamedTuple):
@@ -50,7 +50,9 @@ class UnaskedFailures:
 
     def allow(self, kind: FailureKind, node: str | None) -> None:
         """Let the earlier and later failures that fit pass. Raises TypeError."""
-        if not isinstance(kind, str) and not (isinstance(kind, type) and issubclass(kind, BaseException)):
+        classes = kind if isinstance(kind, tuple) else (kind,)
+        are_classes = all(isinstance(each, type) and issubclass(each, BaseException) for each in classes)
+        if not are_classes and not isinstance(kind, str):
             raise TypeError(f"expected a class of exceptions such as KeyError, or a text; found {kind!r}")
         self._allowed.append((kind, node))
         self._allowed_failures += [each for each in self._failures if each.fits(kind, node)]

@@ -217,7 +217,7 @@ try: [zactor ask front AddToAll amount=5, zactor logs, zactor why front]
 from pathlib import Path
 
 import pytest
-from zactor import Failure
+from zactor import AskTimeout, ConnectionLost
 from zactor.testing import Simulated, Stage
 
 from MODULE import Add, AddToAll, Counter
@@ -253,7 +253,7 @@ def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None
     simulated.add_topology(TOPOLOGY)
     simulated.settle()
 
-    simulated.allow_failures(Failure, "front")  # its asks may fail now; any other exception fails the test
+    simulated.allow_failures((AskTimeout, ConnectionLost), "front")  # any other exception fails the test
     simulated.trouble(10.0, "kill", "partition")
     for _ in range(5):
         simulated.tell("front", AddToAll())
