@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import shutil
 import subprocess
 from collections.abc import Mapping
@@ -21,13 +20,14 @@ from zactor.live.world import Book
 NAME = "bench-files-mount"
 
 MOUNT = "mount"
+CACHED = "mount --cache 1s"
 CLIENT = "our client"
 
 OWN_MOUNTS = ("unshare", "--mount")
 
 
 class MountRows:
-    """Starts each side at its first turn. Both of ours use one topology."""
+    """Starts each side at its first turn. All of ours use one topology."""
 
     def __init__(self, stack: AsyncExitStack, disk: Disk, folder: Path) -> None:
         self._stack = stack
@@ -37,21 +37,26 @@ class MountRows:
         self._run: Path | None = None
 
     def rows(self, scale: Scale) -> list[Row]:
-        """Large files and small ones. Without FUSE the rows say what is missing."""
+        """Large files, small ones, and trees. Without FUSE the rows say what is missing."""
         stream = {"size_bytes": scale.size_bytes or ((32 if scale.quick else 512) << 20)}
         small = {"count": 100 if scale.quick else 1_000, "width": 8}
-        cases: list[tuple[str, str, Unit, Mapping[str, int], list[str]]] = [
-            ("mount: write", "write", "B/s", stream, [CLIENT, *MOUNTS]),
-            ("mount: read", "read", "B/s", stream, [CLIENT, *MOUNTS]),
-            ("mount: durable 4 KiB files, 8 threads", "small", "1/s", small, [*MOUNTS]),
+        tree = {"count": 50 if scale.quick else 1_000}
+        cases: list[tuple[str, str, str, Unit, Mapping[str, int], list[str]]] = [
+            (MOUNT, "write", "write", "B/s", stream, [CLIENT, *MOUNTS]),
+            (MOUNT, "read", "read", "B/s", stream, [CLIENT, *MOUNTS]),
+            (MOUNT, "durable 4 KiB files, 8 threads", "small", "1/s", small, [*MOUNTS]),
         ]
+        for side in (MOUNT, CACHED):
+            for title, case in (("tar x", "unpack"), ("git status", "status"), ("ls -lR", "list")):
+                cases.append((side, f"{title}, files", case, "1/s", tree, [*MOUNTS]))
         no_mount = _why_no_mount()
         rows = []
-        for title, case, unit, values, peers in cases:
+        for side, title, case, unit, values, peers in cases:
             for name in peers:
                 mend = no_mount or (missing(name) if name in MOUNTS else "")
                 peer = Peer(name, self._measure(name, case, values), missing=bool(mend), mend=mend)
-                rows.append(Row(title, unit, unmeasured if no_mount else self._measure(MOUNT, case, values), peer))
+                ours = unmeasured if no_mount else self._measure(side, case, values)
+                rows.append(Row(f"{side}: {title}", unit, ours, peer))
         return rows
 
     def _measure(self, side: str, case: str, values: Mapping[str, int]) -> Measure:
@@ -72,8 +77,8 @@ class MountRows:
             topology = launched(Path(__file__).with_name("files-mount.yaml"), NAME)
             self._run = await self._stack.enter_async_context(topology)
         book = self._run / "book.json"
-        mounting = (*OWN_MOUNTS, *module("files.mounted", NAME, where))
-        started = worker(self._disk, *(mounting if side == MOUNT else module("files.client", book)))
+        mounting = (*OWN_MOUNTS, *module("files.mounted", NAME, where, *side.split()[1:]))
+        started = worker(self._disk, *(module("files.client", book) if side == CLIENT else mounting))
         ours = await self._stack.enter_async_context(started)
         processes = msgspec.json.decode(book.read_bytes(), type=Book).processes.values()
         ours.beside = tuple(each.pid for each in processes if each.pid is not None)
@@ -81,8 +86,8 @@ class MountRows:
 
 
 def _why_no_mount() -> str:
-    if importlib.util.find_spec("mfusepy") is None or shutil.which("fusermount3") is None:
-        return "pip install mfusepy; apt-get install fuse3"
+    if not all(map(shutil.which, ("fusermount3", "git"))):
+        return "apt-get install fuse3 git"
     if not Path("/dev/fuse").exists() or subprocess.run([*OWN_MOUNTS, "true"], capture_output=True).returncode:
         return "be root, where there is /dev/fuse and unshare may make namespaces"
     return ""

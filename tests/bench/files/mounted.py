@@ -1,6 +1,6 @@
 """`zactor fs mount` in `bench files`, with the very cases of the peers. It is a worker.
 
-Run as `python -m tests.bench.files.mounted TOPOLOGY FOLDER`, in a mount namespace of its own.
+Run as `python -m tests.bench.files.mounted TOPOLOGY FOLDER [FLAG...]`, in a mount namespace of its own.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.bench.files.trees import TreeCases
 from tests.bench.peers.filesystems import Cases, Mounted, wait_for_mount
 from tests.bench.running import ZACTOR
 from tests.bench.worker import serve
@@ -18,15 +19,15 @@ from tests.bench.worker import serve
 
 def main() -> None:
     """Mount, measure, and unmount."""
-    _, topology, where = sys.argv
+    _, topology, where, *flags = sys.argv
     folder = Path(where) / "mount"
     folder.mkdir()
-    command: list[str | Path] = [ZACTOR, "fs", "mount", "-t", topology, folder]
+    command: list[str | Path] = [ZACTOR, "fs", "mount", "-t", topology, folder, *flags]
     environment = os.environ | {"XDG_CACHE_HOME": where}
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, env=environment) as mount:
         try:
             wait_for_mount(folder)
-            asyncio.run(serve(Cases(Mounted(folder)).cases()))
+            asyncio.run(serve({**Cases(Mounted(folder)).cases(), **TreeCases(folder, Path(where)).cases()}))
         finally:
             mount.terminate()
 

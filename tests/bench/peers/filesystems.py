@@ -22,6 +22,7 @@ from threading import local
 from typing import Protocol
 
 from tests.bench.files.content import PIECE_BYTES, SMALL, Check, pieces
+from tests.bench.files.trees import TreeCases
 from tests.bench.worker import Case, blocking, serve
 
 ADDRESS = "10.255.0.1"
@@ -389,7 +390,8 @@ def main() -> None:
     _run(folder, "ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
     store = (SYSTEMS | MOUNTS)[name].start(folder)
     _until(lambda: _is_whole(store))
-    asyncio.run(serve(Cases(store).cases()))
+    trees = TreeCases(folder / "mount", folder).cases() if name in MOUNTS else {}
+    asyncio.run(serve({**Cases(store).cases(), **trees}))
 
 
 def _is_whole(store: Store) -> None:
