@@ -51,6 +51,10 @@ def spelled(operation: T) -> T:
     """Return a change or a query with all text fields escaped for the namespace. Raises `BadPath`."""
     if isinstance(operation, op.Compose):
         operation = msgspec.structs.replace(operation, parts=tuple(map(spelled, operation.parts)))
+    elif isinstance(operation, op.ChangeById):
+        values = {name: getattr(operation, name) for name in operation.__struct_fields__}
+        places = {name: spelled(value) for name, value in values.items() if isinstance(value, op.Place)}
+        operation = msgspec.structs.replace(operation, **places)
     names = _texts_of(type(operation))
     for name in names:
         if not getattr(operation, name).isprintable():
@@ -80,6 +84,12 @@ def _names_of(answer: Any) -> Iterable[str]:
         return answer.cursor, *[problem.path for problem in answer.problems]
     if kind is op.Snapshots:
         return [item.name + item.source for item in answer.items]
+    if kind is op.Found or kind is op.Moved:
+        return _names_of(answer.stat)
+    if kind is op.Entries:
+        return *_names_of(answer.found), *_names_of(answer.page)
+    if kind is op.LockState:
+        return _names_of(answer.found)
     return (answer.text,) if kind is op.Denied else ()
 
 

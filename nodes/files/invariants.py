@@ -154,7 +154,11 @@ class KeepsCopies:
 def _unsound(namespace: Namespace) -> str | None:
     """Check a namespace by itself. Return a text about the first violated invariant, or None."""
     return (
-        what_is_read_stays(namespace) or content_stays(namespace) or nothing_leaks(namespace) or room_adds_up(namespace)
+        what_is_read_stays(namespace)
+        or content_stays(namespace)
+        or nothing_leaks(namespace)
+        or room_adds_up(namespace)
+        or ids_lead_to_their_files(namespace)
     )
 
 
@@ -177,6 +181,17 @@ def ids_are_given_once(namespace: Namespace, held: Iterable[tuple[str, int]]) ->
         if inode_of(chunk) >= next_inode:
             return f"{name} has chunk {chunk:016x}; inode {next_inode:x} is the next one to be given"
     return None
+
+
+def ids_lead_to_their_files(namespace: Namespace) -> str | None:
+    """Check that each name has an id of its own, that the id leads back to the name, and that no other id does."""
+    tables = namespace.tables
+    keys = tables.keys_after(b"", len(tables.entries), key_of(PARTS, b""))
+    for key in keys:
+        lasting_id = tables.id_of(tables.entries[key])
+        if tables.places.get(lasting_id) != key or lasting_id >= namespace.superblock.next_inode:
+            return f"{namespace.tree.path_of(key)} has the id {lasting_id:x}, which is not its own"
+    return None if len(keys) == len(tables.places) else "an id still leads to a name that it has lost"
 
 
 def room_adds_up(namespace: Namespace) -> str | None:

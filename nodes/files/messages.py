@@ -178,7 +178,19 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """The request needs shared content, which not all metadata servers are known to support."""
+    """The request needs shared content or lasting ids, which not all metadata servers are known to support."""
+
+
+class FileGone(NotFound):
+    """The file or folder with this id has no name any more."""
+
+
+class OtherEra(Refused):
+    """The id is from before the file system was restored or made anew, and may name another file now (ESTALE)."""
+
+
+class LockLost(Refused):
+    """The client counts on locks that it has lost with its session, or by a restore."""
 
 
 # --- values

@@ -42,6 +42,19 @@ The file system only stores and returns the pairs. Together they have at most `A
 Index = Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
 Servers = Annotated[tuple[str, ...], msgspec.Meta(max_length=COPIES_MAX)]
 Kind = Literal["file", "folder", "link"]
+Special = Literal["", "pipe", "socket", "character", "block"]
+"""What an empty file stands for on a mount: a named pipe, a socket, or a device. "" is a regular file."""
+
+Account = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+"""The number of a user or of a group."""
+
+IDS_MAX = 256
+"""The most ids that one `ReserveIds` takes."""
+
+LOCK_END = (1 << 63) - 1
+"""The last byte of a lock that reaches to the end of the file, however long the file gets."""
+
+Offset = Annotated[int, msgspec.Meta(ge=0, le=LOCK_END)]
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
@@ -291,7 +304,157 @@ class RemoveSnapshot(Change, frozen=True, tag="unsnapshot"):
     name: Path
 
 
+# --- changes by id, which a mount makes. All are refused with `NotUpgraded` before `AllowIds`.
+class Guard(msgspec.Struct, frozen=True, array_like=True):
+    """What the sender of a change by id counts on.
+
+    `era` is the `Found.era` in which the ids were learnt, or 0 for any; otherwise `OtherEra`. A sender that holds locks
+    names the session and the era in which it got them. If either is over, the change is refused with `LockLost`.
+    """
+
+    era: Size = 0
+    lock_session: Size = 0
+    lock_era: Size = 0
+
+
+class Place(msgspec.Struct, frozen=True, array_like=True):
+    """A name in the folder with the id `folder`."""
+
+    folder: Inode
+    name: Path
+
+
+class Settings(msgspec.Struct, frozen=True, array_like=True):
+    """The values that a change gives a file, a folder or a link. None leaves a value as it is, or at its default."""
+
+    mode: Mode | None = None
+    owner: Account | None = None
+    group: Account | None = None
+    mtime_ns: Time | None = None
+
+
+class ChangeById(Change, frozen=True):
+    """The base class of the changes that name files and folders by their ids. A removed one gives `FileGone`."""
+
+    guard: Guard
+
+
+class ReserveIds(ChangeById, frozen=True, tag="ids"):
+    """Take `count` consecutive ids, for files that have a descriptor before they are stored. Outcome: `Reserved`."""
+
+    count: Annotated[int, msgspec.Meta(ge=1, le=IDS_MAX)]
+
+
+class MakeEntry(ChangeById, frozen=True, tag="make"):
+    """Make a folder, a link to `target`, or an empty file, under a free name. Outcome: `Stat`, or `AlreadyExists`."""
+
+    place: Place
+    kind: Kind
+    settings: Settings
+    target: Path = ""
+    special: Special = ""
+    device: Account = 0
+
+
+class RemoveEntry(ChangeById, frozen=True, tag="unlink"):
+    """Remove a name, as rmdir(2) or unlink(2) does. Outcome: the last `Stat` of what had the name.
+
+    `expected` is the inode that the name must have. The folder stays, also if it was implied.
+    """
+
+    place: Place
+    is_folder: bool = False
+    expected: Inode | None = None
+
+
+class MoveEntry(ChangeById, frozen=True, tag="move"):
+    """Rename as `Rename` does. The folder that loses the name stays, also if it was implied. Outcome: `Moved`."""
+
+    place: Place
+    to: Place
+    replace: bool = True
+
+
+class SetSettings(ChangeById, frozen=True, tag="set"):
+    """Change mode, owner, group or time. Outcome: `Stat`. `expected` is the inode that the file must have."""
+
+    id: Inode
+    settings: Settings
+    expected: Inode | None = None
+
+
+class Written(msgspec.Struct, frozen=True, array_like=True):
+    """A put whose chunks are sealed. The fields are as in `Commit`."""
+
+    inode: Inode
+    size: Size
+    checksum: Checksum
+    chunks: tuple[SealedChunk, ...]
+
+
+class StoreFile(ChangeById, frozen=True, tag="store"):
+    """End a put, and make it the content of the file `id`, wherever that is. Outcome: `Stat`.
+
+    `written` None is no content. `expected` is the inode that the file must have. With `place` the file is new: the
+    name must be free, and `id` is from `ReserveIds`. With `is_append` the put is added to the end, as by `Append`.
+    """
+
+    id: Inode
+    written: Written | None
+    settings: Settings
+    expected: Inode | None = None
+    place: Place | None = None
+    is_append: bool = False
+
+
+class PinFile(ChangeById, frozen=True, tag="pinid"):
+    """Keep a version of a file as `Pin` does: the inode `version`, or else the present one. Outcome: `Found`."""
+
+    id: Inode
+    version: Inode | None = None
+
+
+class FileLock(msgspec.Struct, frozen=True, array_like=True):
+    """A lock on the bytes from `start` to `end`, both included. The kind `none` asks to give those bytes up.
+
+    The holder is `owner`, a number of the mount's kernel, within `session`, which the metadata server fills in. The
+    locks of flock(2) and those of fcntl(2) do not see each other. `process` is only shown.
+    """
+
+    owner: int
+    kind: Literal["none", "shared", "exclusive"]
+    start: Offset = 0
+    end: Offset = LOCK_END
+    is_flock: bool = False
+    process: Account = 0
+    session: Size = 0
+
+
+class SetLock(ChangeById, frozen=True, tag="lock"):
+    """Take, change or give up a lock on the file `id`, without waiting. Outcome: `LockState`.
+
+    A lock outlives the file's name, and ends at the latest with the session.
+    """
+
+    id: Inode
+    lock: FileLock
+
+
+class DropLocks(ChangeById, frozen=True, tag="unlock"):
+    """Give up all locks of the session. Outcome: `Done`."""
+
+
 # --- changes by the metadata server itself (session 0)
+class AllowIds(Change, frozen=True, tag="allowids"):
+    """Record that all replicas know lasting ids. From here on, changes keep ids and ctime. Outcome: `Done`."""
+
+
+class SetClock(Change, frozen=True, tag="clock"):
+    """Record the leader's time of day, which the times of files follow. Not before `AllowIds`. Outcome: `Done`."""
+
+    wall_ns: Time
+
+
 class AllowSharing(Change, frozen=True, tag="allow"):
     """Record that all replicas know the changes that share content. Outcome: `Done`."""
 
@@ -379,7 +542,8 @@ Operation: TypeAlias = (
     Create | MakeFolder | MakeLink | Remove | Rename | SetMode | SetTime | Begin | Allocate | Rechain | Commit
     | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
     | CopyFile | Append | TakeSnapshot | RemoveSnapshot | AllowSharing | ContinueSnapshots | MergeParts
-    | SetLinkTime
+    | SetLinkTime | AllowIds | ReserveIds | MakeEntry | RemoveEntry | MoveEntry | SetSettings | StoreFile | PinFile
+    | SetLock | DropLocks | SetClock
 )  # fmt: skip
 
 
@@ -427,6 +591,11 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     `size` is in bytes: 0 for a folder, and the size of `target` for a link. `checksum` and `attributes` are set only
     for a file, and `target` only for a link.
     `is_implied` marks a folder that was made only to hold a file, and that disappears with its last entry.
+
+    `id` stays through puts, appends and renames, and is never given twice. It is 0, and the later fields are unset,
+    while a metadata server runs version 0.4 or older. `ctime_ns` is the time of the last change of any kind. `owner`
+    and `group` are None unless a mount has set them. Of two versions with the same `id` and `origin`, the longer is the
+    shorter with appends. `folders` counts the folders in a folder. `is_read_only` marks what is in a snapshot.
     """
 
     # `NameTree.stat` in `metaserver/tree.py` fills these fields; `metaserver/keyorder.py` does so for the groups of an
@@ -441,6 +610,15 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     target: str = ""
     attributes: Attributes = ()
     is_implied: bool = False
+    id: int = 0
+    ctime_ns: int = 0
+    owner: int | None = None
+    group: int | None = None
+    special: Special = ""
+    device: int = 0
+    origin: int = 0
+    folders: int = 0
+    is_read_only: bool = False
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True):
@@ -459,7 +637,41 @@ class Content(msgspec.Struct, frozen=True, array_like=True, tag="content"):
     chunks: tuple[Chunk, ...]
 
 
-Outcome: TypeAlias = Done | Denied | At | Placed | Begun | Stat | Content
+class Found(msgspec.Struct, frozen=True, array_like=True, tag="found"):
+    """A file, folder or link in the folder with the id `folder`, as it was at the log's `index`. None: there is none.
+
+    `era` changes when the file system is restored or made anew. `chunks` is filled only for readers.
+    """
+
+    era: Size
+    index: Size
+    stat: Stat | None
+    folder: int = 0
+    chunks: tuple[Chunk, ...] = ()
+
+
+class Reserved(msgspec.Struct, frozen=True, array_like=True, tag="reserved"):
+    """The outcome of `ReserveIds`: the first of the ids."""
+
+    first: Inode
+
+
+class Moved(msgspec.Struct, frozen=True, array_like=True, tag="moved"):
+    """The outcome of `MoveEntry`: what was moved, and the id of what it has replaced, or 0."""
+
+    stat: Stat
+    replaced: int = 0
+
+
+class LockState(msgspec.Struct, frozen=True, array_like=True, tag="locked"):
+    """The answer about a lock: a lock of another holder that is in the way, or None; and the file as it is now."""
+
+    conflict: FileLock | None
+    session: Size
+    found: Found
+
+
+Outcome: TypeAlias = Done | Denied | At | Placed | Begun | Stat | Content | Found | Reserved | Moved | LockState
 
 
 # --- queries
@@ -534,6 +746,37 @@ class GetSnapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"
     name: Path = ""
 
 
+class QuestionById(msgspec.Struct, frozen=True, array_like=True):
+    """The base class of the queries about the file or folder `id`. `era` is as in `Guard`. Raises `OtherEra`."""
+
+    era: Size
+    id: Inode
+
+
+class GetEntry(QuestionById, frozen=True, tag="entry"):
+    """Look up `name` in the folder `id`, or with "" what has the id itself. Answer: `Found`."""
+
+    name: Path = ""
+
+
+class GetEntries(QuestionById, frozen=True, tag="entries"):
+    """List the entries of a folder whose names follow `after`, sorted. Answer: `Entries`."""
+
+    after: str = ""
+
+
+class GetFile(QuestionById, frozen=True, tag="file"):
+    """Look up a version of a file with its chunks, as `PinFile` does, but without a pin. Answer: `Found`."""
+
+    version: Inode | None = None
+
+
+class GetLock(QuestionById, frozen=True, tag="lock"):
+    """Ask whether the session in `lock` could take that lock. Answer: `LockState`."""
+
+    lock: FileLock
+
+
 class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
     """Run the encoded query `question`, and also return the log's index of the state that answered. Answer: `Dated`."""
 
@@ -543,7 +786,8 @@ class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
 StateQuestion: TypeAlias = (
     GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetPinned | GetUsage | GetShares | GetSnapshots
 )
-Question: TypeAlias = StateQuestion | GetDated
+IdQuestion: TypeAlias = GetEntry | GetEntries | GetFile | GetLock
+Question: TypeAlias = StateQuestion | IdQuestion | GetDated
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
@@ -551,6 +795,13 @@ class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
 
     items: tuple[Stat, ...]
     more: bool
+
+
+class Entries(msgspec.Struct, frozen=True, array_like=True, tag="entries"):
+    """The answer to `GetEntries`: the folder itself, and a page of its entries."""
+
+    found: Found
+    page: Page
 
 
 class Dated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
@@ -650,7 +901,9 @@ class Snapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"):
     items: tuple[Snapshot, ...]
 
 
-Answer: TypeAlias = Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots
+Answer: TypeAlias = (
+    Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots | Found | Entries | LockState
+)
 
 decode_operations = decoder(tuple[Operation, ...])
 decode_outcomes = decoder(tuple[Outcome, ...])

@@ -37,11 +37,23 @@ def join(folder: str, name: str) -> str:
     return f"{folder.rstrip('/')}/{name}"
 
 
-def split_target(target: str) -> list[bytes]:
-    """Return the names in the target of a symbolic link, which may include '..', '.' and ''. Raises `BadPath`."""
+def single_name(name: str) -> bytes:
+    """Return the name of one entry in UTF-8. Raises `BadPath`."""
+    if not name or "/" in name:
+        raise BadPath(f"{name!r} is not a single name")
+    return plain_name(name) or split(f"/{name}")[0]
+
+
+def check_target(target: str) -> bytes:
+    """Return the target of a symbolic link in UTF-8. Its names may be longer than any file's. Raises `BadPath`."""
     if not target:
         raise BadPath("a symbolic link must have a target")
-    names = _encode(target, "target").split(b"/")
+    return _encode(target, "target")
+
+
+def split_target(target: str) -> list[bytes]:
+    """Return the names in the target of a symbolic link, which may include '..', '.' and ''. Raises `BadPath`."""
+    names = check_target(target).split(b"/")
     for name in names:
         _check_size(name, target)
     return names

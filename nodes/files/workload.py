@@ -349,15 +349,17 @@ class FilesWorkload(Workload):
         files = self._files
         size = self._size()
         await files.mkdir(first)
+        made = await files.create(f"{first}/file")
         await files.put(BytesIO(content_of(size)), f"{first}/file", size=size)
         await files.symlink(f"{first}/link", "file")
         await files.rename(first, then)
-        found = {item.name: (item.kind, item.size) async for item in files.list(then)}
-        if {name: kind for name, (kind, _) in found.items()} != {
-            "file": "file",
-            "link": "link",
-        } and not self._is_replaced:
-            self.bad_answer(f"{then} has {found}, and nobody else was there")
+        found = {item.name: item async for item in files.list(then)}
+        kinds = {name: item.kind for name, item in found.items()}
+        if kinds != {"file": "file", "link": "link"}:
+            if not self._is_replaced:
+                self.bad_answer(f"{then} has {kinds}, and nobody else was there")
+        elif made.id not in (0, found["file"].id):  # 0: the replicas had not allowed ids yet
+            self.bad_answer(f"{then}/file had the id {made.id}, and has {found['file'].id} after a put and a rename")
         content = await files.read(f"{then}/link")
         self._check(f"{then}/link", size, 0, size, content)
         for path in (f"{then}/link", f"{then}/file", then):

@@ -55,8 +55,8 @@ from ..operations import (
     TakeSnapshot,
     Usage,
 )
-from .download import ReadState, replays_0_3
-from .metadata import MetadataClient, NewFile
+from .download import ReadState, replays_0_3, replays_0_4
+from .metadata import MetadataClient, NewFile, PutTarget
 from .reader import Reader as Reader
 from .small_files import SmallFiles
 from .source import Source, SourceReader
@@ -194,9 +194,11 @@ class FilesClient:
         file = NewFile(path, True, mode, None, expected, parents, mtime_ns, is_append=True)
         return await self._store(source, file, size, progress)
 
-    async def _store(self, source: Source, file: NewFile, size: int | None, progress: Progress | None) -> Stat:
+    async def _store(self, source: Source, file: PutTarget, size: int | None, progress: Progress | None) -> Stat:
         """Write the bytes of a put or an append to the file servers, and commit them as `file`."""
         reader = SourceReader(source, self._metadata.keep_alive)
+        if size is None and isinstance(source, bytes | bytearray | memoryview) and not replays_0_4(self._caller):
+            size = memoryview(source).nbytes  # or the put would reserve a whole chunk
         if size is None or size <= SMALL_SIZE_MAX:
             head = await reader.read(SMALL_SIZE_MAX + 1)
             if len(head) <= SMALL_SIZE_MAX:

@@ -8,7 +8,7 @@ a chunk cannot be placed. The session also is a lease: the metadata server frees
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -20,7 +20,7 @@ from zactor.replication.messages import Level, NotLeader, Unavailable
 from ..escaping import spelled, unspell, unspelled
 from ..messages import LeaseExpired, NoRoom, NotUpgraded
 from ..metaserver.health import ASK_HEALTH, Health, decode_health
-from ..metaserver.upgrading import ASK_SHARING
+from ..metaserver.upgrading import ASK_IDS, ASK_SHARING
 from ..operations import (
     OPERATIONS_MAX,
     Abandon,
@@ -72,6 +72,16 @@ UPGRADE_ASK_AGAIN_NS = 5 * 10**9
 """How long a client remembers that shared content is not allowed, so that many copies do not each wait."""
 
 _decode_text = decoder(str)
+
+
+class PutTarget(Protocol):
+    """The file that a put is for, by path or by id."""
+
+    def create(self) -> Operation:
+        """Return the change that gives the file no content."""
+
+    def commit(self, inode: int, checksum: int, chunks: tuple[SealedChunk, ...]) -> Operation:
+        """Return the change that gives the file the sealed chunks of the put `inode`."""
 
 
 class NewFile(msgspec.Struct, frozen=True):
@@ -222,18 +232,22 @@ class MetadataClient:
         if self._not_shared is not None and self._caller.now_ns() < self._not_shared[0]:
             raise NotUpgraded(self._not_shared[1])
         try:
-            await self._wait_for_sharing()
+            await self._wait_for_upgrade(ASK_SHARING, "appends and snapshots need zactor 0.4 or later")
         except NotUpgraded as error:
             self._not_shared = (self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS, str(error))
             raise
         self.can_share = True
 
-    async def _wait_for_sharing(self) -> None:
+    async def check_ids(self) -> None:
+        """Raise `NotUpgraded` unless all metadata servers know the requests by id."""
+        await self._wait_for_upgrade(ASK_IDS, "a mount needs zactor 0.5 or later")
+
+    async def _wait_for_upgrade(self, question: bytes, needed: str) -> None:
         retries = RetryBudget(self._caller, UPGRADE_WAIT_S)
-        need = "appends and snapshots need zactor 0.4 or later on all metadata servers"
+        need = f"{needed} on all metadata servers"
         while True:
             try:
-                obstacle = _decode_text(await self._session.query(ASK_SHARING))
+                obstacle = _decode_text(await self._session.query(question))
             except (NotLeader, Unavailable):
                 raise
             except Refused:

@@ -8,8 +8,8 @@ from typing import Self
 from zactor.errors import Refused
 from zactor.replication.client import Caller
 
-from ..messages import IsAFolder, NotAFolder, NotFound, Replaced
-from ..operations import Chunk, Content, Done, GetPinned, Pin, Unpin
+from ..messages import FileGone, IsAFolder, NotAFolder, NotFound, Replaced
+from ..operations import Chunk, Content, Done, Found, GetFile, GetPinned, Pin, PinFile, Unpin
 from .download import Download, ReadState, Take, replays_0_3
 from .metadata import MetadataClient
 
@@ -26,6 +26,8 @@ class Reader:
     `Replaced`.
     """
 
+    # A mount passes `by_id`, the change that pins this very version. Then `path` is only for errors.
+
     def __init__(
         self,
         door: Caller,
@@ -35,6 +37,7 @@ class Reader:
         content: Content,
         *,
         is_pinned: bool = True,
+        by_id: PinFile | None = None,
     ) -> None:
         self.stat = content.stat
         self.chunks = content.chunks
@@ -44,6 +47,7 @@ class Reader:
         self._path = path
         self._content = content
         self._is_pinned = is_pinned
+        self._by_id = by_id
         self._session = names.session
 
     async def __aenter__(self) -> Self:
@@ -96,7 +100,10 @@ class Reader:
         if not self._is_pinned:
             return
         await self._metadata.keep_alive()
-        if self._session != self._metadata.session:
+        if self._session != self._metadata.session and self._by_id is not None:
+            await self._metadata.change(self._by_id, Found)
+            self._session = self._metadata.session
+        elif self._session != self._metadata.session:
             content = await self._metadata.change(Pin(self._path), Content)
             self._session = self._metadata.session
             if content.stat.inode != self.stat.inode:
@@ -108,12 +115,7 @@ class Reader:
 
         If the version is gone, a pinned reader gets `chunk` back, and any other raises `Replaced`.
         """
-        try:
-            content = await self._metadata.content(self._path)
-        except (NotFound, IsAFolder, NotAFolder):
-            content = None
-        if content is None or content.stat.inode != self.stat.inode:
-            content = await self._without_name()
+        content = await (self._content_by_path() if self._by_id is None else self._content_by_id(self._by_id))
         if content is not None:
             for each in content.chunks:
                 if each.chunk == chunk.chunk:
@@ -123,6 +125,20 @@ class Reader:
         if self._is_pinned:
             return chunk
         raise self._replaced()
+
+    async def _content_by_path(self) -> Content | None:
+        with suppress(NotFound, IsAFolder, NotAFolder):
+            content = await self._metadata.content(self._path)
+            if content.stat.inode == self.stat.inode:
+                return content
+        return await self._without_name()
+
+    async def _content_by_id(self, pin: PinFile) -> Content:
+        try:
+            found = await self._metadata.query(GetFile(pin.guard.era, pin.id, pin.version), Found)
+        except FileGone:
+            raise self._replaced() from None
+        return Content(self.stat, found.chunks)
 
     async def _without_name(self) -> Content | None:
         """Return the chunks of the pinned version, which has lost its name. None if the metadata server cannot tell."""

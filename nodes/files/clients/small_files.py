@@ -18,9 +18,9 @@ from zactor.replication.client import Caller, RetryBudget
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import SMALL_SIZE_MAX, LeaseExpired, NotFound, StoreSmall, chunk_id
-from ..operations import Abandon, Begin, Begun, Commit, GetStat, Placed, Rechain, SealedChunk, Stat
+from ..operations import Abandon, Begin, Begun, GetStat, Operation, Placed, Rechain, SealedChunk, Stat
 from .asks import ask_each
-from .metadata import MetadataClient, NewFile, refusal
+from .metadata import MetadataClient, NewFile, PutTarget, refusal
 
 STASH_MAX = 16
 """The most puts that are begun before they are needed. Together they reserve up to 1 MiB on a server."""
@@ -51,12 +51,12 @@ class SmallFiles:
         self._miss_count = 0  # how often a put has found the stash empty
         self._was_used = False  # a file was put since the last call of `rest`
 
-    async def put(self, content: bytes, file: NewFile) -> Stat:
+    async def put(self, content: bytes, file: PutTarget) -> Stat:
         """Store `content` on the file servers, commit it as `file`, and return the new `Stat`."""
-        if not content and not file.is_append:
-            return await self._metadata.change(file.create(), Stat)
-        if not content:
+        if not content and isinstance(file, NewFile) and file.is_append:
             return await self._append_nothing(file)
+        if not content:
+            return await self._metadata.change(file.create(), Stat)
         self._was_used = True
         while True:
             was_stashed = bool(self._stash)
@@ -162,7 +162,7 @@ class SmallFiles:
             self._stash.remove(put)
             self._metadata.later(Abandon(put.inode))
 
-    async def _commit(self, commit: Commit) -> Stat:
+    async def _commit(self, commit: Operation) -> Stat:
         """Commit a put.
 
         The same request opens a put in advance if too few are left, and takes postponed changes along.

@@ -43,15 +43,15 @@ from ..messages import (
     SetAside,
     Survey,
 )
-from ..operations import Change, Configure, Format, GetProblems, Lead, decode_question
+from ..operations import Change, Configure, Format, GetProblems, Lead, SetClock, decode_question
 from .actions import RepairSettings
 from .health import ASK_HEALTH
 from .leadership import Act, MetadataLeadership, Work
 from .migrate import bring_over
 from .namespace import Namespace
-from .snapshots import FORMAT
+from .snapshots import FORMAT_WITHOUT_SHARING, format_of
 from .superblock import Sharing
-from .upgrading import ASK_SHARING
+from .upgrading import ASK_IDS, ASK_SHARING
 
 SECOND_NS = 10**9
 BALANCE_RATE = 32 << 20
@@ -70,7 +70,7 @@ class SurveyAll(Message[None]):
 
 
 class MarkFolder(Message[None]):
-    """The metadata server's message to itself: write a snapshot, since shared content is used for the first time."""
+    """The metadata server's message to itself: write a snapshot, since the state needs a later format now."""
 
 
 class Metadata(RaftPeer):
@@ -217,7 +217,7 @@ class Metadata(RaftPeer):
     def _claim(self) -> None:
         """Propose the log entry `Lead`, which announces this leader.
 
-        `Format` goes first for a new file system, and `Configure` for new settings.
+        `Format` goes first for a new file system, `Configure` for new settings, and `SetClock` for the times of files.
         """
         self._is_claiming = True
         superblock = self.namespace.superblock
@@ -226,6 +226,8 @@ class Metadata(RaftPeer):
             changes.append(Format(self.rng.getrandbits(63) or 1))
         if (superblock.copies, superblock.chunk_size) != (self.copies, self.chunk_size):
             changes.append(Configure(self.copies, self.chunk_size))
+        if superblock.era:
+            changes.append(SetClock(self.wall_ns()))
         self.propose(encode((*changes, Lead())), self._led)
 
     def propose(self, body: bytes, tell: Callable[[bytes | Failure], None]) -> None:
@@ -257,8 +259,9 @@ class Metadata(RaftPeer):
         if self._leadership is not None:
             self._leadership.on_events(events)
         namespace = self.namespace
-        if namespace.superblock.sharing is Sharing.USED and namespace.stored_format < FORMAT:
-            namespace.stored_format = FORMAT
+        needed = format_of(namespace.superblock)
+        if needed > namespace.stored_format and needed > FORMAT_WITHOUT_SHARING:
+            namespace.stored_format = needed
             self.after(0.0, MarkFolder())
 
     @on(interleave=True)
@@ -279,8 +282,8 @@ class Metadata(RaftPeer):
 
         A new leader refuses queries about problems or health until its first surveys have ended.
         """
-        if message.body == ASK_SHARING:
-            return _answer_now(self, encode(_why_not_sharing(self, message)))
+        if message.body in (ASK_SHARING, ASK_IDS):
+            return _answer_now(self, encode(_why_not_upgraded(self, message)))
         is_early = self._leadership is None or not self._leadership.knows_servers
         is_health = message.body == ASK_HEALTH
         if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
@@ -408,9 +411,11 @@ def _answer_now(actor: Metadata, answer: bytes) -> Later[bytes]:
     return later
 
 
-def _why_not_sharing(actor: Metadata, question: Query) -> str:
-    """Return why shared content cannot be used yet, or "". A peer asks at the level `eventual`, for any answer."""
-    if question.level == "eventual" or actor.namespace.superblock.sharing is not Sharing.UNKNOWN:
+def _why_not_upgraded(actor: Metadata, question: Query) -> str:
+    """Return why shared content or ids cannot be used yet, or "". A peer asks at the level `eventual`, and gets ""."""
+    superblock = actor.namespace.superblock
+    is_allowed = superblock.era != 0 if question.body == ASK_IDS else superblock.sharing is not Sharing.UNKNOWN
+    if question.level == "eventual" or is_allowed:
         return ""
     if actor._leadership is None:
         actor.leading()  # raises on a follower

@@ -30,13 +30,16 @@ from .open_files import FreedChunk
 from .tables import (
     COMPOSED,
     ROOT,
+    Facts,
     FileInode,
     FileInodeWithAttributes,
     Packed,
     SharedFileInode,
+    StoredChunk,
     attributes_of,
     chunks_of,
     content_parts,
+    key_of,
     pack_chunks,
     unpack_parts,
 )
@@ -127,12 +130,22 @@ class ContentChanges:
     def commit(self, change: op.Commit, entry: Entry) -> op.Stat:
         """Turn a put into a file with a name. Copies on servers that have left a chunk's chain become garbage."""
         chunks = self._writes.check(entry.session, change)
-        resolved = self.prepare_path(change, entry.time_ns)
+        return self.commit_at(self.prepare_path(change, entry.time_ns), change, chunks, entry.time_ns)
+
+    def commit_at(
+        self,
+        resolved: ResolvedPath,
+        change: op.Commit,
+        chunks: tuple[StoredChunk, ...],
+        time_ns: int,
+        facts: Facts | None = None,
+    ) -> op.Stat:
+        """Make a commit that has passed all checks. `facts` is as in `link`."""
         self._lifetimes.end_put(change.inode, chunks)
         self._servers.expect(change.inode, chunks, 1)
         self._servers.committed(chunks)
-        file = self._record(change, resolved, entry.time_ns, change.size, change.checksum, pack_chunks(chunks))
-        return self.link(resolved, change.inode, file, entry.time_ns)
+        file = self._record(change, resolved, time_ns, change.size, change.checksum, pack_chunks(chunks))
+        return self.link(resolved, change.inode, file, time_ns, facts)
 
     def abandon(self, change: op.Abandon, entry: Entry) -> None:
         """End a put of the entry's session without a file. Any other inode is ignored."""
@@ -143,9 +156,12 @@ class ContentChanges:
     # --- files that need no put
     def create(self, change: op.Create, entry: Entry) -> op.Stat:
         """Make an empty file, which has no chunks."""
-        resolved = self.prepare_path(change, entry.time_ns)
-        file = self._record(change, resolved, entry.time_ns, size=0, checksum=0, chunks=b"")
-        return self.link(resolved, self._superblock.new_inode(), file, entry.time_ns)
+        return self.create_at(self.prepare_path(change, entry.time_ns), change, entry.time_ns)
+
+    def create_at(self, resolved: ResolvedPath, change: op.Create, time_ns: int, facts: Facts | None = None) -> op.Stat:
+        """Make an empty file whose name has passed all checks. `facts` is as in `link`."""
+        file = self._record(change, resolved, time_ns, size=0, checksum=0, chunks=b"")
+        return self.link(resolved, self._superblock.new_inode(), file, time_ns, facts)
 
     def compose(self, change: op.Compose, entry: Entry) -> op.Stat:
         """Make a file of other files. The parts lose their names, but keep their inodes and so their chunks' ids."""
@@ -158,8 +174,10 @@ class ContentChanges:
             self._tables.will_change(part.resolved.parent, part.resolved.name)
         if any(isinstance(part.file, SharedFileInode) for part in parts.values()):
             return self._compose_shared(change, resolved, parts, file_checksum(crcs), entry.time_ns)
+        facts = self._facts_of_composed(resolved, parts, entry.time_ns)
         if len(parts) == 1:
             (inode,) = parts
+            del self._tables.places[self._tables.id_of(inode)]  # the inode may get the id of the file that it replaces
             chunks = parts[inode].file.chunks
         else:
             inode = self._superblock.new_inode()
@@ -172,9 +190,17 @@ class ContentChanges:
         if resolved.inode in parts:  # that part hands its name over, and must not be freed as a replaced file
             del parts[resolved.inode]
             resolved = ResolvedPath(resolved.parent, resolved.name, None)
-        stat = self.link(resolved, inode, file, entry.time_ns)
+        stat = self.link(resolved, inode, file, entry.time_ns, facts)
         self._tree.unlink_files([part.resolved for part in parts.values()], entry.time_ns)
         return stat
+
+    def _facts_of_composed(self, resolved: ResolvedPath, parts: dict[int, _Part], time_ns: int) -> Facts | None:
+        """Return the facts of a composed file. Onto a file it is a put, and a single part under a new name is moved."""
+        if not self._tables.keeps_facts:
+            return None
+        if resolved.inode is not None:
+            return self.next_facts(resolved.inode, time_ns)
+        return self.next_facts(next(iter(parts)), time_ns) if len(parts) == 1 else Facts(time_ns)
 
     def _compose_shared(
         self, change: op.Compose, resolved: ResolvedPath, parts: dict[int, _Part], checksum: int, time_ns: int
@@ -185,7 +211,8 @@ class ContentChanges:
         packed = b"".join([content_parts(inode, part.file) for inode, part in parts.items()])
         self._lifetimes.refer(unpack_parts(packed))
         shared = SharedFileInode(file.mode, file.mtime_ns, size, checksum, b"", attributes_of(file), packed)
-        stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns)
+        facts = self._facts_of_composed(resolved, parts, time_ns)
+        stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns, facts)
         others = {inode: part.resolved for inode, part in parts.items() if inode != resolved.inode}
         self._tree.unlink_files(list(others.values()), time_ns)
         for inode in others:
@@ -244,10 +271,33 @@ class ContentChanges:
             return FileInodeWithAttributes(mode, mtime_ns, size, checksum, chunks, change.attributes)
         return FileInode(mode, mtime_ns, size, checksum, chunks)
 
-    def link(self, resolved: ResolvedPath, inode: int, file: FileInode, time_ns: int) -> op.Stat:
-        """Store a file's record, point the name to the file, and free the file that had the name before."""
-        self._tables.set_leaf(inode, file)
-        self._tables.link(resolved.parent, resolved.name, inode, time_ns)
+    def next_facts(self, inode: int, time_ns: int, *, is_append: bool = False) -> Facts:
+        """Return the facts of the version that follows `inode`. Content turns a special file into another file."""
+        old = self._tables.facts(inode)
+        if old.special:
+            return Facts(time_ns)
+        origin = (old.origin or inode) if is_append else 0
+        return Facts(time_ns, old.id or inode, origin, old.owner, old.group)
+
+    def link(
+        self, resolved: ResolvedPath, inode: int, file: FileInode, time_ns: int, facts: Facts | None = None
+    ) -> op.Stat:
+        """Store a file's record, point the name to the file, and free the file that had the name before.
+
+        Without `facts` the file is the next version of the file with that name, or else a new file without an owner.
+        """
+        tables = self._tables
+        folder_time_ns: int | None = time_ns
+        if not tables.keeps_facts:
+            facts = None
+        elif facts is None and resolved.inode is not None:
+            facts = self.next_facts(resolved.inode, time_ns)
+        elif facts is None and file.mtime_ns != time_ns:
+            facts = Facts(time_ns)
+        if facts is not None and tables.places.get(facts.id) == key_of(resolved.parent, resolved.name):
+            folder_time_ns = None  # the name stays with its file
+        tables.set_leaf(inode, file, facts)
+        tables.link(resolved.parent, resolved.name, inode, folder_time_ns)
         self._lifetimes.file_count += 1
         self._lifetimes.byte_count += file.size
         if resolved.inode is not None:

@@ -127,6 +127,7 @@ class FolderSnapshots:
         top = self._superblock.new_inode()
         original = tables.folders[source]
         tables.add_folder(top, ReadOnlyFolderInode(original.mode, original.mtime_ns, ROOT, b""))
+        self._copy_facts(source, top)
         self._hide(top, change.name)
         self.by_name[change.name] = FolderSnapshot(change.path, time_ns, top, {source: OpenFolder(top)})
         self._note_progress()
@@ -158,7 +159,7 @@ class FolderSnapshots:
         self.catalog.removing.append(snapshot.top)
         self._note_progress()
         if not self.by_name:
-            tables.unlink(ROOT, FOLDER_NAME, tables.folders[ROOT].mtime_ns)
+            tables.unlink(ROOT, FOLDER_NAME, None)
             tables.remove_folder(folder)
         self._tree.forget_paths()
 
@@ -177,7 +178,15 @@ class FolderSnapshots:
 
     def _link(self, parent: int, name: bytes, inode: int) -> None:
         """Give an inode a name, and leave the folder's time as it is."""
-        self._tables.link(parent, name, inode, self._tables.folders[parent].mtime_ns)
+        self._tables.link(parent, name, inode, None)
+
+    def _copy_facts(self, original: int, inode: int) -> None:
+        """Give a copy the owner, the ctime and the kind of its original. The copy has an id of its own."""
+        tables = self._tables
+        if tables.keeps_facts:
+            facts = msgspec.structs.replace(tables.facts(original), id=0, origin=0)
+            if facts != tables.facts(inode):
+                tables.set_facts(inode, facts)
 
     # --- the leader's steps
     def proceed(self) -> None:
@@ -234,6 +243,7 @@ class FolderSnapshots:
             work = max(1, len(parts) // PART_ID_SIZE)
         else:
             tables.set_leaf(inode, leaf)
+        self._copy_facts(original, inode)
         self._link(target, name, inode)
         return work
 

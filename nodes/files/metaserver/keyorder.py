@@ -17,7 +17,7 @@ from ..messages import NotAFolder
 from ..operations import GetKeys, Page, Stat
 from ..paths import NAME_SIZE_MAX, PATH_SIZE_MAX
 from .tables import NAME_AT, Tables, key_of
-from .tree import NameTree
+from .tree import NameTree, former_stat
 
 KEY_SIZE_MAX = 1_024
 """The most bytes of a new key, as in S3."""
@@ -55,7 +55,8 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
             keys = _keys(tree.tables, top, common + BEHIND, query.is_complete)
             if common > after:
                 name = common.decode(errors="replace")
-                items.append(Stat(name, top, "folder", size=0, mode=0, mtime_ns=0, is_implied=True))
+                group = Stat(name, top, "folder", size=0, mode=0, mtime_ns=0, is_implied=True)
+                items.append(group if tree.tables.keeps_facts else former_stat(group))
         elif (stat := tree.stat(key, inode)).kind != "link":
             items.append(stat)
     return Page(tuple(items[: query.limit]), more=len(items) > query.limit)

@@ -20,14 +20,14 @@ from zactor.replication.messages import NotLeader
 from zactor.replication.resizing import ResizeVerdict
 
 from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
-from ..operations import ContinueSnapshots, Drain, Report, decode_outcomes
+from ..operations import ContinueSnapshots, Drain, Report, SetClock, decode_outcomes
 from . import draining
 from .actions import Action, Copy, Drop, Job, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
 from .health import Health
 from .merging import PartMerger
 from .open_files import FreedChunk
 from .repair import RepairPlanner
-from .upgrading import SharingUpgrade
+from .upgrading import FormatUpgrade
 
 if TYPE_CHECKING:
     from .actor import Metadata
@@ -40,6 +40,9 @@ LIST_TIMEOUT_S = 10.0
 DROP_TIMEOUT_S = 30.0
 COPY_TIMEOUT_S = 120.0
 """The timeout of a copy: enough for the largest chunk at half a megabyte a second."""
+
+CLOCK_JUMP_NS = 10**8
+"""The least jump of the time of day that the log is told of."""
 
 UNLINKED = "it is not linked any more"
 """The reason that is logged for a lost server that the topology no longer has."""
@@ -75,7 +78,8 @@ class MetadataLeadership:
         superblock = actor.namespace.superblock
         self.planner = RepairPlanner(actor.namespace, list(stores), settings, actor.now_ns())
         self.fence = superblock.fence
-        self.upgrade = SharingUpgrade(actor, self._run_later)
+        self.upgrade = FormatUpgrade(actor, self._run_later)
+        self._boot_wall_ns: int | None = None  # the time of day less the monotonic clock, as the log knows it
         self.merger = PartMerger(actor, self._run_later, self._ref)
         self.has_surveyed = False
         """Whether puts can begin: `copies` servers are up, or the first survey of each server has ended."""
@@ -205,6 +209,7 @@ class MetadataLeadership:
             self.survey(name)
         self.tick()
         self.upgrade.ask()
+        self._follow_time_of_day()
         self.merger.wake()
         if self._has_failed_step:
             self._has_failed_step = False
@@ -261,6 +266,19 @@ class MetadataLeadership:
         self._number += 1
         self._requests[self._number] = request
         self._actor.after(0.0, Act(fence=self.fence, number=self._number))
+
+    def _follow_time_of_day(self) -> None:
+        """Propose `SetClock` if the time of day has jumped, as after the computer has slept."""
+        actor = self._actor
+        if not actor.namespace.superblock.era:
+            return
+        wall_ns = actor.wall_ns()
+        boot_wall_ns = wall_ns - actor.now_ns()
+        if self._boot_wall_ns is None:
+            self._boot_wall_ns = boot_wall_ns
+        elif abs(boot_wall_ns - self._boot_wall_ns) > CLOCK_JUMP_NS:
+            self._boot_wall_ns = boot_wall_ns
+            actor.propose(encode((SetClock(wall_ns),)), lambda _outcome: None)  # else the next leader sets it
 
     def _run_later(self, delay_s: float, job: Job) -> None:
         """Have a job of the upgrade or of a merge run in a handler of its own, unless the leadership ends first."""

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from ..messages import chunk_id
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
-from .tables import COMPOSED, FileInode, SharedFileInode, StoredChunk, Tables, chunks_of, decode_record, unpack_parts
+from .tables import COMPOSED, FileInode, SharedFileInode, StoredChunk, Tables, chunks_of, unpack_parts
 
 
 class FileLifetimes:
@@ -140,8 +140,8 @@ class FileLifetimes:
         Call this once, after a snapshot was loaded into new parts.
         """
         nameless = self._tables.all_parts() | self.orphans.keys()
-        for inode, packed in self._tables.leaves.items():
-            record = decode_record(packed)
+        for inode in self._tables.leaves:
+            record = self._tables.leaf(inode)
             if not isinstance(record, FileInode):
                 continue
             self._servers.expect(inode, chunks_of(record), 1)

@@ -15,10 +15,12 @@ may delete bytes that a file still needs. Three rules ensure that:
     open_files.py    open puts with their chains, and the pins of readers
     servers.py       the file servers, their free space, and the chunks that each should have
     lifetimes.py     when a file without a name becomes garbage; the references to shared content
+    ../locks.py      the locks of mounts
     inodes.py        the chunks of each file, for readers and for the repair planner
 
 `changes.py` has the changes that touch several parts, `sharing.py` copies and appends, `folder_snapshots.py` the
-snapshots of folders, and `queries.py` the queries. `snapshots.py` has the stored form of the whole state.
+snapshots of folders, `queries.py` the queries, and `by_id.py` the requests of mounts. `snapshots.py` has the stored
+form of the whole state.
 """
 
 from __future__ import annotations
@@ -33,8 +35,10 @@ from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
+from ..locks import LockTable
 from ..messages import CHUNKS_MAX, NotUpgraded, TooMany
 from . import queries, snapshots
+from .by_id import RequestsById
 from .changes import ContentChanges, NameChanges
 from .folder_snapshots import FolderSnapshots
 from .inodes import Inodes
@@ -50,7 +54,7 @@ DONE = op.Done()
 
 _OWN_CHANGES = frozenset({
     op.Format, op.Configure, op.Lead, op.Report, op.Lost, op.Relocate, op.AllowSharing, op.ContinueSnapshots,
-    op.MergeParts,
+    op.MergeParts, op.AllowIds, op.SetClock,
 })  # fmt: skip
 """The changes that only the metadata server may make, in session 0."""
 
@@ -61,6 +65,9 @@ _SHARING_CHANGES = frozenset(
 
 _NEW_CHANGES = _SHARING_CHANGES | {op.SetLinkTime}
 """The changes that version 0.3 does not know, and that need `AllowSharing` first."""
+
+_CHANGES_BY_ID = frozenset(op.ChangeById.__subclasses__())
+"""The changes that version 0.4 does not know, and that need `AllowIds` first."""
 
 _Handler: TypeAlias = Callable[[Any, Entry], op.Outcome | None]
 """A function that makes a change of a log entry, and returns the outcome, or None for `Done`. Raises `Refused`."""
@@ -76,6 +83,7 @@ class Namespace:
 
     def __init__(self) -> None:
         self._index = 0  # of the last entry
+        self._log_time_ns = 0  # of the present entry
         self._pinned_chunks = 0  # how many chunks the outcomes of the present entry list so far
         self.stored_format = 0  # of the snapshot that was restored, or that the actor has asked for; not replicated
         self._set_up(Superblock(), ServerTable())
@@ -85,19 +93,22 @@ class Namespace:
         self.superblock = superblock
         self.servers = servers
         self.tables = Tables()
+        self.tables.keeps_facts = bool(superblock.era)
+        self.locks = LockTable()
         self.tree = NameTree(self.tables, superblock.new_inode)
         self.writes = Writes(servers)
         self.pins = Pins()
         self.inodes = Inodes(superblock, self.tree, servers, self.writes)
         self.lifetimes = FileLifetimes(self.tables, servers, self.writes, self.pins)
         self.folder_snapshots = FolderSnapshots(superblock, self.tree, self.inodes, self.lifetimes)
-        self._handlers = self._handlers_by_class()
-
-    def _handlers_by_class(self) -> dict[type, _Handler]:
-        """Return the function that makes each kind of change."""
-        names = NameChanges(self)
         contents = ContentChanges(self)
         sharing = SharingChanges(self, contents)
+        self.by_id = RequestsById(self, contents, sharing)
+        self._handlers = self._handlers_by_class(contents, sharing)
+
+    def _handlers_by_class(self, contents: ContentChanges, sharing: SharingChanges) -> dict[type, _Handler]:
+        """Return the function that makes each kind of change."""
+        names = NameChanges(self)
         return {
             # Names.
             op.MakeFolder: names.make_folder,
@@ -105,9 +116,9 @@ class Namespace:
             op.Remove: names.remove,
             op.RemoveKey: names.remove_key,
             op.Rename: names.rename,
-            op.SetMode: lambda change, _: self.tree.set(change.path, mode=change.mode),
-            op.SetTime: lambda change, _: self.tree.set(change.path, mtime_ns=change.mtime_ns),
-            op.SetLinkTime: lambda change, _: self.tree.set_link_time(change.path, change.mtime_ns),
+            op.SetMode: lambda change, entry: self.tree.set(change.path, entry.time_ns, mode=change.mode),
+            op.SetTime: lambda change, entry: self.tree.set(change.path, entry.time_ns, mtime_ns=change.mtime_ns),
+            op.SetLinkTime: lambda change, entry: self.tree.set_link_time(change.path, change.mtime_ns, entry.time_ns),
             # A put, in the order of its steps.
             op.Begin: contents.begin,
             op.Allocate: lambda change, entry: self.writes.allocate(entry.session, change),
@@ -125,6 +136,10 @@ class Namespace:
             op.TakeSnapshot: lambda change, entry: self.folder_snapshots.take(change, entry.time_ns),
             op.RemoveSnapshot: lambda change, entry: self.folder_snapshots.remove(change.name, entry.time_ns),
             op.ContinueSnapshots: lambda *_: self.folder_snapshots.proceed(),
+            # Mounts.
+            op.AllowIds: self._allow_ids,
+            **dict.fromkeys(_CHANGES_BY_ID, self.by_id.change),
+            op.PinFile: self._pin_file,
             # Readers.
             op.Pin: self._pin,
             op.Unpin: lambda change, entry: self.lifetimes.unpin(entry.session, change.inode),
@@ -133,6 +148,7 @@ class Namespace:
             op.Format: lambda change, _: self.superblock.format(change),
             op.Configure: lambda change, _: self.superblock.configure(change),
             op.Lead: self._lead,
+            op.SetClock: lambda change, _: self.superblock.set_clock(self._log_time_ns, change.wall_ns),
             op.Report: lambda change, _: self.servers.report(change),
             op.Lost: lambda change, _: self.servers.lost(change.server),
             op.Drain: lambda change, _: self.servers.drain(change),
@@ -152,6 +168,8 @@ class Namespace:
             return encode((op.Denied(Refused.wire, f"these are no changes of a namespace: {error}"),))
         if len(changes) > op.OPERATIONS_MAX:
             return encode((op.Denied(Refused.wire, f"{len(changes)} changes; one body has {op.OPERATIONS_MAX}"),))
+        if not self.superblock.era and not _CHANGES_BY_ID.isdisjoint(map(type, changes)):
+            return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.5 or later"),))
         if self.superblock.sharing is not Sharing.USED and not _NEW_CHANGES.isdisjoint(map(type, changes)):
             if self.superblock.sharing is Sharing.UNKNOWN:  # an older replica cannot decode any change of this body
                 return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.4 or later"),))
@@ -159,6 +177,9 @@ class Namespace:
                 self.superblock.sharing = Sharing.USED
         self._index = entry.index
         self._pinned_chunks = 0
+        self._log_time_ns = entry.time_ns
+        if entry.time_ns < self.superblock.lag_ends_ns:
+            entry = Entry(entry.index, self.superblock.time_of_day(entry.time_ns), entry.session, entry.body)
         return encode([self._change(change, entry) for change in changes])
 
     def _change(self, change: op.Change, entry: Entry) -> op.Outcome:
@@ -177,11 +198,28 @@ class Namespace:
         Raises `TooMany` if the pins of one log entry would list more than `CHUNKS_MAX` chunks.
         """
         content = self.inodes.content(change.path)
-        if self._pinned_chunks + len(content.chunks) > CHUNKS_MAX:
-            raise TooMany(f"the answer to one body shows at most {CHUNKS_MAX} chunks; pin fewer files at once")
-        self.pins.add(entry.session, content.stat.inode)
-        self._pinned_chunks += len(content.chunks)
+        self._add_pin(entry.session, content.stat.inode, len(content.chunks))
         return content
+
+    def _pin_file(self, change: op.PinFile, entry: Entry) -> op.Found:
+        self.by_id.check(change.guard, entry.session)
+        found = self.by_id.content(change.id, change.version, entry.index)
+        assert found.stat is not None, "a missing file is refused"
+        self._add_pin(entry.session, found.stat.inode, len(found.chunks))
+        return found
+
+    def _add_pin(self, session: int, inode: int, chunk_count: int) -> None:
+        if self._pinned_chunks + chunk_count > CHUNKS_MAX:
+            raise TooMany(f"the answer to one body shows at most {CHUNKS_MAX} chunks; pin fewer files at once")
+        self.pins.add(session, inode)
+        self._pinned_chunks += chunk_count
+
+    def _allow_ids(self, _: op.AllowIds, entry: Entry) -> None:
+        """Keep ids, owners and ctime from now on. Replicas that know those also know shared content."""
+        if not self.superblock.era:
+            self.superblock.sharing = Sharing.USED
+            self.superblock.begin_era(entry.index)
+            self.tables.keeps_facts = True
 
     def _lead(self, _: op.Lead, entry: Entry) -> None:
         """Record a new leader, and count all file servers as down until they have its fence (rule 3 in `actor.py`)."""
@@ -189,18 +227,22 @@ class Namespace:
         self.servers.mark_all_down()
 
     def end_session(self, session: int) -> None:
-        """Abandon the puts of a session that has ended or expired, and release the session's pins."""
+        """Abandon the puts of a session that has ended or expired, and release the session's pins and locks."""
+        self.locks.end_session(session)
         self.lifetimes.end_session(session)
 
     def take_origin(self, origin: int) -> None:
         """Note the origin of the group, from which the inodes count."""
         self.superblock.take_origin(origin)
 
-    def rewound(self, index: int) -> None:  # noqa: ARG002
-        """Abandon all puts and release all pins, after `recover` or `restore` has turned the log back.
+    def rewound(self, index: int) -> None:
+        """Abandon all puts and release all pins and locks, after `recover` or `restore` has turned the log back.
 
         The chunks that a put has written since may be gone. The `Unpin` of a pin may be lost, and never come again.
         """
+        if self.superblock.era:
+            self.superblock.begin_era(index)
+        self.locks.clear()
         for inode in sorted(self.writes.puts):
             self.lifetimes.end_put(inode)
         for session in sorted(self.pins.held):
@@ -221,6 +263,8 @@ class Namespace:
             raise Refused(f"this is no query to a namespace: {error}") from None
         if isinstance(query, op.GetDated):
             return encode(op.Dated(self._index, self.query(query.question)))
+        if isinstance(query, op.IdQuestion):
+            return encode(self.by_id.answer(query, self._index))
         return encode(queries.answer(self, query))
 
     # --- snapshots
@@ -235,7 +279,16 @@ class Namespace:
         """Replace the state by that of a snapshot. Raises `Corrupt`, after which the namespace is unusable."""
         remaining = iter(parts)
         head = snapshots.decode_head(next(remaining, b""))
-        superblock = Superblock(head.volume, head.fence, head.copies, head.chunk_size, head.next_inode, head.sharing)
+        superblock = Superblock(
+            head.volume,
+            head.fence,
+            head.copies,
+            head.chunk_size,
+            head.next_inode,
+            head.sharing,
+            head.era,
+            head.lag_ends_ns,
+        )
         self._index = head.index
         self.stored_format = head.format
         self._set_up(superblock, ServerTable(head.servers))

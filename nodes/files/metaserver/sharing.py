@@ -19,6 +19,7 @@ from ..messages import CHUNKS_MAX, FileTooLarge, StaleVersion
 from .changes import FILE_MODE, ContentChanges, check_expected
 from .tables import (
     PART_ID_SIZE,
+    Facts,
     FileInode,
     SharedFileInode,
     StoredChunk,
@@ -60,7 +61,7 @@ class SharingChanges:
         parts = content_parts(inode, source)
         self._lifetimes.refer(unpack_parts(parts))  # before the link, which may replace the source itself
         file = SharedFileInode(mode, mtime_ns, source.size, source.checksum, b"", attributes, parts)
-        return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns)
+        return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns, Facts(entry.time_ns))
 
     def append(self, change: op.Append, entry: Entry) -> op.Stat:
         """Make a new version of a file, which has the old content and then that of a put."""
@@ -68,6 +69,13 @@ class SharingChanges:
         resolved = self._contents.prepare_path(change, entry.time_ns)
         if resolved.inode is None:
             return self._contents.commit(change, entry)
+        return self.append_at(resolved, change, chunks, entry.time_ns)
+
+    def append_at(
+        self, resolved: ResolvedPath, change: op.Commit, chunks: tuple[StoredChunk, ...], time_ns: int
+    ) -> op.Stat:
+        """Append a checked put to the file with this name. Raises `FileTooLarge`."""
+        assert resolved.inode is not None, "the file exists"
         old = self._inodes.part(resolved.inode)
         if isinstance(old, SharedFileInode) and old.log_id:
             log_id = old.log_id
@@ -81,7 +89,7 @@ class SharingChanges:
         old_parts = content_parts(resolved.inode, old)
         file = SharedFileInode(
             mode=old.mode,
-            mtime_ns=entry.time_ns if change.mtime_ns is None else change.mtime_ns,
+            mtime_ns=time_ns if change.mtime_ns is None else change.mtime_ns,
             size=old.size + change.size,
             checksum=file_checksum([stored.crc for stored in chunks], old.checksum),
             chunks=b"",
@@ -91,15 +99,16 @@ class SharingChanges:
             chunk_count=chunk_count,
         )
         inode = self._superblock.new_inode()
+        facts = self._contents.next_facts(resolved.inode, time_ns, is_append=True)
         self._lifetimes.appended(log_id, inode)
         if isinstance(old, SharedFileInode) and resolved.inode not in self._pins.counts:
             # The new version takes the references over. So the cost of an append does not grow with the parts.
-            stat = self._contents.link(ResolvedPath(resolved.parent, resolved.name, None), inode, file, entry.time_ns)
+            stat = self._contents.link(ResolvedPath(resolved.parent, resolved.name, None), inode, file, time_ns, facts)
             self._lifetimes.uncount(resolved.inode, old)
             self._tables.remove_leaf(resolved.inode)
             return stat
         self._lifetimes.refer(unpack_parts(old_parts))
-        return self._contents.link(resolved, inode, file, entry.time_ns)
+        return self._contents.link(resolved, inode, file, time_ns, facts)
 
     def merge(self, change: op.MergeParts, entry: Entry) -> None:
         """Replace consecutive parts of a file by a put with the same bytes. The file keeps its version."""

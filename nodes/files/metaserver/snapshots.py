@@ -17,20 +17,27 @@ from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder, encode
 from zactor.replication.parts import decoded, in_parts
 
+from ..operations import FileLock
 from .folder_snapshots import SnapshotCatalog
 from .open_files import OpenPut, Pins, Writes
 from .servers import ServerRecord
-from .superblock import Sharing
-from .tables import PART_SIZE, ROOT, Block, FolderInode, Tables
+from .superblock import Sharing, Superblock
+from .tables import PART_SIZE, ROOT, Block, Facts, FolderInode, Tables
 
 if TYPE_CHECKING:
     from .namespace import Namespace
 
-FORMAT = 3
-"""The highest format that this version reads. Format 3 adds shared content."""
+FORMAT = 4
+"""The highest format that this version reads. Format 4 adds ids, owners and locks."""
+
+FORMAT_WITHOUT_IDS = 3
+"""The format until `AllowIds`, which version 0.4 reads. Format 3 adds shared content."""
 
 FORMAT_WITHOUT_SHARING = 2
 """The format until shared content is used, which version 0.3 reads. Format 1 only had shorter records of folders."""
+
+LOCK_SIZE = 64
+"""The most bytes of an encoded lock, by which the locks are divided into parts."""
 
 PLACE_SIZE = 48
 """The approximate bytes of an encoded `ChunkPlace`, by which the puts are divided into parts."""
@@ -53,6 +60,14 @@ class NamespaceHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
     fence: int = 0
     index: int = 0
     sharing: Sharing = Sharing.UNKNOWN
+    era: int = 0
+    root_facts: Facts | None = None
+    lock_count: int = 0
+    lag_ends_ns: int = 0
+
+
+_FIELDS_OF_0_3 = NamespaceHead.__struct_fields__.index("sharing")
+_FIELDS_OF_0_4 = NamespaceHead.__struct_fields__.index("era")
 
 
 class PutsPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -86,13 +101,26 @@ class SharingPart(msgspec.Struct, frozen=True, array_like=True, tag=5):
     content: bytes
 
 
-Part: TypeAlias = NamespaceHead | PutsPart | PinsPart | OrphansPart | SharingPart | Block
+class LocksPart(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """A part of the namespace's snapshot with locks, each after the id of its file."""
+
+    locks: list[tuple[int, FileLock]]
+
+
+Part: TypeAlias = NamespaceHead | PutsPart | PinsPart | OrphansPart | SharingPart | LocksPart | Block
 
 _decode = decoder(Part)
 _decode_sharing = decoder(SharingState)
 
 
 # --- writing
+def format_of(superblock: Superblock) -> int:
+    """Return the lowest format that can hold a namespace."""
+    if superblock.era:
+        return FORMAT
+    return FORMAT_WITHOUT_IDS if superblock.sharing is Sharing.USED else FORMAT_WITHOUT_SHARING
+
+
 def first_parts(namespace: Namespace, index: int) -> list[bytes]:
     """Return the encoded parts of a snapshot that precede the files and folders: head, sessions, shared content.
 
@@ -100,8 +128,9 @@ def first_parts(namespace: Namespace, index: int) -> list[bytes]:
     """
     superblock = namespace.superblock
     entry_count, put_count, pin_count, orphan_count = _counts(namespace)
+    locks = namespace.locks.all()
     head = NamespaceHead(
-        format=FORMAT if superblock.sharing is Sharing.USED else FORMAT_WITHOUT_SHARING,
+        format=format_of(superblock),
         volume=superblock.volume,
         copies=superblock.copies,
         chunk_size=superblock.chunk_size,
@@ -115,16 +144,22 @@ def first_parts(namespace: Namespace, index: int) -> list[bytes]:
         fence=superblock.fence,
         index=index,
         sharing=superblock.sharing,
+        era=superblock.era,
+        root_facts=namespace.tables.folder_facts.get(ROOT),
+        lock_count=len(locks),
+        lag_ends_ns=superblock.lag_ends_ns,
     )
     held = held_parts(namespace.writes, namespace.pins, namespace.lifetimes.orphans, namespace.tables)
-    return [_encode_head(head), *held, *_sharing_parts(namespace)]
+    lock_parts = [encode(LocksPart(some)) for some in in_parts(locks, lambda _: LOCK_SIZE)]
+    return [_encode_head(head), *held, *_sharing_parts(namespace), *lock_parts]
 
 
 def _encode_head(head: NamespaceHead) -> bytes:
-    """Encode a head. Before `AllowSharing` the last field is left out, so that recordings of 0.3 replay exactly."""
-    if head.sharing is Sharing.UNKNOWN:
-        return encode((head.__struct_config__.tag, *msgspec.structs.astuple(head)[:-1]))
-    return encode(head)
+    """Encode a head. Until an upgrade its fields are left out, so that older replicas have the same digest."""
+    if head.era:
+        return encode(head)
+    count = _FIELDS_OF_0_3 if head.sharing is Sharing.UNKNOWN else _FIELDS_OF_0_4
+    return encode((head.__struct_config__.tag, *msgspec.structs.astuple(head)[:count]))
 
 
 def _sharing_parts(namespace: Namespace) -> list[bytes]:
@@ -165,14 +200,16 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
             namespace.lifetimes.retired = dict(state.retired)
             namespace.folder_snapshots.restore(state.catalog)
         namespace.tables.folders[ROOT] = head.root
+        if head.root_facts is not None:
+            namespace.tables.folder_facts[ROOT] = head.root_facts
         namespace.writes.reserve_all()
         namespace.lifetimes.count_restored_files()
     except (*UNDECODABLE, LookupError) as error:
         raise Corrupt(f"the files and servers of a snapshot do not fit together: {error!r}") from error
-    found = _counts(namespace)
-    expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count)
+    found = (*_counts(namespace), len(namespace.locks.all()))
+    expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count, head.lock_count)
     if found != expected:
-        raise Corrupt(f"a snapshot has {found} entries, puts, pins and orphans; its head has {expected}")
+        raise Corrupt(f"a snapshot has {found} entries, puts, pins, orphans and locks; its head has {expected}")
 
 
 def _load_sessions(namespace: Namespace, parts: Iterable[bytes], sharing: bytearray) -> Iterator[Block]:
@@ -196,6 +233,9 @@ def _load_sessions(namespace: Namespace, parts: Iterable[bytes], sharing: bytear
                     namespace.tables.leaves[inode] = record
             case SharingPart(content):
                 sharing += content
+            case LocksPart(locks):
+                for lasting_id, lock in locks:
+                    namespace.locks.add(lasting_id, lock)
             case NamespaceHead():
                 raise Corrupt("a snapshot has two heads")
 

@@ -7,6 +7,7 @@ import enum
 import msgspec
 
 from zactor.errors import Refused
+from zactor.replication.logclock import DRAWN
 
 from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, AlreadyExists
 from ..operations import Configure, Format
@@ -46,6 +47,8 @@ class Superblock(msgspec.Struct):
     chunk_size: int = CHUNK_SIZE_MAX
     next_inode: int = ROOT + 1
     sharing: Sharing = Sharing.UNKNOWN
+    era: int = 0  # 0 before `AllowIds`; then a number that tells this history from a restored or another file system
+    lag_ends_ns: int = 0  # the log's time at which it will have caught up with the time of day
     first_inode: int = 0  # follows from the group's origin, and is not stored here
 
     def new_inode(self) -> int:
@@ -76,6 +79,21 @@ class Superblock(msgspec.Struct):
     def allow_sharing(self) -> None:
         """Accept the changes that share content from now on."""
         self.sharing = max(self.sharing, Sharing.ALLOWED)
+
+    def begin_era(self, index: int) -> None:
+        """Begin a new era at this index of the log. Indices never repeat within a volume, and volumes are random."""
+        self.era = (self.volume ^ index) or 1
+
+    def set_clock(self, log_time_ns: int, wall_ns: int) -> None:
+        """Note how far the log's clock lags. It stands still without a leader, and then gains one part in `DRAWN`.
+
+        Times of files must not lag, or `make` and incremental backups would take a changed file for an old one.
+        """
+        self.lag_ends_ns = min(log_time_ns + (DRAWN + 1) * max(0, wall_ns - log_time_ns), (1 << 63) - 1)
+
+    def time_of_day(self, log_time_ns: int) -> int:
+        """Return the leader's time of day at a time of the log."""
+        return log_time_ns + max(0, self.lag_ends_ns - log_time_ns) // (DRAWN + 1)
 
     def lead(self, index: int) -> None:
         """Take the index of a new leader's `Lead` as the fence, and skip the inodes that a lost log may have used.

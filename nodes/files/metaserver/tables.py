@@ -10,6 +10,10 @@ collector need not visit. Folders are few, and are ordinary objects.
 Snapshots. A snapshot copies nothing, but walks over the live entries. A change to something that the snapshot has not
 reached yet first saves the old value (`zactor.replication.frozen`). So only the changes in that time cost memory.
 
+Ids. An inode is a version, and a file has one *id* through all its versions. The id, the owner and the time of the last
+change are the `Facts` of an inode. They are stored only where they differ from their defaults: the id is the inode, and
+ctime is mtime. So the records of versions before 0.5 need no conversion, and a plain put costs no memory for them.
+
 The digest. Each entry and each record has a *weight*, the square of a checksum, and every change updates the sum of all
 weights. So the digest needs no walk. A folder changes often and in place, and is weighed only when the sum is needed.
 """
@@ -31,7 +35,7 @@ from zactor.replication.frozen import Frozen
 from zactor.replication.parts import in_parts
 from zactor.system.checksum import crc32c
 
-from ..operations import Attributes
+from ..operations import Attributes, Special
 
 ROOT = 1
 """The inode of '/', which is the only folder without an entry."""
@@ -124,7 +128,35 @@ class ReadOnlyFolderInode(FolderInode, array_like=True, tag=6, gc=False):
 
 
 Leaf: TypeAlias = FileInode | FileInodeWithAttributes | SharedFileInode | SymlinkInode
-Record: TypeAlias = Leaf | FolderInode | ReadOnlyFolderInode
+
+
+class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The values of an inode beside its record, as in `operations.Stat`. An `id` or `origin` 0 is the inode."""
+
+    ctime_ns: int
+    id: int = 0
+    origin: int = 0
+    owner: int | None = None
+    group: int | None = None
+    special: Special = ""
+    device: int = 0
+
+
+class LeafWithFacts(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """The stored form of a file or link that has `Facts`."""
+
+    leaf: Leaf
+    facts: Facts
+
+
+class FolderWithFacts(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """The stored form of a folder that has `Facts`."""
+
+    folder: FolderInode | ReadOnlyFolderInode
+    facts: Facts
+
+
+Record: TypeAlias = Leaf | FolderInode | ReadOnlyFolderInode | LeafWithFacts | FolderWithFacts
 
 
 class StoredChunk(msgspec.Struct, frozen=True, array_like=True):
@@ -144,12 +176,14 @@ class Block(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 decode_record = decoder(Record)
-_decode_leaf = decoder(Leaf)
+_decode_leaf = decoder(Leaf | LeafWithFacts)
 _decode_chunks = decoder(tuple[StoredChunk, ...])
 
 
-_FOLDER_TAGS = frozenset(encode(kind(0, 0, 0, b""))[1] for kind in (FolderInode, ReadOnlyFolderInode))
+_FOLDER_TAGS = frozenset(kind.__struct_config__.tag for kind in (FolderInode, ReadOnlyFolderInode, FolderWithFacts))
 """The second byte of a folder's packed record, after the array's length. `load` finds the folders by this byte."""
+
+_FACTS_TAG = LeafWithFacts.__struct_config__.tag
 
 
 def pack_chunks(chunks: tuple[StoredChunk, ...]) -> Packed:
@@ -238,6 +272,10 @@ class Tables:
         self.folders: dict[int, FolderInode] = {ROOT: FolderInode(0o755, 0, ROOT, b"")}
         self.leaves: dict[int, bytes] = {}
         self.read_only: set[int] = set()  # the folders whose records are `ReadOnlyFolderInode`s
+        self.keeps_facts = False  # from `AllowIds` on
+        self.folder_facts: dict[int, Facts] = {}
+        self.places: dict[int, bytes] = {}  # the key of the entry of each id that has a name; not stored
+        self.subfolders: dict[int, int] = {}  # how many folders are in a folder, if any; not stored
         self.before_change: Callable[[int, bytes], None] | None = None
         """While snapshots of folders are being copied: gets a folder and a name, before that entry changes."""
         self._frozen: _Frozen | None = None
@@ -252,8 +290,30 @@ class Tables:
 
     def leaf(self, inode: int) -> FileInode | SymlinkInode:
         """Return the decoded record of a file or link. Raises `KeyError` if the inode is neither."""
-        record: FileInode | SymlinkInode = _decode_leaf(self.leaves[inode])
-        return record
+        record: FileInode | SymlinkInode | LeafWithFacts = _decode_leaf(self.leaves[inode])
+        return record.leaf if isinstance(record, LeafWithFacts) else record
+
+    def leaf_and_facts(self, inode: int) -> tuple[FileInode | SymlinkInode, Facts]:
+        """Return the decoded record of a file or link, and its facts."""
+        record: FileInode | SymlinkInode | LeafWithFacts = _decode_leaf(self.leaves[inode])
+        if isinstance(record, LeafWithFacts):
+            return record.leaf, record.facts
+        return record, Facts(record.mtime_ns)
+
+    def facts(self, inode: int) -> Facts:
+        """Return the facts of any inode."""
+        folder = self.folders.get(inode)
+        if folder is None:
+            return self.leaf_and_facts(inode)[1]
+        return self.folder_facts.get(inode) or Facts(folder.mtime_ns)
+
+    def id_of(self, inode: int) -> int:
+        """Return the lasting id of any inode."""
+        packed = self.leaves.get(inode)
+        if packed is None or packed[1] != _FACTS_TAG:
+            return inode
+        record: LeafWithFacts = _decode_leaf(packed)
+        return record.facts.id or inode
 
     def keys_after(self, key: bytes, limit: int, end: bytes | None = None) -> list[bytes]:
         """Return up to `limit` keys of entries between `key` and `end`, both excluded, in order."""
@@ -283,34 +343,49 @@ class Tables:
         return list(islice(self.entries.irange(first, end, inclusive=(False, False)), limit))
 
     # --- changing
-    def link(self, parent: int, name: bytes, inode: int, time_ns: int) -> None:
-        """Point a name in the folder `parent` to an inode, replacing any entry there, and set the folder's time."""
+    def link(self, parent: int, name: bytes, inode: int, time_ns: int | None) -> None:
+        """Point a name in the folder `parent` to an inode that has its record, and replace any entry there.
+
+        The folder gets the time `time_ns`. With None it keeps its times.
+        """
         if self.before_change is not None:
             self.before_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
-        folder = self.changing(parent)
-        folder.mtime_ns = time_ns
+        folder = self.changing(parent, time_ns)
         if key not in self.entries:
             folder.count += 1
         else:
-            self._weight -= _weight_of(key, self.entries[key])
+            self._forget_entry(parent, key)
         self._weight += _weight_of(key, inode)
         self.entries[key] = inode
+        self.places[self.id_of(inode)] = key
+        if inode in self.folders:
+            self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
 
-    def unlink(self, parent: int, name: bytes, time_ns: int) -> None:
-        """Remove a name from the folder `parent`, and set the folder's time. The inode's record stays."""
+    def unlink(self, parent: int, name: bytes, time_ns: int | None) -> None:
+        """Remove a name from the folder `parent`, which gets the time as in `link`. The inode's record stays."""
         if self.before_change is not None:
             self.before_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
-        folder = self.changing(parent)
-        folder.mtime_ns = time_ns
-        folder.count -= 1
-        self._weight -= _weight_of(key, self.entries[key])
+        self.changing(parent, time_ns).count -= 1
+        self._forget_entry(parent, key)
         del self.entries[key]
+
+    def _forget_entry(self, parent: int, key: bytes) -> None:
+        """Take an entry that is about to go out of the digest, of `places` and of `subfolders`."""
+        inode = self.entries[key]
+        self._weight -= _weight_of(key, inode)
+        lasting_id = self.id_of(inode)
+        if self.places.get(lasting_id) == key:  # else the file has got its new name already
+            del self.places[lasting_id]
+        if inode in self.folders:
+            self.subfolders[parent] -= 1
+            if not self.subfolders[parent]:
+                del self.subfolders[parent]
 
     def will_change(self, parent: int, name: bytes) -> None:
         """Announce that the record which has this name in the folder `parent` is about to change in place."""
@@ -352,15 +427,25 @@ class Tables:
             parts.append(part)
         return parts
 
-    def set_leaf(self, inode: int, record: FileInode | SymlinkInode) -> None:
-        """Store the record of a file or link, new or changed."""
+    def set_leaf(self, inode: int, record: FileInode | SymlinkInode, facts: Facts | None = None) -> None:
+        """Store the record of a file or link, new or changed. Without `facts`, the inode keeps those that it has."""
         if self._frozen is not None:
             self._keep_record(inode)
         if inode in self.leaves:
             self._weight -= _weight_of(self.leaves[inode], inode)
-        packed = encode(record)
+            if facts is None and self.leaves[inode][1] == _FACTS_TAG:
+                facts = self.facts(inode)
+        packed = encode(record if facts is None else LeafWithFacts(record, facts))
         self._weight += _weight_of(packed, inode)
         self.leaves[inode] = packed
+
+    def set_facts(self, inode: int, facts: Facts) -> None:
+        """Store the facts of any inode. The id must stay as it is."""
+        if inode in self.folders:
+            self.changing(inode)
+            self.folder_facts[inode] = facts
+        else:
+            self.set_leaf(inode, self.leaf(inode), facts)
 
     def remove_leaf(self, inode: int) -> None:
         """Remove the record of a file or link."""
@@ -375,8 +460,8 @@ class Tables:
         if folder.__class__ is ReadOnlyFolderInode:
             self.read_only.add(inode)
 
-    def changing(self, inode: int) -> FolderInode:
-        """Return a folder's record for the caller to change in place.
+    def changing(self, inode: int, time_ns: int | None = None) -> FolderInode:
+        """Return a folder's record for the caller to change in place. `time_ns` becomes its mtime and its ctime.
 
         A running snapshot keeps the old record, and the digest takes the folder in again later.
         """
@@ -384,8 +469,12 @@ class Tables:
             self._keep_record(inode)
         folder = self.folders[inode]
         if inode not in self._unweighed:
-            self._weight -= _weight_of(encode(folder), inode)
+            self._weight -= _weight_of(self.packed(inode), inode)
             self._unweighed.add(inode)
+        if time_ns is not None:
+            folder.mtime_ns = time_ns
+            if inode in self.folder_facts:
+                self.folder_facts[inode] = msgspec.structs.replace(self.folder_facts[inode], ctime_ns=time_ns)
         return folder
 
     def remove_folder(self, inode: int) -> None:
@@ -393,6 +482,7 @@ class Tables:
         self.changing(inode)
         self._unweighed.remove(inode)
         self.read_only.discard(inode)
+        self.folder_facts.pop(inode, None)
         del self.folders[inode]
 
     # --- the digest
@@ -414,7 +504,7 @@ class Tables:
             self._weigh()
 
     def _weigh(self) -> None:
-        self._weight += sum([_weight_of(encode(self.folders[inode]), inode) for inode in self._unweighed - {ROOT}])
+        self._weight += sum([_weight_of(self.packed(inode), inode) for inode in self._unweighed - {ROOT}])
         self._unweighed = {ROOT}
 
     # --- snapshots
@@ -447,7 +537,10 @@ class Tables:
     def packed(self, inode: int) -> bytes:
         """Return the record of any inode as bytes."""
         folder = self.folders.get(inode)
-        return self.leaves[inode] if folder is None else encode(folder)
+        if folder is None:
+            return self.leaves[inode]
+        facts = self.folder_facts.get(inode)
+        return encode(folder if facts is None else FolderWithFacts(folder, facts))
 
     def _keep_entry(self, key: bytes) -> None:
         """Save an entry's present value for the running snapshot. Call this before the entry changes."""
@@ -472,7 +565,25 @@ class Tables:
             self.leaves.update(zip(block.inodes, block.records, strict=True))
         self.entries = SortedDict(entries)
         for inode in [inode for inode, record in self.leaves.items() if record[1] in _FOLDER_TAGS]:
-            self.add_folder(inode, decode_record(self.leaves.pop(inode)))
+            record = decode_record(self.leaves.pop(inode))
+            if isinstance(record, FolderWithFacts):
+                self.folder_facts[inode] = record.facts
+                record = record.folder
+            self.add_folder(inode, record)
+        self._find_places(entries)
         self._weight = _sum_of_weights(entries, entries.values()) + _sum_of_weights(self.leaves.values(), self.leaves)
         self._unweighed = set(self.folders)
         self._weigh()
+
+    def _find_places(self, entries: dict[bytes, int]) -> None:
+        """Compute `places` and `subfolders`, after the tables were loaded."""
+        places = dict(zip(entries.values(), entries, strict=True))
+        for inode in self.all_parts():
+            del places[inode]
+        for inode in self.folders.keys() & places.keys():
+            parent = self.folders[inode].parent
+            self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
+        with_facts = [inode for inode, packed in self.leaves.items() if packed[1] == _FACTS_TAG and inode in places]
+        keys = [places.pop(inode) for inode in with_facts]  # all at once, since an inode may be another file's id
+        places.update(zip(map(self.id_of, with_facts), keys, strict=True))
+        self.places = places

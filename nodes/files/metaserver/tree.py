@@ -13,13 +13,14 @@ Every change here refuses the names of snapshots, which only `folder_snapshots.p
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import Any, cast
 
 import msgspec
 
 from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound, ReadOnly
-from ..operations import SNAPSHOTS, Page, Stat
-from ..paths import PATH_SIZE_MAX, plain_name, split, split_target
-from .tables import NAME_AT, ROOT, FileInode, FolderInode, SymlinkInode, Tables, attributes_of
+from ..operations import SNAPSHOTS, Attributes, Page, Stat
+from ..paths import PATH_SIZE_MAX, check_target, plain_name, split, split_target
+from .tables import NAME_AT, ROOT, FolderInode, SharedFileInode, SymlinkInode, Tables, attributes_of
 
 LINKS_MAX = 40
 """The most symbolic links that the resolution of a path follows, as in Linux."""
@@ -41,6 +42,26 @@ class ResolvedPath(msgspec.Struct, frozen=True):
     parent: int
     name: bytes
     inode: int | None
+
+
+class _FormerStat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
+    """A `Stat` with only the fields of version 0.4."""
+
+    name: str
+    inode: int
+    kind: str
+    size: int
+    mode: int
+    mtime_ns: int
+    checksum: int
+    target: str
+    attributes: Attributes
+    is_implied: bool
+
+
+def former_stat(stat: Stat) -> Stat:
+    """Return a `Stat` that is encoded as by version 0.4. Sessions store outcomes, so replicas must agree on them."""
+    return cast("Stat", _FormerStat(*msgspec.structs.astuple(stat)[: len(_FormerStat.__struct_fields__)]))
 
 
 class NameTree:
@@ -136,9 +157,11 @@ class NameTree:
     # --- answers for clients
     def stat(self, name: bytes, inode: int) -> Stat:
         """Return the `Stat` of a file, folder or link, under the given name. Each `Stat` of an inode is made here."""
-        folder = self.tables.folders.get(inode)
+        tables = self.tables
+        folder = tables.folders.get(inode)
         if folder is not None:
-            return Stat(
+            facts = tables.facts(inode)
+            stat = Stat(
                 name=name.decode(),
                 inode=inode,
                 kind="folder",
@@ -146,10 +169,17 @@ class NameTree:
                 mode=folder.mode,
                 mtime_ns=folder.mtime_ns,
                 is_implied=folder.is_implied,
+                id=inode,
+                ctime_ns=facts.ctime_ns,
+                owner=facts.owner,
+                group=facts.group,
+                folders=tables.subfolders.get(inode, 0),
+                is_read_only=inode in tables.read_only,
             )
-        record = self.tables.leaf(inode)
+            return stat if tables.keeps_facts else former_stat(stat)
+        record, facts = tables.leaf_and_facts(inode)
         if isinstance(record, SymlinkInode):
-            return Stat(
+            stat = Stat(
                 name=name.decode(),
                 inode=inode,
                 kind="link",
@@ -157,17 +187,31 @@ class NameTree:
                 mode=0o777,
                 mtime_ns=record.mtime_ns,
                 target=record.target,
+                id=inode,
+                ctime_ns=facts.ctime_ns,
+                owner=facts.owner,
+                group=facts.group,
             )
-        return Stat(
-            name=name.decode(),
-            inode=inode,
-            kind="file",
-            size=record.size,
-            mode=record.mode,
-            mtime_ns=record.mtime_ns,
-            checksum=record.checksum,
-            attributes=attributes_of(record),
-        )
+        else:
+            stat = Stat(
+                name=name.decode(),
+                inode=inode,
+                kind="file",
+                size=record.size,
+                mode=record.mode,
+                mtime_ns=record.mtime_ns,
+                checksum=record.checksum,
+                attributes=attributes_of(record),
+                id=facts.id or inode,
+                ctime_ns=facts.ctime_ns,
+                owner=facts.owner,
+                group=facts.group,
+                special=facts.special,
+                device=facts.device,
+                origin=facts.origin or inode,
+                is_read_only=record.__class__ is SharedFileInode and record.is_in_snapshot,
+            )
+        return stat if tables.keeps_facts else former_stat(stat)
 
     def page(self, path: str, after: str, limit: int) -> Page:
         """Return up to `limit` entries of a folder after a name, sorted by bytes. A file lists only itself."""
@@ -175,6 +219,10 @@ class NameTree:
         if inode not in self.tables.folders:
             name = last_name(path)
             return Page((self.stat(name, inode),) if after.encode() < name else (), more=False)
+        return self.page_of(inode, after, limit)
+
+    def page_of(self, inode: int, after: str, limit: int) -> Page:
+        """Return up to `limit` entries of the folder `inode` after a name, sorted by bytes."""
         entries = self.tables.entries
         if inode == ROOT and self.tables.read_only:  # so that no walk over all files meets the snapshots
             keys = self.tables.names_in(inode, after.encode(), limit + 2)
@@ -223,14 +271,14 @@ class NameTree:
         """Make an empty folder, or make an implied folder there permanent. Raises `AlreadyExists`, `ReadOnly`."""
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
-            if is_implied or not self._make_permanent(resolved.inode, mode):
+            if is_implied or not self.make_permanent(resolved.inode, mode, time_ns):
                 raise AlreadyExists(f"there is a {path} already")
             self._new_inode()  # stays unused; stored logs count on that
             return
         self.check_writable(resolved, path)
-        self._add_folder(resolved.parent, resolved.name, mode, time_ns, is_implied=is_implied)
+        self.add_folder(resolved.parent, resolved.name, mode, time_ns, is_implied=is_implied)
 
-    def _make_permanent(self, inode: int, mode: int) -> bool:
+    def make_permanent(self, inode: int, mode: int, time_ns: int) -> bool:
         """Make an implied folder permanent. Return whether the folder was implied."""
         folder = self.tables.folders.get(inode)
         if folder is None or not folder.is_implied or inode in self.tables.read_only:
@@ -238,7 +286,9 @@ class NameTree:
         self.tables.will_change(folder.parent, folder.name)
         folder = self.tables.changing(inode)
         folder.is_implied = False
-        folder.mode = mode
+        if folder.mode != mode:
+            folder.mode = mode
+            self.stamp(inode, time_ns)
         return True
 
     def make_folders(self, path: str, mode: int, time_ns: int, *, is_implied: bool = False) -> None:
@@ -265,12 +315,13 @@ class NameTree:
             self.check_writable(ResolvedPath(above[-1], missing[0], None), path)
         if not is_implied:
             for existing in above:
-                self._make_permanent(existing, mode)
+                self.make_permanent(existing, mode, time_ns)
         parent = above[-1]
         for name in missing:
-            parent = self._add_folder(parent, name, mode, time_ns, is_implied=is_implied)
+            parent = self.add_folder(parent, name, mode, time_ns, is_implied=is_implied)
 
-    def _add_folder(self, parent: int, name: bytes, mode: int, time_ns: int, *, is_implied: bool) -> int:
+    def add_folder(self, parent: int, name: bytes, mode: int, time_ns: int, *, is_implied: bool) -> int:
+        """Make a folder under a free name, and return its inode."""
         inode = self._new_inode()
         self.tables.add_folder(inode, FolderInode(mode, time_ns, parent, name, 0, is_implied))
         self.tables.link(parent, name, inode, time_ns)
@@ -278,14 +329,22 @@ class NameTree:
 
     def make_link(self, path: str, target: str, time_ns: int) -> None:
         """Make a symbolic link. Raises `AlreadyExists`, `ReadOnly`, and `BadPath` for an invalid target."""
-        split_target(target)  # raises for an invalid target
+        if self.tables.keeps_facts:
+            check_target(target)
+        else:
+            split_target(target)  # stored logs count on its stricter check
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
             raise AlreadyExists(f"there is a {path} already")
         self.check_writable(resolved, path)
+        self.add_link(resolved, target, time_ns)
+
+    def add_link(self, resolved: ResolvedPath, target: str, time_ns: int) -> int:
+        """Make a symbolic link under a free name, and return its inode."""
         inode = self._new_inode()
         self.tables.set_leaf(inode, SymlinkInode(time_ns, target))
         self.tables.link(resolved.parent, resolved.name, inode, time_ns)
+        return inode
 
     def remove(self, path: str, time_ns: int) -> int:
         """Remove the name of a file, link or empty folder, and return its inode. Raises `NotFound`, `NotEmpty`.
@@ -295,14 +354,18 @@ class NameTree:
         resolved, inode = self.inode(path, follow=False)
         if inode == ROOT:
             raise BadPath("the root cannot be removed")
+        self.remove_at(resolved, inode, path, time_ns)
+        self._prune(resolved.parent, time_ns)
+        return inode
+
+    def remove_at(self, resolved: ResolvedPath, inode: int, path: str, time_ns: int) -> None:
+        """Remove the name of `inode`, and no folder above. `path` is for errors."""
         self.check_writable(resolved, path)
         folder = self.tables.folders.get(inode)
         if folder is not None and folder.count:
             raise NotEmpty(f"the folder {path} is not empty: {folder.count} names are in it")
         self.tables.unlink(resolved.parent, resolved.name, time_ns)
         self._invalidate_cache(inode)
-        self._prune(resolved.parent, time_ns)
-        return inode
 
     def imply(self, inode: int, time_ns: int) -> None:
         """Make a folder implied: the folder disappears with its last entry, or at once if empty."""
@@ -322,6 +385,14 @@ class NameTree:
         """Rename as rename(2) does, and return the inode that was replaced, or None. A refusal changes nothing."""
         resolved = self.resolve(path, follow=False)
         goal = self.resolve(to, follow=False)
+        replaced = self.move(resolved, goal, path, to, replace=replace, time_ns=time_ns)
+        self._prune(resolved.parent, time_ns)
+        return replaced
+
+    def move(
+        self, resolved: ResolvedPath, goal: ResolvedPath, path: str, to: str, *, replace: bool, time_ns: int
+    ) -> int | None:
+        """Do the work of `rename`, but remove no implied folder. `path` and `to` are for errors."""
         inode = resolved.inode
         if inode is None:
             raise NotFound(f"there is no file or folder {path}")
@@ -346,7 +417,7 @@ class NameTree:
         self._invalidate_cache(inode)
         if goal.inode is not None:
             self._invalidate_cache(goal.inode)
-        self._prune(resolved.parent, time_ns)
+        self.stamp(inode, time_ns)
         return goal.inode
 
     def _refuse_loop(self, inode: int, folder: int, path: str, to: str) -> None:
@@ -388,29 +459,36 @@ class NameTree:
             inode = folder.parent
             folder = self.tables.folders.get(inode)
 
-    def set(self, path: str, **fields: int) -> None:
+    def set(self, path: str, time_ns: int, **fields: int) -> None:
         """Set `mode` or `mtime_ns` of a file or folder. A link at the end of the path is followed."""
         resolved, inode = self.inode(path)
         self.check_writable(resolved, path)
-        self.tables.will_change(resolved.parent, resolved.name)
-        if inode in self.tables.folders:
-            folder = self.tables.changing(inode)
-            for name, value in fields.items():
-                setattr(folder, name, value)
-            return
-        record = self.tables.leaf(inode)
-        assert isinstance(record, FileInode), "a link at the end was followed"
-        self.tables.set_leaf(inode, msgspec.structs.replace(record, **fields))
+        self.set_at(resolved, inode, time_ns, **fields)
 
-    def set_link_time(self, path: str, mtime_ns: int) -> None:
+    def set_link_time(self, path: str, mtime_ns: int, time_ns: int) -> None:
         """Set the time of a symbolic link, and not of its target. Raises `NotFound` if the path is no link."""
         resolved, inode = self.inode(path, follow=False)
         record = None if inode in self.tables.folders else self.tables.leaf(inode)
         if not isinstance(record, SymlinkInode):
             raise NotFound(f"{path} is no symbolic link")
         self.check_writable(resolved, path)
+        self.set_at(resolved, inode, time_ns, mtime_ns=mtime_ns)
+
+    def set_at(self, resolved: ResolvedPath, inode: int, time_ns: int, **fields: int) -> None:
+        """Set fields in the record of `inode`, which has the name `resolved`."""
         self.tables.will_change(resolved.parent, resolved.name)
-        self.tables.set_leaf(inode, msgspec.structs.replace(record, mtime_ns=mtime_ns))
+        if inode in self.tables.folders:
+            folder = self.tables.changing(inode)
+            for name, value in fields.items():
+                setattr(folder, name, value)
+        else:
+            self.tables.set_leaf(inode, msgspec.structs.replace(self.tables.leaf(inode), **fields))
+        self.stamp(inode, time_ns)
+
+    def stamp(self, inode: int, time_ns: int, **fields: Any) -> None:
+        """Set the ctime of an inode, and these other `Facts`. Before `AllowIds` nothing happens."""
+        if self.tables.keeps_facts:
+            self.tables.set_facts(inode, msgspec.structs.replace(self.tables.facts(inode), ctime_ns=time_ns, **fields))
 
 
 def last_name(path: str) -> bytes:

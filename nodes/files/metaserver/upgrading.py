@@ -1,8 +1,8 @@
-"""Finds out when all replicas of the metadata server know shared content, and then allows its changes.
+"""Finds out when all replicas of the metadata server know shared content or lasting ids, and then allows those.
 
-A replica of version 0.3 cannot decode those changes, and skips them. Its state would differ from that of the others,
-and as a leader it would delete content. So all replicas refuse those changes, until the leader has had an answer from
-each replica and has put `AllowSharing` into the log. That happens once in the life of a file system.
+An older replica cannot decode the new changes, and skips them. Its state would differ from that of the others, and as a
+leader it would delete content. So all replicas act as the older version does, until the leader has had an answer from
+each replica and has put `AllowSharing` (0.4) or `AllowIds` (0.5) into the log. The second includes the first.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
-from zactor.replication.former_rules import replays_rules_of_0_3
+from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.replication.messages import Query
 
-from ..operations import AllowSharing
+from ..operations import AllowIds, AllowSharing, SetClock
 from .actions import RunLater
 from .superblock import Sharing
 
@@ -24,11 +24,14 @@ if TYPE_CHECKING:
 ASK_SHARING = encode(("sharing",))
 """The body of the `Query` whose answer says why shared content cannot be used yet, or is "". Version 0.3 refuses it."""
 
+ASK_IDS = encode(("ids",))
+"""The same for lasting ids. Version 0.4 refuses it."""
+
 ANSWER_TIMEOUT_S = 1.0
 
 
-class SharingUpgrade:
-    """A leader's attempts to allow shared content. `obstacle` says why the last attempt has not succeeded."""
+class FormatUpgrade:
+    """A leader's attempts to allow ids, or else shared content. `obstacle` says why the last attempt has failed."""
 
     def __init__(self, actor: Metadata, run_later: RunLater) -> None:
         self.obstacle = "the metadata servers are being asked for their versions"
@@ -38,16 +41,30 @@ class SharingUpgrade:
 
     def ask(self) -> None:
         """Begin an attempt, unless one is running or none is needed."""
-        actor = self._actor
-        if self._is_asking or actor.namespace.superblock.sharing is not Sharing.UNKNOWN:
-            return
-        if not replays_rules_of_0_3(actor.disk):
+        if not self._is_asking and (self._lacks_ids() or self._lacks_sharing()):
             self._is_asking = True
             self._run_later(0.0, self._ask_now)
 
+    def _lacks_ids(self) -> bool:
+        return not self._actor.namespace.superblock.era and not replays_rules_of_0_4(self._actor.disk)
+
+    def _lacks_sharing(self) -> bool:
+        is_unknown = self._actor.namespace.superblock.sharing is Sharing.UNKNOWN
+        return is_unknown and not replays_rules_of_0_3(self._actor.disk)
+
     async def _ask_now(self) -> None:
-        """Ask each other replica. If all of them know shared content, propose `AllowSharing`."""
-        question = Query(body=ASK_SHARING, level="eventual")
+        """Propose the latest upgrade that all replicas know."""
+        wants_ids = self._lacks_ids()
+        if wants_ids and await self._all_know(ASK_IDS, "0.5"):
+            self._actor.propose(encode((AllowIds(), SetClock(self._actor.wall_ns()))), self._on_outcome)
+        elif (self._lacks_sharing() or not wants_ids) and await self._all_know(ASK_SHARING, "0.4"):
+            self._actor.propose(encode((AllowSharing(),)), self._on_outcome)
+        else:
+            self._is_asking = False
+
+    async def _all_know(self, body: bytes, version: str) -> bool:
+        """Return whether each other replica answers a query that is new in `version`. If not, set `obstacle`."""
+        question = Query(body=body, level="eventual")
         peers: list[Ref[Any]] = list(self._actor.peers)
         answers = [(peer.name, self._actor.ask(peer, question, ANSWER_TIMEOUT_S)) for peer in peers]
         obstacles = []
@@ -55,14 +72,12 @@ class SharingUpgrade:
             try:
                 await answer
             except Refused:
-                obstacles.append(f"{name} runs a version before 0.4, so upgrade it")
+                obstacles.append(f"{name} runs a version before {version}, so upgrade it")
             except Failure:
                 obstacles.append(f"{name} must run once to show its version, so start it")
         if obstacles:
             self.obstacle = "; ".join(obstacles)
-            self._is_asking = False
-        else:
-            self._actor.propose(encode((AllowSharing(),)), self._on_outcome)
+        return not obstacles
 
     def _on_outcome(self, answer: bytes | Failure) -> None:
         self._is_asking = False

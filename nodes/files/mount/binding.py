@@ -1,34 +1,36 @@
-"""The binding to FUSE, by mfusepy: libfuse's threads pass each call of the kernel to `MountedFiles`, in its loop.
+"""The binding to FUSE: decodes each request of the kernel, serves it in a task of its own, and encodes the answer.
 
-The kernel has one cache for each name, which would mix the versions that several readers have open. So reads go past
-it. Only `mmap` and `sendfile` cannot: each `open` empties the cache, and `read_for_cache` says who may fill it.
-The names and arguments of the methods of `FuseCalls` are those of `mfusepy.Operations`.
+Reads and writes go past the kernel's cache, so that a read sees appends, and a write hears of errors. Only `mmap` and
+`sendfile` use that cache, and each `open` empties it. A request without a method here gets ENOSYS, after which the
+kernel refuses it by itself: extended attributes, `fallocate`, `O_TMPFILE`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import errno
-import importlib
+import fcntl
+import itertools
 import os
 import stat
-import threading
 import time
 import traceback
-from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Literal, NamedTuple, TypeAlias
 
+from zactor.system.mounts import process_of
+
+from ..operations import FileLock, Settings, Special, Stat
 from ..paths import NAME_SIZE_MAX
+from . import kernel
 from .filesystem import MountedFiles
+from .kernel import Feature, KernelChannel, KernelRequest, Opcode
+from .locking import MountLocks
+from .names import MountedNames, Shown
+from .nodes import Node
+from .remote import refusal
 
-A = TypeVar("A")
-
-SUBTYPE = "zactor"
-
-THREADS_MAX = 256
-"""The most calls in progress. libfuse's own 10 would make all programs wait for ten large files."""
-
-IO_SIZE = 1 << 20
+IO_SIZE = kernel.WRITE_SIZE_MAX
 """The size of reads and writes that stat(2) recommends. Each one costs a call from the kernel."""
 
 SPACE_UNIT = 4_096
@@ -36,253 +38,397 @@ SPACE_UNIT = 4_096
 NAMES_FREE = 1 << 32
 """The number of free inodes that statfs(2) shows. There is no limit, but programs take 0 for a full disk."""
 
-RENAME_NOREPLACE = 1
-UTIME_NOW = (1 << 30) - 1
-UTIME_OMIT = (1 << 30) - 2
+BACKGROUND_MAX = 256
+"""The most requests in progress for which no program waits: reads ahead, and the releases of descriptors."""
+
+WALK_GAP_S = 0.000_5
+"""A thread's request about the node that it has just looked up belongs to the same system call, if it comes so soon.
+
+Only after `O_PATH` may it be another call, and no other client makes a change and tells of it within this time.
+"""
+
+WALKS_MAX = 4_096
+"""The most threads whose last lookup is remembered. A full table is cleared."""
+
+TIME_NS_MAX = (1 << 63) - 1
+SECOND_NS = 10**9
 
 _FILE_TYPES = {"file": stat.S_IFREG, "folder": stat.S_IFDIR, "link": stat.S_IFLNK}
+_SPECIALS: dict[int, Special] = {
+    stat.S_IFREG: "",
+    stat.S_IFIFO: "pipe",
+    stat.S_IFSOCK: "socket",
+    stat.S_IFCHR: "character",
+    stat.S_IFBLK: "block",
+}
+_SPECIAL_TYPES = {special: number for number, special in _SPECIALS.items()}
+_LOCK_KINDS: dict[int, Literal["none", "shared", "exclusive"]] = {
+    fcntl.F_UNLCK: "none",
+    fcntl.F_RDLCK: "shared",
+    fcntl.F_WRLCK: "exclusive",
+}
+_LOCK_TYPES = {kind: number for number, kind in _LOCK_KINDS.items()}
 
 
-def load_library() -> Any:
-    """Import mfusepy with libfuse 3, and return the module. Raises `OSError` if the system lacks libfuse 3."""
-    os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # mfusepy would prefer libfuse 2
-    return importlib.import_module("mfusepy")
+class _Call(NamedTuple):
+    """A request, its node, and whether the request goes on with the lookup before it (`answers.py`)."""
+
+    request: KernelRequest
+    node: Node
+    is_in_walk: bool
+
+
+_Method: TypeAlias = Callable[[_Call], Awaitable[bytes | None]]
 
 
 class FuseCalls:
-    """The calls of one mount. Make it in the loop of `files`, and call `serve` in a thread of its own.
+    """Serves the requests of one mount."""
 
-    Args:
-        library: The result of `load_library`.
-        has_local_locks: The kernel serves locks, among the programs of this mount. Otherwise they get ENOLCK.
-    """
-
-    use_ns = True
-    flag_nopath = True  # calls with a handle get no path, so that a long store does not hold up renames in libfuse
-    flag_nullpath_ok = True
-
-    def __init__(self, library: Any, files: MountedFiles, say: Callable[[str], None], *, has_local_locks: bool) -> None:
+    def __init__(self, channel: KernelChannel, files: MountedFiles, say: Callable[[str], None]) -> None:
         self.is_mounted = asyncio.Event()
+        self._channel = channel
         self._files = files
+        self._names = MountedNames(files, process_of)
+        self._locks = MountLocks(files, self._refresh, process_of)
         self._say = say
-        self._library = library
-        self._loop = asyncio.get_running_loop()
-        self._running: set[asyncio.Task[Any]] = set()
+        self._allows_others = files.options.allows_others
+        self._uid = os.getuid()
+        self._gid = os.getgid()
+        self._running: dict[int, asyncio.Task[None]] = {}  # by the number of the request
+        self._interrupted: set[int] = set()
         self._is_stopped = False
-        self._owner = os.getuid(), os.getgid()
-        if not has_local_locks:
-            self.lock = self.flock = _refuse_lock
+        self._walks: dict[int, tuple[int, float]] = {}  # by thread: the node of its last lookup, and when
+        self._folder_handles = itertools.count(1)
+        self._listings: dict[int, list[Stat]] = {}  # by the handle of an open folder
+        self._methods: dict[int, _Method] = {
+            Opcode.INIT: self._init,
+            Opcode.LOOKUP: self._lookup,
+            Opcode.GETATTR: self._getattr,
+            Opcode.SETATTR: self._setattr,
+            Opcode.ACCESS: self._access,
+            Opcode.READLINK: self._readlink,
+            Opcode.STATFS: self._statfs,
+            Opcode.OPENDIR: self._opendir,
+            Opcode.READDIR: self._readdir,
+            Opcode.READDIRPLUS: self._readdir,
+            Opcode.RELEASEDIR: self._releasedir,
+            Opcode.MKDIR: self._mkdir,
+            Opcode.MKNOD: self._mknod,
+            Opcode.SYMLINK: self._symlink,
+            Opcode.LINK: self._link,
+            Opcode.UNLINK: self._remove,
+            Opcode.RMDIR: self._remove,
+            Opcode.RENAME: self._rename,
+            Opcode.RENAME2: self._rename,
+            Opcode.OPEN: self._open,
+            Opcode.CREATE: self._create,
+            Opcode.READ: self._read,
+            Opcode.WRITE: self._write,
+            Opcode.FLUSH: self._flush,
+            Opcode.FSYNC: self._fsync,
+            Opcode.RELEASE: self._release,
+            Opcode.GETLK: self._getlk,
+            Opcode.SETLK: self._setlk,
+            Opcode.SETLKW: self._setlk,
+        }
 
-    def serve(self, folder: str, name: str) -> None:
-        """Mount on `folder`, and return when the mount has ended. Raises `RuntimeError` if it cannot be made."""
-        library = self._library
-        options: dict[str, Any] = {"entry_timeout": 0, "attr_timeout": 0, "negative_timeout": 0, "direct_io": True}
-        options["hard_remove"] = True  # or libfuse would rename an open file in two steps, and leave hidden names
-        if (library.fuse_version_major, library.fuse_version_minor) >= (3, 12):
-            options["max_threads"] = options["max_idle_threads"] = THREADS_MAX
-        # mfusepy would drop the flags of a rename, and the handle of a truncation. So these get libfuse's arguments.
-        complete = {"rename_fuse_3": self.rename, "truncate_fuse_3": self.truncate}
-        session = type("Session", (library.FUSE,), complete)
-        session(self, folder, raw_fi=True, foreground=True, fsname=name, subtype=SUBTYPE, **options)
+    # --- requests and answers
+    def receive(self, request: KernelRequest) -> None:
+        """Begin to serve a request. Three kinds get no answer."""
+        nodes = self._files.nodes
+        if request.opcode == Opcode.FORGET:
+            nodes.forget(request.node, *kernel.NUMBER.unpack_from(request.body))
+        elif request.opcode == Opcode.BATCH_FORGET:
+            for number, count in kernel.FORGET_ONE.iter_unpack(request.body[kernel.WORD_IN.size :]):
+                nodes.forget(number, count)
+        elif request.opcode == Opcode.INTERRUPT:
+            self._interrupted.update(self._running.keys() & kernel.NUMBER.unpack_from(request.body))
+        elif request.opcode not in self._methods:
+            self._channel.answer(request.unique, error=errno.ENOSYS)
+        elif self._is_stopped:
+            self._channel.answer(request.unique, error=errno.ENOTCONN)
+        else:
+            looked_up, when_s = self._walks.pop(request.thread, (None, 0.0))
+            is_in_walk = looked_up == request.node and time.monotonic() - when_s < WALK_GAP_S
+            self._running[request.unique] = asyncio.create_task(self._serve(request, is_in_walk=is_in_walk))
+
+    async def _serve(self, request: KernelRequest, *, is_in_walk: bool) -> None:
+        try:
+            if self._files.remote.has_lost_locks:
+                await self._locks.settle()
+            nodes = self._files.nodes
+            call = _Call(request, nodes[request.node] if request.node else nodes.root, is_in_walk)
+            self._channel.answer(request.unique, await self._methods[request.opcode](call) or b"")
+        except OSError as error:
+            self._channel.answer(request.unique, error=error.errno or errno.EIO)
+        except (Exception, asyncio.CancelledError):  # the program would wait for ever
+            self._say(f"a call has failed by a fault of zactor: {traceback.format_exc()}")
+            self._channel.answer(request.unique, error=errno.EIO)
+        finally:
+            del self._running[request.unique]
+            self._interrupted.discard(request.unique)
 
     async def stop(self) -> None:
         """Refuse all further calls, and wait for those in progress."""
         self._is_stopped = True
         if self._running:
-            await asyncio.wait(self._running)
+            await asyncio.wait(self._running.values())
+        self._locks.stop()
 
-    def _call(self, work: Coroutine[Any, Any, A]) -> A:
-        """Run a coroutine in the loop, and wait for its result. `run_coroutine_threadsafe` takes twice as long."""
-        started: list[asyncio.Task[A]] = []
-        pending = threading.Lock()
-        pending.acquire()
+    async def _refresh(self, node: Node) -> None:
+        file = node.file
+        if file is None:
+            return
+        has_grown = file.size > node.size
+        size = node.size = file.size
+        last_byte = await file.read(node.descriptors[-1], size - 1, 1) if has_grown else b""
+        await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
 
-        def end(task: asyncio.Task[A]) -> None:
-            self._running.discard(task)
-            pending.release()
+    async def _init(self, call: _Call) -> bytes:
+        _, _, ahead_size, offered = kernel.INIT_IN.unpack_from(call.request.body)
+        wanted = sum(Feature)
+        if not self._files.options.cache_s:  # the kernel could not keep the attributes of a listing
+            wanted -= Feature.DO_READDIRPLUS
+        pages = IO_SIZE // os.sysconf("SC_PAGE_SIZE")
+        self.is_mounted.set()
+        return kernel.INIT_OUT.pack(
+            kernel.MAJOR, kernel.MINOR, ahead_size, offered & wanted, BACKGROUND_MAX, BACKGROUND_MAX, IO_SIZE, 1, pages
+        )
 
-        def start() -> None:
-            if self._is_stopped:
-                pending.release()
-                return
-            started.append(self._loop.create_task(work))
-            self._running.add(started[0])
-            started[0].add_done_callback(end)
+    def _attr(self, shown: Shown) -> bytes:
+        found = shown.stat
+        links = 2 + found.folders if found.kind == "folder" else 1
+        is_owned = self._allows_others
+        mtime_s, mtime_ns = divmod(found.mtime_ns, SECOND_NS)
+        ctime_s, ctime_ns = divmod(found.ctime_ns, SECOND_NS)
+        return kernel.ATTR.pack(
+            found.id, found.size, -(-found.size // 512),
+            mtime_s, mtime_s, ctime_s, mtime_ns, mtime_ns, ctime_ns,
+            _type_of(found) | found.mode,
+            links if shown.has_name else 0,
+            found.owner if is_owned and found.owner is not None else self._uid,
+            found.group if is_owned and found.group is not None else self._gid,
+            found.device, IO_SIZE,
+        )  # fmt: skip
 
-        if not self._is_stopped:
-            self._loop.call_soon_threadsafe(start)
-            pending.acquire()
-        if not started:
-            work.close()
-            raise OSError(errno.ENOTCONN, "the mount has ended")
-        try:
-            return started.pop().result()
-        except OSError:
-            raise
-        except (Exception, asyncio.CancelledError) as error:  # mfusepy would answer EINVAL, or end the mount
-            self._say(f"a call has failed by a fault of zactor: {traceback.format_exc()}")
-            raise OSError(errno.EIO, str(error)) from error
+    def _entry_out(self, shown: Shown) -> bytes:
+        name_s, name_ns = divmod(int(shown.name_valid_s * SECOND_NS), SECOND_NS)
+        stat_s, stat_ns = divmod(int(shown.stat_valid_s * SECOND_NS), SECOND_NS)
+        return kernel.ENTRY_OUT.pack(shown.node.number, 0, name_s, stat_s, name_ns, stat_ns) + self._attr(shown)
 
-    def _thread(self) -> int:
-        """Return the id of the thread whose call is being served."""
-        return int(self._library.fuse_get_context()[2])
-
-    def init(self, _path: str) -> None:
-        """Note that the kernel has accepted the mount."""
-        self._loop.call_soon_threadsafe(self.is_mounted.set)
-
-    # --- open files
-    def open(self, path: str, info: Any) -> None:
-        """Serve open(2) of a file that the kernel has just found. The kernel has then taken `O_CREAT` out."""
-        try:
-            self.create(path, 0, info)
-        except FileNotFoundError:
-            if info.flags & os.O_ACCMODE == os.O_RDONLY:
-                raise
-            # After ESTALE the kernel looks again, and makes the file if the program has asked for that.
-            raise OSError(errno.ESTALE, "another client has removed the file meanwhile") from None
-
-    def create(self, path: str, mode: int, info: Any) -> None:
-        """Serve open(2) with `O_CREAT`."""
-        info.fh = self._call(self._files.open(path, info.flags, stat.S_IMODE(mode), self._thread()))
-
-    def read(self, _path: None, size: int, offset: int, info: Any) -> bytes:
-        """Serve read(2), or fill the kernel's cache: then the call has no owner."""
-        read = self._files.read if info.lock_owner else self._files.read_for_cache
-        return self._call(read(info.fh, offset, size))
-
-    def write(self, _path: None, content: bytes, offset: int, info: Any) -> int:
-        """Serve write(2). The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
-        start = None if info.flags & os.O_APPEND else offset
-        written = self._call(self._files.write(info.fh, content, start, self._thread()))
-        if info.flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
-            self._call(self._files.sync(info.fh))
-        return written
-
-    def truncate(self, path: bytes | None, size: int, info: Any) -> None:
-        """Serve truncate(2), or ftruncate(2) if the pointer `info` is not null."""
-        if info:
-            self._call(self._files.truncate_open(info.contents.fh, size))
-        else:
-            self._call(self._files.truncate(_text(path), size))
-
-    def flush(self, _path: None, info: Any) -> None:
-        """Serve close(2)."""
-        self._call(self._files.flush(info.fh, self._thread()))
-
-    def fsync(self, _path: None, _only_data: int, info: Any) -> None:
-        """Serve fsync(2)."""
-        self._call(self._files.sync(info.fh))
-
-    def release(self, _path: None, info: Any) -> None:
-        """Forget a descriptor."""
-        self._call(self._files.release(info.fh))
+    def _attr_out(self, shown: Shown) -> bytes:
+        return kernel.ATTR_OUT.pack(*divmod(int(shown.stat_valid_s * SECOND_NS), SECOND_NS)) + self._attr(shown)
 
     # --- reading names
-    def getattr(self, path: str, info: Any = None) -> dict[str, int]:
-        """Serve stat(2), and each step of the kernel along a path."""
-        found = self._call(self._files.status(path) if info is None else self._files.status_open(info.fh))
-        return {
-            "st_mode": _FILE_TYPES[found.kind] | found.mode,
-            "st_nlink": 1,  # for a folder this tells `find` that the number of its folders is unknown
-            "st_uid": self._owner[0],
-            "st_gid": self._owner[1],
-            "st_size": found.size,
-            "st_blocks": -(-found.size // 512),
-            "st_blksize": IO_SIZE,
-            "st_atime": found.mtime_ns,
-            "st_mtime": found.mtime_ns,
-            "st_ctime": found.mtime_ns,
-        }
+    async def _lookup(self, call: _Call) -> bytes:
+        thread = call.request.thread
+        (name,) = _texts(call.request.body)
+        shown = await self._names.lookup(call.node, name, thread, is_in_walk=call.is_in_walk)
+        if len(self._walks) >= WALKS_MAX:
+            self._walks.clear()
+        if thread:
+            self._walks[thread] = (shown.node.number, time.monotonic())
+        return self._entry_out(shown)
 
-    def access(self, path: str, wanted: int) -> None:
-        """Serve access(2)."""
-        self._call(self._files.check_access(path, wanted))
+    async def _getattr(self, call: _Call) -> bytes:
+        flags, handle = kernel.GETATTR_IN.unpack_from(call.request.body)
+        descriptor = self._files.descriptors[handle] if flags & kernel.GETATTR_FH else None
+        shown = await self._names.status(call.node, descriptor, call.request.thread, is_in_walk=call.is_in_walk)
+        return self._attr_out(shown)
 
-    def readlink(self, path: str) -> str:
-        """Serve readlink(2)."""
-        return self._call(self._files.read_link(path))
+    async def _access(self, call: _Call) -> None:
+        (wanted,) = kernel.WORD_IN.unpack_from(call.request.body)
+        await self._names.check_access(call.node, wanted, is_in_walk=call.is_in_walk)
 
-    def opendir(self, path: str) -> int:
-        """Serve opendir(3)."""
-        return self._call(self._files.open_folder(path))
+    async def _readlink(self, call: _Call) -> bytes:
+        return _bytes(call.node.stat.target)
 
-    def readdir(self, _path: None, handle: int) -> list[tuple[str, int, int]]:
-        """Serve readdir(3)."""
-        names = {".": "folder", "..": "folder", **self._call(self._files.list_folder(handle))}
-        return [(name, _FILE_TYPES[kind], 0) for name, kind in names.items()]
+    async def _statfs(self, _call: _Call) -> bytes:
+        space = await self._names.space()
+        free = space.free_bytes // SPACE_UNIT
+        return kernel.STATFS_OUT.pack(
+            space.size_bytes // SPACE_UNIT, free, free, space.names + NAMES_FREE, NAMES_FREE,
+            SPACE_UNIT, NAME_SIZE_MAX, SPACE_UNIT,
+        )  # fmt: skip
 
-    def releasedir(self, _path: None, handle: int) -> None:
-        """Serve closedir(3)."""
-        self._call(self._files.release_folder(handle))
+    async def _opendir(self, _call: _Call) -> bytes:
+        return kernel.OPEN_OUT.pack(next(self._folder_handles), 0)
 
-    def statfs(self, _path: str) -> dict[str, int]:
-        """Serve statfs(2)."""
-        space = self._call(self._files.space())
-        return {
-            "f_bsize": SPACE_UNIT,
-            "f_frsize": SPACE_UNIT,
-            "f_blocks": space.size_bytes // SPACE_UNIT,
-            "f_bfree": space.free_bytes // SPACE_UNIT,
-            "f_bavail": space.free_bytes // SPACE_UNIT,
-            "f_files": space.names + NAMES_FREE,
-            "f_ffree": NAMES_FREE,
-            "f_namemax": NAME_SIZE_MAX,
-        }
+    async def _readdir(self, call: _Call) -> bytes:
+        """Serve the entries from an offset on. The offset 0 fetches the listing, so that later offsets fit it."""
+        handle, offset, size, _, _ = kernel.IO_IN.unpack_from(call.request.body)
+        if not offset or handle not in self._listings:
+            self._listings[handle] = await self._names.entries(call.node)
+        listing = self._listings[handle]
+        entry_size = kernel.ENTRY_OUT.size + kernel.ATTR.size if call.request.opcode == Opcode.READDIRPLUS else 0
+        answer = bytearray()
+        for index in range(offset, len(listing)):
+            item = listing[index]
+            name = _bytes(item.name)
+            dirent = kernel.DIRENT.pack(item.id, index + 1, len(name), _type_of(item) >> 12) + name
+            dirent += bytes(-len(dirent) % 8)
+            if len(answer) + entry_size + len(dirent) > size:
+                break
+            if entry_size:
+                shown = self._names.listed(call.node, item.name)
+                answer += bytes(entry_size) if shown is None else self._entry_out(shown)
+            answer += dirent
+        return bytes(answer)
 
-    # --- changing names
-    def mkdir(self, path: str, mode: int) -> None:
-        """Serve mkdir(2)."""
-        self._call(self._files.make_folder(path, stat.S_IMODE(mode)))
+    async def _releasedir(self, call: _Call) -> None:
+        self._listings.pop(_handle(call), None)
 
-    def symlink(self, path: str, target: str) -> None:
-        """Serve symlink(2)."""
-        self._call(self._files.make_link(path, target))
+    # --- changing names and attributes
+    def _settings_of_new(self, call: _Call, mode: int, *, is_folder: bool = False) -> Settings:
+        """Return the mode and the owners of something new. A folder with the setgid bit passes its group on."""
+        folder = call.node.stat
+        mode = stat.S_IMODE(mode)
+        if not self._allows_others or not folder.mode & stat.S_ISGID:
+            return Settings(mode, call.request.uid, call.request.gid)
+        return Settings(mode | stat.S_ISGID if is_folder else mode, call.request.uid, folder.group)
 
-    def unlink(self, path: str) -> None:
-        """Serve unlink(2)."""
-        self._call(self._files.remove(path))
+    async def _mkdir(self, call: _Call) -> bytes:
+        (mode,) = kernel.WORD_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[kernel.WORD_IN.size :])
+        settings = self._settings_of_new(call, mode, is_folder=True)
+        return self._entry_out(await self._names.make(call.node, name, "folder", settings))
 
-    def rmdir(self, path: str) -> None:
-        """Serve rmdir(2)."""
-        self._call(self._files.remove(path))
+    async def _mknod(self, call: _Call) -> bytes:
+        mode, device = kernel.MKNOD_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[kernel.MKNOD_IN.size :])
+        settings = self._settings_of_new(call, mode)
+        special = _SPECIALS[stat.S_IFMT(mode)]
+        return self._entry_out(
+            await self._names.make(call.node, name, "file", settings, special=special, device=device)
+        )
 
-    def rename(self, path: bytes, to: bytes, flags: int) -> None:
-        """Serve renameat2(2)."""
-        if flags & ~RENAME_NOREPLACE:
-            raise OSError(errno.EINVAL, "names cannot be exchanged")
-        self._call(self._files.rename(_text(path), _text(to), replace=not flags))
+    async def _symlink(self, call: _Call) -> bytes:
+        name, target = _texts(call.request.body)
+        settings = self._settings_of_new(call, 0o777)
+        return self._entry_out(await self._names.make(call.node, name, "link", settings, target=target))
 
-    def chmod(self, path: str | None, mode: int) -> None:
-        """Serve chmod(2). Without a path the kernel wants to clear the setuid bit, which a mount ignores anyway."""
-        if path is not None:
-            self._call(self._files.set_mode(path, stat.S_IMODE(mode)))
-
-    def utimens(self, path: str | None, times: tuple[int, int] | None) -> None:
-        """Serve utimensat(2). The time of the last access is not stored. Without a path, a truncation has set it."""
-        mtime_ns = UTIME_NOW if times is None else times[1]
-        if path is not None and mtime_ns != UTIME_OMIT:
-            self._call(self._files.set_time(path, time.time_ns() if mtime_ns == UTIME_NOW else mtime_ns))
-
-    # --- what the file system lacks
-    def chown(self, _path: str, user: int, group: int) -> None:
-        """Accept only the owner that all files show."""
-        if user not in (-1, self._owner[0]) or group not in (-1, self._owner[1]):
-            raise OSError(errno.EPERM, "owners are not stored")
-
-    def link(self, _path: str, _target: str) -> None:
-        """Refuse a hard link, as link(2) prescribes."""
+    async def _link(self, _call: _Call) -> None:
         raise OSError(errno.EPERM, "there are no hard links")
 
-    def mknod(self, _path: str, _mode: int, _device: int) -> None:
-        """Refuse a pipe, a socket or a device, as mknod(2) prescribes."""
-        raise OSError(errno.EPERM, "there are only files, folders and symbolic links")
+    async def _remove(self, call: _Call) -> None:
+        (name,) = _texts(call.request.body)
+        await self._names.remove(call.node, name, is_folder=call.request.opcode == Opcode.RMDIR)
+
+    async def _rename(self, call: _Call) -> None:
+        body = call.request.body
+        head = kernel.RENAME2_IN if call.request.opcode == Opcode.RENAME2 else kernel.NUMBER
+        to_folder, *flags = head.unpack_from(body)
+        if flags not in ([], [0], [kernel.RENAME_NOREPLACE]):
+            raise OSError(errno.EINVAL, "names cannot be exchanged")
+        name, to_name = _texts(body[head.size :])
+        await self._names.rename(call.node, name, self._files.nodes[to_folder], to_name, may_replace=not any(flags))
+
+    async def _setattr(self, call: _Call) -> bytes:
+        """Serve truncate(2), chmod(2), chown(2) and utimensat(2). The time of the last access is not stored."""
+        given, handle, size, mtime_s, mtime_ns, mode, uid, gid = kernel.SETATTR_IN.unpack_from(call.request.body)
+        node = call.node
+        owner = uid if given & kernel.FATTR_UID else None
+        group = gid if given & kernel.FATTR_GID else None
+        if not self._allows_others:
+            if owner not in (None, self._uid) or group not in (None, self._gid):
+                raise OSError(errno.EPERM, "without --allow-other, all files belong to whoever has mounted them")
+            owner = group = None
+        time_ns = None
+        if given & kernel.FATTR_SIZE and given & kernel.FATTR_FH:
+            await self._files.truncate(handle, size)
+        elif given & kernel.FATTR_SIZE:
+            await self._names.truncate(node, size, call.request.thread)
+        elif given & kernel.FATTR_MTIME_NOW:
+            time_ns = time.time_ns()
+        elif given & kernel.FATTR_MTIME:
+            time_ns = min(max(mtime_s * SECOND_NS + mtime_ns, -TIME_NS_MAX), TIME_NS_MAX)
+        settings = Settings(stat.S_IMODE(mode) if given & kernel.FATTR_MODE else None, owner, group, time_ns)
+        if settings != Settings():
+            return self._attr_out(await self._names.set(node, settings))
+        if node.file is not None:
+            return self._attr_out(self._names.show(node))
+        return self._attr_out(await self._names.status(node, is_in_walk=call.is_in_walk))
+
+    # --- open files
+    async def _open(self, call: _Call) -> bytes:
+        (flags,) = kernel.WORD_IN.unpack_from(call.request.body)
+        return kernel.OPEN_OUT.pack(
+            await self._files.open(call.node, flags, call.request.thread), kernel.FOPEN_DIRECT_IO
+        )
+
+    async def _create(self, call: _Call) -> bytes:
+        flags, mode = kernel.CREATE_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[kernel.CREATE_IN.size :])
+        handle = await self._files.create(
+            call.node, name, flags, self._settings_of_new(call, mode), call.request.thread
+        )
+        shown = self._names.show(self._files.descriptors[handle].node)
+        return self._entry_out(shown) + kernel.OPEN_OUT.pack(handle, kernel.FOPEN_DIRECT_IO)
+
+    async def _read(self, call: _Call) -> bytes:
+        """Serve read(2), or fill the kernel's cache: then the request has no owner."""
+        handle, offset, size, request_flags, _ = kernel.IO_IN.unpack_from(call.request.body)
+        read = self._files.read if request_flags & kernel.READ_LOCKOWNER else self._files.read_for_cache
+        return await read(handle, offset, size)
+
+    async def _write(self, call: _Call) -> bytes:
+        """Serve write(2). The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
+        handle, offset, size, request_flags, flags = kernel.IO_IN.unpack_from(call.request.body)
+        content = memoryview(call.request.body)[kernel.IO_IN.size :]
+        mode = call.node.stat.mode
+        dropped = stat.S_ISUID | stat.S_ISGID if mode & stat.S_IXGRP else stat.S_ISUID
+        if self._allows_others and request_flags & kernel.WRITE_KILL_SUIDGID and mode & dropped:
+            await self._names.set(call.node, Settings(mode & ~dropped))
+        start = None if flags & os.O_APPEND else offset
+        goes_on = size > IO_SIZE - os.sysconf("SC_PAGE_SIZE")
+        written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
+        if flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
+            await self._files.sync(handle)
+        return kernel.WRITE_OUT.pack(written)
+
+    async def _flush(self, call: _Call) -> None:
+        handle, owner = kernel.FLUSH_IN.unpack_from(call.request.body)
+        await self._locks.flush(handle, owner, call.request.thread)
+
+    async def _fsync(self, call: _Call) -> None:
+        await self._files.sync(_handle(call))
+
+    async def _release(self, call: _Call) -> None:
+        await self._locks.release(_handle(call))
+
+    # --- locks
+    async def _getlk(self, call: _Call) -> bytes:
+        lock = await self._locks.conflict(_handle(call), _lock_of(call)) or FileLock(0, "none")
+        return kernel.LOCK.pack(lock.start, lock.end, _LOCK_TYPES[lock.kind], lock.process)
+
+    async def _setlk(self, call: _Call) -> None:
+        def is_interrupted() -> bool:
+            if self._is_stopped:
+                raise refusal(errno.ENOTCONN, call.node)
+            return call.request.unique in self._interrupted
+
+        may_wait = call.request.opcode == Opcode.SETLKW
+        await self._locks.set(_handle(call), _lock_of(call), is_interrupted if may_wait else None)
 
 
-def _refuse_lock(*_arguments: object) -> None:
-    raise OSError(errno.ENOLCK, "a lock would not hold on other mounts")
+def _handle(call: _Call) -> int:
+    handle: int = kernel.NUMBER.unpack_from(call.request.body)[0]
+    return handle
 
 
-def _text(path: bytes | None) -> str:
-    assert path is not None, "a call without a handle has a path"
-    return path.decode(errors="surrogateescape")
+def _lock_of(call: _Call) -> FileLock:
+    _, owner, start, end, number, process, flags = kernel.LK_IN.unpack_from(call.request.body)
+    return FileLock(owner, _LOCK_KINDS[number], start, end, bool(flags & kernel.LK_FLOCK), process)
+
+
+def _type_of(found: Stat) -> int:
+    return _SPECIAL_TYPES[found.special] if found.special else _FILE_TYPES[found.kind]
+
+
+def _texts(body: bytes) -> list[str]:
+    """Return the names in a request, each of which ends with a zero byte."""
+    return body.decode(errors="surrogateescape").split("\0")[:-1]
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 import zlib
 from pathlib import Path
 from typing import Annotated
@@ -17,17 +16,25 @@ from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.replication.client import GIVE_UP_S
 
+CACHE_S_MAX = 3_600
+
 
 def mount(
     local: Annotated[Path, typer.Argument(metavar="DIR", help="An empty local folder.")],
     local_locks: Annotated[
-        bool, typer.Option("--local-locks", help="Allow locks, which hold only among the programs on this mount.")
+        bool, typer.Option("--local-locks", help="Locks hold only among the programs on this mount, and cost nothing.")
     ] = False,
     call_timeout: Annotated[
         str, typer.Option(metavar="DURATION", help="A call fails when no server has answered for this long.")
     ] = f"{GIVE_UP_S:g}s",
     topology: TopologyOption = None,
     folder: DirOption = None,
+    cache: Annotated[
+        str, typer.Option(metavar="DURATION", help="Names and attributes may be this old, which saves questions.")
+    ] = "0s",
+    allow_other: Annotated[
+        bool, typer.Option("--allow-other", help="Let all users of this computer enter. Owners and modes decide.")
+    ] = False,
 ) -> None:
     """Mount the files on a local folder, until Ctrl-C or `fusermount3 -u DIR`.
 
@@ -39,12 +46,16 @@ def mount(
     from ..clients.cli_transfers import text_of
     from ..clients.connect import AsyncFiles
     from . import serving
+    from .filesystem import MountOptions
     from .mount_point import MountPoint, require_fuse
     from .remote import Remote
 
     timeout_s = seconds(call_timeout)
     if not 0 < timeout_s <= GIVE_UP_S:
         raise UserError(f"--call-timeout {call_timeout}: expected more than 0s, and at most {GIVE_UP_S:g}s")
+    cache_s = seconds(cache)
+    if not 0 <= cache_s <= CACHE_S_MAX:
+        raise UserError(f"--cache {cache}: expected 0s to {CACHE_S_MAX}s, such as 1s")
     require_fuse()
     point = MountPoint(local)
     if point.remove_dead_mount():
@@ -64,13 +75,13 @@ def mount(
             stopping.set()
 
         async with AsyncFiles(home) as files:
-            catch_signals(stop)  # before libfuse starts, which would take the signals that have no handler
+            catch_signals(stop)
             await serving.serve(
                 Remote(files, say, timeout_s),
                 point,
                 drafts,
                 name=home.name,
-                has_local_locks=local_locks,
+                options=MountOptions(cache_s, allow_other, local_locks),
                 on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
                 stopping=stopping,
             )
@@ -80,9 +91,6 @@ def mount(
         code = asyncio.run(serve())
     except OSError as error:
         raise UserError(text_of(error)) from error
-    if serving.is_libfuse_running():  # its threads must not call a Python that is shutting down
-        sys.stderr.flush()
-        os._exit(code)
     raise typer.Exit(code)
 
 

@@ -1,138 +1,326 @@
-"""The system calls of a mounted file system, without FUSE: `binding.py` passes the calls of the kernel to this module.
+"""The open files of a mount, without FUSE: `binding.py` passes the calls of the kernel to this module.
 
-Names are never cached, so each call sees all that any client has done before. A file is written to the local disk, and
-stored at `close` or `fsync` (`open_file.py`). Until then a new file is known only to this mount, unless `O_EXCL` has
-reserved its name (`reservations.py`). The kernel resolves links, so no path here leads through one.
+A descriptor belongs to a file's id, so no rename misleads it. A file is written to the local disk, and stored at
+`close` or `fsync` (`open_file.py`). Until then a new file is known only to this mount, unless others may be about to
+use it, too: then `create` makes it at once.
+
+The kernel looks a name up, and then opens the node that it has got. If the file was replaced in between, the node has
+the wrong size, or the wrong id. Then `open` answers ESTALE, and the kernel tries the whole call once more. That second
+lookup *holds* the version that it shows, so that the second `open` cannot fail in the same way.
 
 All methods raise `OSError`. Read `MountedFiles.open` and `MountedFiles.flush` first.
 """
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import itertools
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
+from weakref import WeakValueDictionary
 
-from ..clients.metadata import raise_if_denied
-from ..operations import SNAPSHOTS, Kind, MakeFolder, Operation, Remove, Rename, SetLinkTime, SetTime, Stat
-from .open_file import Descriptor, FileStatus, OpenFile, version_of
+from ..operations import IDS_MAX, Guard, Place, Reserved, ReserveIds, Settings, Stat, StoreFile
+from .answers import Answers
+from .nodes import Node, NodeTable
+from .open_file import Descriptor, OpenFile, stale
 from .reading import StoredVersion
-from .remote import Remote
-from .reservations import Reservation
+from .remote import Remote, Seen, refusal
+from .reservations import EmptyFile, Reservation
 
-StillWrites: TypeAlias = Callable[[int, str], Awaitable[bool]]
-"""A function that tells whether the process of a thread still has a path of the mount open for writing."""
+StillWrites: TypeAlias = Callable[[int, int, str], Awaitable[bool]]
+"""A function that tells whether the process of a thread still has the file with an id and a name open for writing."""
 
-TIME_NS_MAX = (1 << 63) - 1
+APPEND_DELAY_S = 0.5
+"""Seconds for which appends gather before they are stored."""
+
+PIECE_GAP_S = 0.05
+"""Seconds within which the next piece of a write comes, if the kernel has cut the write."""
+
+PIECES_MAX = 40
+"""How often a store of appends waits for such a piece. A stream of full pieces is stored all the same."""
+
+CHECK_S = 1.0
+"""Seconds after which a reader asks again whether the file system was restored, which takes longer than that."""
+
+RETRY_S = 5.0
+"""Seconds for which the mount waits for the kernel's second attempt at an `open`."""
 
 
-class MountSpace(NamedTuple):
-    """The space of a mount, for statfs(2). The sizes are those of files, and so do not count their copies."""
+class MountOptions(NamedTuple):
+    """The flags of `zactor fs mount`."""
 
-    size_bytes: int
-    free_bytes: int
-    names: int
+    cache_s: float = 0.0
+    allows_others: bool = False
+    has_local_locks: bool = False
+
+
+class _Retry:
+    """A thread whose `open` has got ESTALE, and the descriptor that holds the version of its second lookup."""
+
+    def __init__(self, expiry: asyncio.TimerHandle) -> None:
+        self.expiry = expiry
+        self.held: Descriptor | None = None
 
 
 class MountedFiles:
-    """The files of one mount. A *handle* is the number of a descriptor, or of an open folder.
+    """The open files of one mount. A *handle* is the number of a descriptor.
 
     Args:
         folder: The local folder for drafts and for the notes of reservations.
     """
 
-    def __init__(self, remote: Remote, folder: Path, still_writes: StillWrites) -> None:
-        self._remote = remote
-        self._files = remote.files
+    def __init__(self, remote: Remote, folder: Path, still_writes: StillWrites, options: MountOptions) -> None:
+        self.remote = remote
+        self.options = options
+        self.nodes = NodeTable()
+        self.answers = Answers(remote, options.cache_s)
+        self.descriptors: dict[int, Descriptor] = {}  # by handle
+        self.new_files: dict[Place, OpenFile] = {}  # those that the servers do not know yet
         self._folder = folder
         self._still_writes = still_writes
         self._handles = itertools.count(1)
-        self._descriptors: dict[int, Descriptor] = {}
-        self._open_folders: dict[int, str] = {}
-        self._open_files: dict[str, list[OpenFile]] = {}  # by path; one for each version, the oldest first
+        self._open: dict[int, list[OpenFile]] = {}  # by id; one for each version, the oldest first
+        self._locks: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+        self._free_ids: list[int] = []
+        self._ids_era = 0
+        self._retries: dict[int, _Retry] = {}  # by thread
+        self._append_timers: dict[OpenFile, asyncio.TimerHandle] = {}
+        self._background: set[asyncio.Task[None]] = set()
 
-    # --- opening and closing
-    async def open(self, path: str, flags: int, mode: int = 0o644, thread: int = 0) -> int:
-        """Open a file as open(2) does, for the thread with this id. Return a handle."""
-        async with _locked(self._open_files.get(path, ())):  # so that a store in progress ends first
-            if flags & os.O_CREAT and flags & os.O_EXCL:
-                file = await self._reserve(path, mode)
-            else:
-                file = await self._find_or_make(path, flags, mode)
-            descriptor = Descriptor(file, thread, flags)
-            descriptor.has_changes = not file.descriptors and (file.stat is None or file.reservation is not None)
-            if not file.descriptors:
-                self._open_files.setdefault(path, []).append(file)
-            file.descriptors.append(descriptor)
+    # --- the table of open files
+    def versions(self, era: int, lasting_id: int) -> list[OpenFile]:
+        """Return the open versions of a file, the oldest first."""
+        return [file for file in self._open.get(lasting_id, ()) if file.era == era]
+
+    def all_open(self) -> list[OpenFile]:
+        """Return all open versions of all files."""
+        return [file for files in self._open.values() for file in files]
+
+    def version_of(self, seen: Seen) -> OpenFile | None:
+        """Return the open file that stands for the file in an answer, if there is one."""
+        stat = seen.found.stat
+        for file in reversed(self.versions(seen.found.era, stat.id)) if stat is not None else ():
+            if stat is not None and (file.leads_to(stat) or file.is_newer_than(seen)):
+                return file
+        return None
+
+    def lock_of(self, lasting_id: int) -> asyncio.Lock:
+        """Return the lock that all open versions of a file share."""
+        lock = self._locks.get(lasting_id)
+        if lock is None:
+            lock = self._locks[lasting_id] = asyncio.Lock()
+        return lock
+
+    def unname(self, files: Iterable[OpenFile]) -> None:
+        """Note that this mount has removed or replaced a file. Its descriptors go on by themselves."""
+        for file in list(files):
+            file.has_name = False
+            file.end_reservation()
+            self._forget_place(file)
+
+    def _forget_place(self, file: OpenFile) -> None:
+        if file.place is not None and self.new_files.get(file.place) is file:
+            del self.new_files[file.place]
+
+    def _attach(self, descriptor: Descriptor) -> None:
+        file = descriptor.file
+        if not file.descriptors:
+            self._open.setdefault(file.stat.id, []).append(file)
+        file.descriptors.append(descriptor)
+        descriptor.node.descriptors.append(descriptor)
+
+    def _detach(self, descriptor: Descriptor) -> bool:
+        """Take a descriptor from its file and its node. Return whether the caller must close the file."""
+        file = descriptor.file
+        descriptor.node.descriptors.remove(descriptor)
+        file.descriptors.remove(descriptor)
+        if file.descriptors:
+            return False
+        self._unlist(file)
+        self._forget_place(file)
+        return True
+
+    def _unlist(self, file: OpenFile) -> None:
+        self._open[file.stat.id].remove(file)
+        if not self._open[file.stat.id]:
+            del self._open[file.stat.id]
+
+    # --- opening
+    async def open(self, node: Node, flags: int, thread: int = 0) -> int:
+        """Open the file of a node as open(2) does, for the thread with this id. Return a handle."""
+        self.remote.check_era(node.era, node)
+        if flags & (os.O_ACCMODE | os.O_TRUNC) and node.stat.is_read_only:
+            raise refusal(errno.EROFS, node)
+        retry = self._retries.get(thread)
+        only_appends = flags & os.O_ACCMODE == os.O_WRONLY and flags & os.O_APPEND
+        needs_content = not (flags & os.O_TRUNC or only_appends)
+        try:
+            async with self.lock_of(node.id) if node.file is None else node.file.lock:
+                file = await self._choose(node, needs_content=needs_content, is_retry=retry is not None)
+                descriptor = Descriptor(node, file, thread, flags)
+                self._attach(descriptor)
+        except OSError as error:
+            self.end_retry(thread)
+            if error.errno == errno.ESTALE and retry is None:
+                self._expect_retry(thread)
+            raise
+        self.end_retry(thread)
+        return await self._begin(descriptor, flags)
+
+    async def _choose(self, node: Node, *, needs_content: bool, is_retry: bool) -> OpenFile:
+        """Return the version that an `open` gets. Raises ESTALE if the kernel must look the name up again."""
+        shown = node.file
+        if shown is not None and shown.place is not None and shown.change is None:
+            raise stale(node)  # a new file that was discarded
+        if shown is not None and (is_retry or shown.place is not None or not shown.has_name):
+            if needs_content:
+                await shown.need_content()
+            return shown
+        try:
+            file, seen = await self.newest(node, needs_content=needs_content)
+        except FileNotFoundError:
+            raise stale(node) from None
+        assert seen.found.stat is not None, "the file was found"
+        is_as_shown = file.size == node.size or not needs_content
+        if self.options.cache_s:
+            is_in_place = Place(seen.found.folder, seen.found.stat.name) == node.place
+            is_as_shown = is_as_shown and is_in_place and (file.stat.inode == node.stat.inode or file is shown)
+        if node.file in (None, file) and (is_as_shown or is_retry):
+            return file
+        if not file.descriptors:
+            await file.close()
+        raise stale(node)
+
+    async def newest(self, node: Node, *, needs_content: bool) -> tuple[OpenFile, Seen]:
+        """Return the last stored version of a file, open already or not. The caller holds the file's lock."""
+        version = None
+        if needs_content:
+            asked_s = time.monotonic()
+            changes = self.remote.changes
+            version = await StoredVersion.open(self.remote, node, node.id)
+            seen = Seen(version.found, changes)
+            self.answers.learn(seen, asked_s)
+        else:
+            seen = await self.answers.ask(node, "")
+        stat = seen.found.stat
+        if stat is None:
+            raise refusal(errno.ENOENT, node)
+        file = self.version_of(seen) or OpenFile(self.remote, self._folder, node, stat, self.lock_of(node.id))
+        file.note(seen)
+        if version is None:
+            await file.follow(stat)
+        else:
+            await file.move_to(stat, version)
+        return file, seen
+
+    async def create(self, folder: Node, name: str, flags: int, settings: Settings, thread: int = 0) -> int:
+        """Make and open a file whose name the kernel has just found to be free. Return a handle."""
+        self.end_retry(thread)
+        self.remote.check_era(folder.era, folder)
+        self.remote.guard(folder.era)
+        if folder.stat.is_read_only:
+            raise refusal(errno.EROFS, folder)
+        era = self.remote.era
+        lasting_id = await self._new_id(folder)
+        now_ns = time.time_ns()
+        settings = Settings(settings.mode, settings.owner, settings.group, now_ns)
+        place: Place | None = Place(folder.id, name)
+        stat = Stat(name, lasting_id, "file", 0, 0, now_ns, id=lasting_id)
+        reservation = None
+        is_shared = flags & os.O_ACCMODE != os.O_WRONLY and not flags & os.O_TRUNC  # as a database or a lock file is
+        if is_shared or flags & (os.O_EXCL | os.O_APPEND):
+            path = os.path.join(str(folder), name)
+            if flags & os.O_EXCL:
+                reservation = Reservation(self._folder, EmptyFile(path, now_ns, era, lasting_id))
+            change = StoreFile(self.remote.guard(era), lasting_id, None, settings, place=place)
+            stat = await self._make_at_once(path, change, reservation, thread)
+            place = None
+        node = self.nodes.enter(folder, name, era, stat, None)
+        file = OpenFile(self.remote, self._folder, node, stat, self.lock_of(lasting_id), place)
+        file.reservation = reservation
+        if place is None:
+            file.note_change(stat)
+        else:
+            file.set_later(settings)
+            self.new_files[place] = file
+        descriptor = Descriptor(node, file, thread, flags)
+        descriptor.has_changes = place is not None or reservation is not None
+        self._attach(descriptor)
+        return await self._begin(descriptor, flags & ~os.O_TRUNC)
+
+    async def _make_at_once(self, path: str, change: StoreFile, reservation: Reservation | None, thread: int) -> Stat:
+        try:
+            return await self.remote.change(path, change, Stat)
+        except OSError as error:
+            if reservation is not None and error.errno == errno.EIO:  # the file may be there
+                await reservation.undo(self.remote)
+            elif reservation is not None:
+                reservation.end()
+            elif error.errno == errno.EEXIST:  # the kernel looks again, and opens the other client's file
+                self._expect_retry(thread)
+                raise refusal(errno.ESTALE, path) from None
+            raise
+
+    async def _new_id(self, folder: Node) -> int:
+        era = self.remote.era
+        if not self._free_ids or self._ids_era != era:
+            async with self.remote.calling(folder):
+                reserved = await self.remote.metadata.change(ReserveIds(Guard(era), IDS_MAX), Reserved)
+            self._free_ids = list(reversed(range(reserved.first, reserved.first + IDS_MAX)))
+            self._ids_era = era
+        return self._free_ids.pop()
+
+    async def _begin(self, descriptor: Descriptor, flags: int) -> int:
+        """Give an attached descriptor its handle, and do what `O_TRUNC` asks for."""
         handle = next(self._handles)
-        self._descriptors[handle] = descriptor
-        if flags & os.O_TRUNC and file.reservation is None:
+        self.descriptors[handle] = descriptor
+        if flags & os.O_TRUNC:
             try:
-                await self.truncate_open(handle, 0)
+                await self.truncate(handle, 0)
             except OSError:
-                descriptor.has_changes = False
                 await self.release(handle)
                 raise
         return handle
 
-    async def _reserve(self, path: str, mode: int) -> OpenFile:
-        if self._open_version_of(path, None) is not None:
-            raise _error(errno.EEXIST, path)
-        reservation = Reservation(self._folder, path, time.time_ns())
-        try:
-            async with self._remote.calling(path):
-                stat = await self._files.create(path, mode=mode, mtime_ns=reservation.mtime_ns)
-        except OSError as error:
-            if error.errno == errno.EIO:  # the file may be there
-                await reservation.undo(self._remote)
-            else:
-                reservation.end()
-            raise
-        file = OpenFile(self._remote, self._folder, path, stat)
-        file.reservation = reservation
-        return file
+    # --- the second attempt at an `open`
+    def is_retrying(self, thread: int) -> bool:
+        """Return whether the lookups of a thread are for the second attempt at an `open`."""
+        return thread in self._retries
 
-    async def _find_or_make(self, path: str, flags: int, mode: int) -> OpenFile:
-        """Return the open file of the path's present version, or a new one."""
-        only_appends = flags & os.O_ACCMODE == os.O_WRONLY and flags & os.O_APPEND
-        if flags & (os.O_ACCMODE | os.O_TRUNC):
-            await self._refuse_read_only(path)
-        version = None
-        try:
-            if flags & os.O_TRUNC or only_appends:  # these need no stored byte
-                stat = await self._stat(path)
-            else:
-                version = await StoredVersion.open(self._remote, path)
-                stat = version.stat
-        except FileNotFoundError:
-            stat = None
-        if stat is not None and stat.kind != "file":
-            raise _error(errno.EISDIR if stat.kind == "folder" else errno.ESTALE, path)
-        file = self._open_version_of(path, stat)
-        if version is not None and file is not None and file.version is not None:
-            await version.close()
-            version = None
-        if file is None:
-            if stat is None and not flags & os.O_CREAT:
-                raise _error(errno.ENOENT, path)
-            if stat is None:
-                await self._refuse_read_only(path)
-            file = OpenFile(self._remote, self._folder, path, stat, mode)
-        file.version = file.version or version
-        return file
+    def _expect_retry(self, thread: int) -> None:
+        self._retries[thread] = _Retry(asyncio.get_running_loop().call_later(RETRY_S, self.end_retry, thread))
 
-    async def _refuse_read_only(self, path: str) -> None:
-        """Raise EROFS for a path in a snapshot. The servers would refuse only at `close`."""
-        if _is_within(path, SNAPSHOTS):
-            async with self._remote.calling(path):
-                if await self._files.snapshots():  # without any, a user may have a folder of that name
-                    raise _error(errno.EROFS, path)
+    def end_retry(self, thread: int) -> None:
+        """Release what is held for a thread, if anything."""
+        retry = self._retries.pop(thread, None)
+        if retry is not None:
+            retry.expiry.cancel()
+            if retry.held is not None:
+                self.in_background(self._let_go(retry.held))
 
+    async def hold(self, folder: Node, name: str, seen: Seen, thread: int) -> Node:
+        """Open the newest version of a file for a retrying thread, and return its node. Raises ENOENT."""
+        stat = seen.found.stat
+        assert stat is not None, "the name was found"
+        unlisted = Node(0, seen.found.era, stat)
+        unlisted.parent = folder
+        unlisted.name = name
+        async with self.lock_of(stat.id):
+            file, _ = await self.newest(unlisted, needs_content=True)
+            file.node = self.nodes.enter(folder, name, file.era, file.stat, file)
+            descriptor = Descriptor(file.node, file, thread, os.O_RDONLY)
+            self._attach(descriptor)
+        self.end_retry(thread)
+        self._expect_retry(thread)
+        self._retries[thread].held = descriptor
+        return descriptor.node
+
+    # --- closing and storing
     async def flush(self, handle: int, thread: int = 0) -> None:
         """Store the changes of a descriptor, one of whose duplicates the thread with this id closes.
 
@@ -140,334 +328,251 @@ class MountedFiles:
         inherited. Neither may publish a part of the file. So a thread that has not written stores only if the process
         that has opened the file is done with it.
         """
-        descriptor = self._descriptors[handle]
+        descriptor = self.descriptors[handle]
         file = descriptor.file
         if descriptor.has_changes and thread != descriptor.last_writer:
             is_only_writer = sum(each.may_write for each in file.descriptors) == 1
-            if is_only_writer and await self._still_writes(descriptor.opener, file.path):
+            if is_only_writer and await self._still_writes(descriptor.opener, file.stat.id, file.node.name):
                 return
         if descriptor.has_changes:
             async with file.lock:
                 if descriptor.has_changes:
-                    await self._store_or_discard(file)
+                    await self.store_or_discard(descriptor.file)
         descriptor.raise_error()
 
     async def sync(self, handle: int) -> None:
         """Store the changes of a file, as fsync(2) does. After a failure a rewritten file can be synced again."""
-        descriptor = self._descriptors[handle]
+        descriptor = self.descriptors[handle]
         async with descriptor.file.lock:
-            await self._store_now(descriptor.file, descriptor)
+            await self.store_now(descriptor.file, descriptor)
         descriptor.raise_error()
 
     async def release(self, handle: int) -> None:
         """Forget a descriptor whose last duplicate is closed. No program hears of a failure here."""
-        descriptor = self._descriptors.pop(handle)
-        file = descriptor.file
+        await self._let_go(self.descriptors.pop(handle))
+
+    async def _let_go(self, descriptor: Descriptor) -> None:
         if descriptor.ahead is not None:
             descriptor.ahead.cancel()
-        async with file.lock:
+        async with descriptor.file.lock:
+            file = descriptor.file
             if descriptor.has_changes:
-                await self._store_or_discard(file)
-            file.descriptors.remove(descriptor)
-            if not file.descriptors:
-                self._unlist(file)
+                await self.store_or_discard(file)
+            if descriptor.node.file is file:
+                descriptor.node.stat = file.stat
+            if self._detach(descriptor):
                 await file.close()
 
     async def close(self) -> None:
         """End the mount. Files that are still open lose their changes."""
-        for file in {descriptor.file: None for descriptor in self._descriptors.values()}:
+        for timer in self._append_timers.values():
+            timer.cancel()
+        for thread in list(self._retries):
+            self.end_retry(thread)
+        if self._background:
+            await asyncio.wait(self._background)
+        for file in self.all_open():
             if file.change is not None and file.has_name:
-                self._remote.say(f"{file.path} was still open, and its changes are not stored")
+                self.remote.say(f"{file.node} was still open, and its changes are not stored")
             await file.close()
 
-    async def _store_now(self, file: OpenFile, caller: Descriptor | None = None) -> None:
+    async def store_now(self, file: OpenFile, caller: Descriptor | None = None) -> None:
         """Store a file that stays open, and raise a failure. An append is not tried again: it might arrive twice."""
         if file.change != "append":
-            await file.store()
-        elif error := await self._store_or_discard(file):
+            await self._store(file)
+        elif error := await self.store_or_discard(file):
             if caller is not None:
                 caller.error = None
             raise error
 
-    async def _store_or_discard(self, file: OpenFile) -> OSError | None:
+    async def store_or_discard(self, file: OpenFile) -> OSError | None:
         """Store a file. If that fails, discard its changes, and return the error."""
         try:
-            await file.store()
+            await self._store(file)
         except OSError as error:
-            self._discard(file, error)
+            self.discard(file, error)
             return error
         return None
 
-    def _discard(self, file: OpenFile, error: OSError) -> None:
+    async def _store(self, file: OpenFile) -> None:
+        place = file.place
+        try:
+            await file.store()
+        except FileExistsError:
+            await self._adopt(file)
+        if place is not None and file.place is None and self.new_files.get(place) is file:
+            del self.new_files[place]
+
+    async def _adopt(self, file: OpenFile) -> None:
+        """Let a new file without bytes become the file that another client has made first, as two `touch` need."""
+        folder = file.node.parent
+        assert file.place is not None, "only a new file finds its name taken"
+        assert folder is not None, "a file is in a folder"
+        stat = None if file.size else (await self.answers.ask(folder, file.place.name)).found.stat
+        if stat is None or stat.kind != "file" or stat.special:
+            raise stale(file.node)
+        self._unlist(file)
+        self._open.setdefault(stat.id, []).append(file)
+        self._locks.setdefault(stat.id, file.lock)
+        for descriptor in file.descriptors:
+            self.nodes.change_id(descriptor.node, stat.id)
+        file.place = None
+        file.stat = stat
+        file.discard()
+        await file.store()
+
+    def discard(self, file: OpenFile, error: OSError) -> None:
         """Discard the changes of a file, and give the error to all descriptors that have made them."""
-        self._remote.say(f"{file.path}: the changes are discarded: {error.strerror}")
+        self.remote.say(f"{file.node}: the changes are discarded: {error.strerror}")
         for descriptor in file.descriptors:
             if descriptor.has_changes:
                 descriptor.error = error
                 descriptor.is_broken = file.change == "rewrite"
                 descriptor.has_changes = False
+        self._forget_place(file)
         file.discard()
+
+    async def move(self, descriptor: Descriptor, file: OpenFile) -> None:
+        """Move a descriptor to a later version of its file, as a lock does. The caller holds the file's lock."""
+        old = descriptor.file
+        must_close = self._detach(descriptor)
+        for other in descriptor.node.descriptors:
+            other.is_left_behind = other.file is not file
+        descriptor.file = file
+        descriptor.is_left_behind = False
+        self._attach(descriptor)
+        if must_close:
+            await old.close()
+
+    def in_background(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run work for which no program waits. The end of the mount waits for it."""
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
 
     # --- content
     async def read(self, handle: int, offset: int, size: int) -> bytes:
-        """Return up to `size` bytes from `offset` on."""
-        descriptor = self._descriptors[handle]
-        return await descriptor.file.read(descriptor, offset, size)
+        """Return up to `size` bytes from `offset` on. A read that reaches the end looks for appends."""
+        descriptor = self.descriptors[handle]
+        file = descriptor.file
+        if offset >= file.size and file.change is None:
+            await self.catch_up(file)
+        elif (offset + size > file.size and file.change is None) or time.monotonic() - file.checked_s > CHECK_S:
+            with suppress(OSError):  # the bytes may be at hand, and a restore is noted all the same
+                await self.catch_up(file)
+        return await self._read(descriptor, offset, size)
 
     async def read_for_cache(self, handle: int, offset: int, size: int) -> bytes:
-        """Read for the kernel's cache, which all versions of a name share. Raises ESTALE if they would mix there.
+        """Read for the kernel's cache of a node, which `mmap` and `sendfile` use. Only one version may fill it."""
+        descriptor = self.descriptors[handle]
+        if descriptor.is_left_behind:
+            self.remote.say(f"{descriptor.node}: mmap or sendfile has failed, since a lock has shown a later version")
+            raise refusal(errno.ESTALE, descriptor.node)
+        return await self._read(descriptor, offset, size)
 
-        That is so if a newer version is open for reading, or if an older open version has used the cache.
+    async def _read(self, descriptor: Descriptor, offset: int, size: int) -> bytes:
+        file = descriptor.file
+        self.remote.check_era(file.era, file.node)
+        if file.change == "append" and file.has_name and offset + size > file.stat.size:
+            await self._store_appends(file)
+        return await descriptor.file.read(descriptor, offset, size)
+
+    async def catch_up(self, file: OpenFile, *, is_in_walk: bool = False) -> None:
+        """Ask for the settings of an open file, and for what others have appended."""
+        if file.is_storing and file.change != "rewrite":
+            async with file.lock:  # an answer during the store could not be used
+                pass
+        is_only_ours = file.place is not None or (file.reservation is not None and file.change is not None)
+        if file.has_name and not is_only_ours:
+            await self.take(file, await self.answers.find(file.node, "", is_in_walk=is_in_walk))
+
+    async def take(self, file: OpenFile, seen: Seen) -> None:
+        """Bring an open file up to an answer about it."""
+        if file.note(seen):
+            async with file.lock:
+                if file.descriptors and seen.found.stat is not None and not file.is_newer_than(seen):
+                    await file.follow(seen.found.stat)
+
+    async def write(
+        self, handle: int, content: bytes | memoryview, offset: int | None, thread: int = 0, *, goes_on: bool = False
+    ) -> int:
+        """Write at `offset`, or with None at the end, as `O_APPEND` does. Return the number of written bytes.
+
+        `goes_on`: the kernel may have cut a longer write here.
         """
-        content = await self.read(handle, offset, size)
-        file = self._descriptors[handle].file
-        versions = self._open_files[file.path] if file.has_name else [file]
-        index = versions.index(file)
-        has_newer = any(each.may_read for newer in versions[index + 1 :] for each in newer.descriptors)
-        if has_newer or any(older.uses_cache for older in versions[:index]):
-            self._remote.say(f"{file.path}: mmap or sendfile has failed, since two versions of the file are open")
-            raise _error(errno.ESTALE, file.path)
-        file.uses_cache = True
-        return content
-
-    async def write(self, handle: int, content: bytes, offset: int | None, thread: int = 0) -> int:
-        """Write at `offset`, or with None at the end, as `O_APPEND` does. Return the number of written bytes."""
-        descriptor = self._descriptors[handle]
+        descriptor = self.descriptors[handle]
+        if offset is not None:
+            await self._before_rewrite(descriptor.file)
         async with descriptor.file.lock:
-            descriptor.raise_error()
+            file = self._changeable(descriptor)
             try:
-                written = await descriptor.file.write(content, offset)
+                written = await file.write(content, offset)
             except OSError as error:
-                if descriptor.file.has_name:  # or `close` would store the part that the local disk has taken
-                    self._discard(descriptor.file, error)
+                if file.has_name and error.errno != errno.EFBIG:  # or `close` would store a part
+                    self.discard(file, error)
                 raise
             descriptor.has_changes = True
             descriptor.last_writer = thread
+            descriptor.node.size = max(descriptor.node.size, file.size)
+            file.write_ends_s = time.monotonic() + PIECE_GAP_S if goes_on else 0.0
+        if offset is None and file not in self._append_timers:
+            self._append_timers[file] = asyncio.get_running_loop().call_later(APPEND_DELAY_S, self._on_timer, file)
         return written
 
-    async def truncate_open(self, handle: int, size: int) -> None:
+    async def truncate(self, handle: int, size: int) -> None:
         """Set the size of an open file, as ftruncate(2) does."""
-        descriptor = self._descriptors[handle]
+        descriptor = self.descriptors[handle]
+        if size:
+            await self._before_rewrite(descriptor.file)
         async with descriptor.file.lock:
-            descriptor.raise_error()
-            await descriptor.file.truncate(size)
+            file = self._changeable(descriptor)
+            was_unchanged = file.change is None
+            try:
+                await file.truncate(size)
+            except OSError:
+                if was_unchanged:
+                    file.discard()
+                raise
             descriptor.has_changes = True
+            descriptor.node.size = size
 
-    async def truncate(self, path: str, size: int) -> None:
-        """Set the size of a file, and store it."""
-        handle = await self.open(path, os.O_WRONLY)
-        descriptor = self._descriptors[handle]
-        try:
-            await self.truncate_open(handle, size)
-        finally:
-            await self.release(handle)
+    async def _before_rewrite(self, file: OpenFile) -> None:
+        """Take in the appends of others, which would make the store fail."""
+        if file.change != "rewrite" and file.reservation is None:
+            await self.catch_up(file)
+
+    def _changeable(self, descriptor: Descriptor) -> OpenFile:
+        """Return the file of a descriptor, or raise why it cannot be changed."""
         descriptor.raise_error()
+        self.remote.check_era(descriptor.file.era, descriptor.node)
+        self.remote.guard(descriptor.file.era)
+        return descriptor.file
 
-    # --- reading names
-    async def status(self, path: str) -> FileStatus:
-        """Return what lstat(2) shows, with the changes that are not stored yet."""
-        versions = {file: version_of(file.stat) for file in self._open_files.get(path, ())}
-        stat = await self._stat_or_none(path)
-        for file in self._open_files.get(path, ()):
-            version = version_of(file.stat)
-            if version != versions.get(file, version):  # it was stored meanwhile, and `stat` may be from before
-                return file.status
-        shared = self._open_version_of(path, stat)
-        if stat is None:
-            if shared is None:
-                raise _error(errno.ENOENT, path)
-            return shared.status
-        if shared is None:
-            return FileStatus(stat.kind, stat.size, stat.mode, stat.mtime_ns)
-        shared.refresh(stat)
-        return shared.status
+    def _on_timer(self, file: OpenFile) -> None:
+        del self._append_timers[file]
+        self.in_background(self._store_appends(file))
 
-    async def status_open(self, handle: int) -> FileStatus:
-        """Return the status of the version that a descriptor reads."""
-        return self._descriptors[handle].file.status
+    async def _store_appends(self, file: OpenFile) -> None:
+        """Store what descriptors with `O_APPEND` have written, in whole writes. A failure goes to those descriptors."""
+        for _ in range(PIECES_MAX):
+            async with file.lock:
+                if time.monotonic() >= file.write_ends_s:
+                    await self._store_if_appended(file)
+                    return
+            await asyncio.sleep(PIECE_GAP_S)
+        async with file.lock:
+            await self._store_if_appended(file)
 
-    async def check_access(self, path: str, wanted: int) -> None:
-        """Answer access(2). Modes are not enforced, but the kernel runs only a file that has an `x` in its mode."""
-        found = await self.status(path)
-        if wanted & os.X_OK and found.kind == "file" and not found.mode & 0o111:
-            raise _error(errno.EACCES, path)
-        if wanted & os.W_OK:
-            await self._refuse_read_only(path)
-
-    async def read_link(self, path: str) -> str:
-        """Return the target of a symbolic link."""
-        stat = await self._stat(path)
-        if stat.kind != "link":
-            raise _error(errno.EINVAL, path)
-        return stat.target
-
-    async def open_folder(self, path: str) -> int:
-        """Return a handle for `list_folder`, which follows renames on this mount."""
-        handle = next(self._handles)
-        self._open_folders[handle] = path
-        return handle
-
-    async def list_folder(self, handle: int) -> dict[str, Kind]:
-        """Return the names in an open folder, with their kinds."""
-        path = self._open_folders[handle]
-        names: dict[str, Kind] = dict.fromkeys(self._new_names_in(path), "file")
-        async with self._remote.calling(path) as progress:
-            async for item in self._files.list(path):
-                names[item.name] = item.kind
-                if len(names) % 1_000 == 0:
-                    progress(len(names))
-        return names
-
-    async def release_folder(self, handle: int) -> None:
-        """Forget an open folder."""
-        del self._open_folders[handle]
-
-    async def space(self) -> MountSpace:
-        """Return the size of the file system, and how much of it is free."""
-        async with self._remote.calling("/"):
-            space = await self._files.space()
-        servers = [each for each in space.servers if each.is_up]
-        size = sum(each.capacity for each in servers) // space.copies
-        free = sum(each.room for each in servers if not each.is_leaving) // space.copies
-        return MountSpace(size, free, space.files + space.folders)
-
-    # --- changing names
-    async def make_folder(self, path: str, mode: int) -> None:
-        """Make a folder."""
-        async with self._remote.calling(path):
-            await self._files.mkdir(path, mode=mode)
-
-    async def make_link(self, path: str, target: str) -> None:
-        """Make a symbolic link."""
-        async with self._remote.calling(path):
-            await self._files.symlink(path, target)
-
-    async def remove(self, path: str) -> None:
-        """Remove a file, a link or an empty folder. Those who have the file open go on with it."""
-        if self._new_names_in(path):
-            raise _error(errno.ENOTEMPTY, path)
-        async with _locked(self._open_files.get(path, ())):
-            try:
-                await self._take_name(path, Remove(path))
-            except FileNotFoundError:
-                if self._open_version_of(path, None) is None:
-                    raise
-            self._unname(path)
-
-    async def rename(self, path: str, to: str, *, replace: bool = True) -> None:
-        """Rename as rename(2) does. Open files follow their names."""
-        if self._new_names_in(to):
-            raise _error(errno.ENOTEMPTY, to)
-        if not replace and self._open_version_of(to, None) is not None:
-            raise _error(errno.EEXIST, to)
-        async with _locked([*self._open_below(path), *self._open_files.get(to, ())]):
-            for file in list(self._open_files.get(path, ())):
-                if file.stat is None or file.reservation is not None:  # an empty file must not replace the target
-                    await self._store_now(file)
-            await self._take_name(path, Rename(path, to, replace))
-            if path != to:
-                self._unname(to)
-                self._follow_rename(path, to)
-
-    async def set_mode(self, path: str, mode: int) -> None:
-        """Set the permissions of a file or folder."""
-        async with _locked(self._open_files.get(path, ())):
-            try:
-                async with self._remote.calling(path):
-                    await self._files.chmod(path, mode)
-            except FileNotFoundError:
-                if self._open_version_of(path, None) is None:
-                    raise
-            for file in self._open_files.get(path, ()):
-                file.mode = mode
-
-    async def set_time(self, path: str, mtime_ns: int) -> None:
-        """Set the time of a file, a folder or a link itself. A file that is being rewritten gets it at its store."""
-        mtime_ns = min(max(mtime_ns, -TIME_NS_MAX), TIME_NS_MAX)
-        async with _locked(self._open_files.get(path, ())):
-            stat = await self._stat_or_none(path)
-            file = self._open_version_of(path, stat)
-            if file is not None and (file.change == "rewrite" or (stat is None and not file.size)):
-                file.mtime_ns = mtime_ns
-                return
-            if file is not None and file.change == "append":  # the append would set the time again
-                await self._store_now(file)
-            is_link = stat is not None and stat.kind == "link"
-            await self._change(path, SetLinkTime(path, mtime_ns) if is_link else SetTime(path, mtime_ns))
-
-    async def _take_name(self, path: str, change: Remove | Rename) -> None:
-        """Make a change that takes `path` out of its folder. An implied folder would vanish, so make it permanent."""
-        folder = os.path.dirname(path)
-        if (await self._stat(folder)).is_implied:
-            await self._change(folder, MakeFolder(folder, parents=True))
-        await self._change(path, change)
-
-    # --- the servers
-    async def _change(self, path: str, change: Operation) -> None:
-        async with self._remote.calling(path):
-            raise_if_denied(await self._files.change((change,)))
-
-    async def _stat(self, path: str) -> Stat:
-        async with self._remote.calling(path):
-            return await self._files.stat(path, follow=False)
-
-    async def _stat_or_none(self, path: str) -> Stat | None:
-        try:
-            return await self._stat(path)
-        except FileNotFoundError:
-            return None
-
-    # --- the table of open files
-    def _open_version_of(self, path: str, stat: Stat | None) -> OpenFile | None:
-        """Return the open file that is based on this version of a path. With None, return the new file there."""
-        for file in self._open_files.get(path, ()):
-            if version_of(file.stat) == version_of(stat) and (stat is not None or file.change is not None):
-                return file
-        return None
-
-    def _new_names_in(self, folder: str) -> list[str]:
-        """Return the names of the new files in a folder, which the servers do not know yet."""
-        new = [path for path in self._open_files if self._open_version_of(path, None) is not None]
-        return [os.path.basename(path) for path in new if os.path.dirname(path) == folder]
-
-    def _open_below(self, top: str) -> list[OpenFile]:
-        return [file for path, files in self._open_files.items() if _is_within(path, top) for file in files]
-
-    def _follow_rename(self, path: str, to: str) -> None:
-        for file in self._open_below(path):
-            self._unlist(file)
-            file.path = to + file.path[len(path) :]
-            self._open_files.setdefault(file.path, []).append(file)
-            if file.reservation is not None:
-                file.reservation.move(file.path)
-        for handle, folder in self._open_folders.items():
-            if _is_within(folder, path):
-                self._open_folders[handle] = to + folder[len(path) :]
-
-    def _unname(self, path: str) -> None:
-        for file in self._open_files.pop(path, ()):
-            file.has_name = False
-            file.end_reservation()
-
-    def _unlist(self, file: OpenFile) -> None:
-        if file.has_name:
-            self._open_files[file.path].remove(file)
-            if not self._open_files[file.path]:
-                del self._open_files[file.path]
+    async def _store_if_appended(self, file: OpenFile) -> None:
+        writers = [each for each in file.descriptors if each.has_changes]
+        if file.change == "append" or (writers and all(each.appends for each in writers)):
+            await self.store_or_discard(file)
 
 
 @asynccontextmanager
-async def _locked(files: Iterable[OpenFile]) -> AsyncIterator[None]:
+async def locked(files: Iterable[OpenFile]) -> AsyncIterator[None]:
     """Hold the locks of several files. All callers take them in the same order, so none waits in a circle."""
     async with AsyncExitStack() as stack:
-        for file in sorted(set(files), key=id):
-            await stack.enter_async_context(file.lock)
+        for lock in sorted({file.lock for file in files}, key=id):
+            await stack.enter_async_context(lock)
         yield
-
-
-def _is_within(path: str, top: str) -> bool:
-    return path == top or path.startswith(f"{top}/")
-
-
-def _error(number: int, path: str) -> OSError:
-    return OSError(number, os.strerror(number), path)

@@ -7,32 +7,31 @@ import errno
 import os
 import re
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
 from zactor.errors import UserError
-from zactor.plugins.libraries import require_libraries
 from zactor.system.mounts import MOUNTS, has_open_to_write
 from zactor.system.support import require_linux
 
-from .binding import SUBTYPE, load_library
-
+SUBTYPE = "zactor"
 DEVICE = Path("/dev/fuse")
 UNMOUNTER = "fusermount3"
+"""The program that mounts and unmounts for a user who is not root."""
 
 INSTALLERS = {
     "apt-get": "apt-get install fuse3",
-    "dnf": "dnf install fuse3 fuse3-libs",
+    "dnf": "dnf install fuse3",
     "zypper": "zypper install fuse3",
     "pacman": "pacman -S fuse3",
     "apk": "apk add fuse3",
 }
 """The command that installs FUSE, by the system's installer. The first one is the default."""
 
-
 SEARCH_S = 1.0
-"""Seconds for that search. Linux may hide a process until its `exec` ends, which in turn waits for the `close`."""
+"""Seconds for the search of `still_writes`. Linux may hide a process during an `exec`, which waits for the `close`."""
 
 
 class _MountEntry(NamedTuple):
@@ -43,12 +42,7 @@ class _MountEntry(NamedTuple):
 def require_fuse() -> None:
     """Raise `UserError` with the command that installs what a mount needs, if something is missing."""
     require_linux("zactor fs mount", "use `zactor fs s3` with `rclone mount`")
-    require_libraries("zactor fs mount", "mount")
-    try:
-        is_installed = load_library().fuse_version_major == 3 and shutil.which(UNMOUNTER) is not None
-    except OSError:
-        is_installed = False
-    if not is_installed:
+    if shutil.which(UNMOUNTER) is None:
         command = next((each for name, each in INSTALLERS.items() if shutil.which(name)), INSTALLERS["apt-get"])
         raise UserError(f"zactor fs mount needs FUSE 3, which is not installed: sudo {command}")
     if not DEVICE.exists():
@@ -89,6 +83,30 @@ class MountPoint:
         if names:
             raise UserError(f"{self.folder} is not empty, and a mount would hide its files; give an empty folder")
 
+    def mount(self, name: str, *, allows_others: bool) -> int:
+        """Mount the folder, and return the descriptor on which the kernel sends its requests. Raises `UserError`."""
+        source = re.sub(r"[,\\]", "_", name)
+        options = f"nosuid,nodev,fsname={source},subtype={SUBTYPE}"
+        if allows_others:
+            options += ",allow_other,default_permissions"
+        ours, theirs = socket.socketpair()
+        with ours:
+            with theirs:
+                done = subprocess.run(  # noqa: S603
+                    [UNMOUNTER, "-o", options, "--", self.folder],
+                    env={**os.environ, "_FUSE_COMMFD": str(theirs.fileno())},
+                    pass_fds=[theirs.fileno()],
+                    stdin=subprocess.DEVNULL,
+                    capture_output=True,
+                    text=True,
+                )
+            _, descriptors, _, _ = socket.recv_fds(ours, 1, 1)
+        if not descriptors:
+            raise UserError(f"the system has refused to mount {self.folder}: {done.stderr.strip()}")
+        os.set_inheritable(descriptors[0], False)
+        self.note_mounted()
+        return descriptors[0]
+
     def note_mounted(self) -> None:
         """Remember which mount is ours, so that `unmount` ends no later one."""
         self._entry = self._top_entry()
@@ -98,10 +116,11 @@ class MountPoint:
         if self._entry is not None and self._entry == self._top_entry():
             self._unmount()
 
-    async def still_writes(self, thread: int, path: str) -> bool:
-        """Return whether the process of a thread has a path of the mount open for writing. In doubt it has not."""
+    async def still_writes(self, thread: int, lasting_id: int, name: str) -> bool:
+        """Return whether the process of a thread has a file of the mount open for writing. In doubt it has not."""
         try:
-            return await asyncio.wait_for(asyncio.to_thread(has_open_to_write, thread, self.folder + path), SEARCH_S)
+            search = asyncio.to_thread(has_open_to_write, thread, self.folder, lasting_id, name)
+            return await asyncio.wait_for(search, SEARCH_S)
         except (OSError, TimeoutError):
             return False
 

@@ -3,9 +3,12 @@
 All descriptors that have opened the same version share one `OpenFile`, as they share a file of a local disk. Its
 *draft* is a local file without a name, so a mount that is killed leaves nothing of it.
 
-    change     the draft has                      `store`
-    append     the bytes behind the version       appends them to whatever has the name now
-    rewrite    the whole file                     replaces the version, or raises ESTALE
+    change     the draft has                  `store`
+    append     the bytes behind the version   appends them to the file, whichever version that has by then
+    rewrite    the whole file                 replaces the version, or raises ESTALE
+
+An open file moves on to a later version only if that has the same bytes and more (`Stat.origin`). Other clients may
+append before this mount does, so the place of an append is known only once it is stored. Readers get it only then.
 
 The caller holds `lock` during each method that changes something. So no write meets a store in progress.
 """
@@ -19,42 +22,38 @@ import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Literal, NamedTuple
+from typing import IO, Literal
 
-from ..messages import READ_SIZE, AlreadyExists, IsAFolder, NotAFolder, NotFound, OtherVersion
-from ..operations import Kind, Stat
+from msgspec.structs import replace
+
+from ..messages import CHUNK_SIZE_MAX, CHUNKS_MAX, READ_SIZE, AlreadyExists, NotAFolder, NotFound, OtherVersion
+from ..operations import Guard, Place, SetSettings, Settings, Stat, StoreFile
+from .nodes import Node
 from .reading import ReadAhead, StoredVersion
-from .remote import Remote
+from .remote import Remote, Seen, refusal
 from .reservations import Reservation
 
+FILE_SIZE_MAX = CHUNKS_MAX * CHUNK_SIZE_MAX
 
-class FileStatus(NamedTuple):
-    """The status of a file, folder or link, for stat(2)."""
-
-    kind: Kind
-    size: int
-    mode: int
-    mtime_ns: int
-
-
-def version_of(stat: Stat | None) -> int | None:
-    """Return the version of a file, or None for a missing file."""
-    return None if stat is None else stat.inode
+NO_SETTINGS = Settings()
 
 
 class Descriptor:
     """One `open` of a file, with all its duplicates. `opener` is the id of the thread that has opened the file."""
 
-    def __init__(self, file: OpenFile, opener: int, flags: int) -> None:
+    def __init__(self, node: Node, file: OpenFile, opener: int, flags: int) -> None:
+        self.node = node
         self.file = file
         self.opener = opener
         self.may_read = flags & os.O_ACCMODE != os.O_WRONLY
         self.may_write = flags & os.O_ACCMODE != os.O_RDONLY
+        self.appends = bool(flags & os.O_APPEND)
         self.has_changes = False  # it has made, cut or written the file since the last store
         self.last_writer: int | None = None  # a thread
         self.ahead: ReadAhead | None = None
         self.error: OSError | None = None  # why its changes were discarded
         self.is_broken = False  # `error` stays, since later writes would make a file with holes
+        self.is_left_behind = False  # a lock has moved its node to a later version
 
     def raise_error(self) -> None:
         """Raise the error by which the descriptor has lost changes, if there is one."""
@@ -66,170 +65,296 @@ class Descriptor:
 
 
 class OpenFile:
-    """The file at `path`, based on the version `stat`. With None it is a new file, which only this mount knows yet."""
+    """The file of `node`, based on the version `stat`. With a `place` it is new, and only this mount knows it yet."""
 
-    def __init__(self, remote: Remote, folder: Path, path: str, stat: Stat | None, mode: int = 0) -> None:
-        self.path = path
-        self.has_name = True
+    def __init__(
+        self, remote: Remote, folder: Path, node: Node, stat: Stat, lock: asyncio.Lock, place: Place | None = None
+    ) -> None:
+        self.node = node  # the latest one, which knows the name best
+        self.era = node.era
         self.stat = stat
-        self.mode = mode if stat is None else stat.mode
-        self.size = 0 if stat is None else stat.size
-        self.mtime_ns = time.time_ns() if stat is None else stat.mtime_ns
-        self.change: Literal["append", "rewrite"] | None = "append" if stat is None else None
+        self.lock = lock
+        self.place = place
+        self.has_name = True  # false once this mount has removed or replaced it
+        self.is_gone = False  # another client has removed or replaced it
+        self.change: Literal["append", "rewrite"] | None = None if place is None else "rewrite"
+        self.size = stat.size
+        self.settings = NO_SETTINGS  # which the next store sets
         self.version: StoredVersion | None = None  # opened only for those who need the stored bytes
         self.reservation: Reservation | None = None
         self.descriptors: list[Descriptor] = []
-        self.uses_cache = False  # the kernel has read it for `mmap` or `sendfile`
-        self.lock = asyncio.Lock()
+        self.is_storing = False
+        self.checked_s = time.monotonic()  # when the servers last told of the file
+        self.write_ends_s = 0.0  # until when more of the last write may come
         self._remote = remote
         self._folder = folder
-        self._draft: IO[bytes] | None = None
-        self._draft_start = self.size  # the bytes before it are only in the stored version
+        self._whole: IO[bytes] | None = None  # the draft of a rewrite; after its store, a copy of the version
+        self._tail: IO[bytes] | None = None  # the draft of an append
+        self._changed_ns = 0
+        self._index = 0  # of the log, at which `stat` was the newest version
+        self._changes = 0  # `Remote.changes` after this mount has last changed the stored file
 
     @property
-    def status(self) -> FileStatus:
+    def status(self) -> Stat:
         """The file as its descriptors see it."""
-        return FileStatus("file", self.size, self.mode, self.mtime_ns)
+        if self.change is None and self.settings is NO_SETTINGS:
+            return self.stat
+        given = {name: getattr(self.settings, name) for name in Settings.__struct_fields__}
+        shown = {name: value for name, value in given.items() if value is not None}
+        return replace(self.stat, size=self.size, ctime_ns=max(self._changed_ns, self.stat.ctime_ns), **shown)
 
-    def refresh(self, stat: Stat) -> None:
-        """Take the mode and the time from a later `Stat` of the same version."""
+    @property
+    def has_readers(self) -> bool:
+        """Whether a descriptor may need the stored bytes."""
+        return any(each.may_read or not each.appends for each in self.descriptors)
+
+    # --- later versions
+    def is_newer_than(self, seen: Seen) -> bool:
+        """Return whether an answer about the file may be from before this version."""
+        return self.is_storing or self._changes > seen.changes or self._index > seen.found.index
+
+    def leads_to(self, stat: Stat) -> bool:
+        """Return whether the descriptors may go on with a version: the same, or one that none can tell from appends."""
+        if stat.inode == self.stat.inode:
+            return True
+        return self.change != "rewrite" and (stat.origin == self.stat.origin or not self.has_readers)
+
+    def note(self, seen: Seen) -> bool:
+        """Take the settings from an answer about the file. Return whether `follow` has work."""
+        stat = seen.found.stat
+        self.checked_s = time.monotonic()
+        if self.place is not None or self.is_newer_than(seen):
+            return False
+        if stat is None:
+            self.is_gone = True
+            return False
+        self._index = seen.found.index
+        self._take_settings(stat)
+        return stat.inode != self.stat.inode and self.leads_to(stat)
+
+    def note_change(self, stat: Stat) -> None:
+        """Take the settings from the outcome of a change that this mount has made."""
+        self._changes = self._remote.changes
+        self._take_settings(stat)
+
+    def _take_settings(self, stat: Stat) -> None:
+        if stat.inode == self.stat.inode:
+            self.stat = stat
+        else:
+            self.stat = replace(self.stat, mode=stat.mode, owner=stat.owner, group=stat.group)
+
+    async def follow(self, stat: Stat) -> None:
+        """Move on to a later version, if this one `leads_to` it. If that has gone already, stay."""
+        later = await self._open_later(stat)
+        if later is not None:
+            await self.move_to(*later)
+
+    async def _open_later(self, stat: Stat) -> tuple[Stat, StoredVersion | None] | None:
+        """Return the version to go on with, which is `stat` or a later one, and its content if that is needed."""
+        if stat.inode == self.stat.inode or not self.leads_to(stat):
+            return None
+        if not self.has_readers:
+            return stat, None
+        with suppress(FileNotFoundError):
+            version = await StoredVersion.open(self._remote, self.node, self.stat.id)
+            if self.leads_to(version.stat):
+                return version.stat, version
+            await version.close()
+        return None
+
+    async def move_to(self, stat: Stat, version: StoredVersion | None) -> None:
+        """Go on with this version or one that it `leads_to`. Appends that wait stay behind the new end."""
+        unneeded = version
+        if stat.inode != self.stat.inode:
+            self.size += stat.size - self.stat.size
+            self._whole = _closed(self._whole)
+            unneeded = self.version
+            self.version = version
+        elif self.version is None:
+            unneeded = None
+            self.version = version
         self.stat = stat
-        self.mode = stat.mode
-        if self.change is None:
-            self.mtime_ns = stat.mtime_ns
+        if unneeded is not None:
+            await unneeded.close()
+
+    async def need_content(self) -> None:
+        """Open the stored version, unless its bytes are at hand. Raises ESTALE if that version has gone."""
+        if self.version is None and self._whole is None and self.stat.size:
+            try:
+                self.version = await StoredVersion.open(self._remote, self.node, self.stat.id, self.stat.inode)
+            except FileNotFoundError:
+                raise self._stale() from None
 
     # --- reading
     async def read(self, descriptor: Descriptor, start: int, size: int) -> bytes:
         """Return up to `size` bytes from `start` on, with the changes that are not stored yet. Needs no lock."""
-        if self.version is None and start < self._draft_start:
+        if self.version is None and self._whole is None and start < self.stat.size:
             async with self.lock:
-                await self._open_version()
-        end = min(start + size, self.size)
-        border = min(max(start, self._draft_start), end)
-        local = os.pread(self._open_draft().fileno(), end - border, border) if border < end else b""
-        if start >= border:
-            return local
-        assert self.version is not None, "it was opened above"
-        if descriptor.ahead is None or descriptor.ahead.version is not self.version:
-            descriptor.ahead = ReadAhead(self.version)
-        return await descriptor.ahead.read(start, border) + local
-
-    async def _open_version(self) -> StoredVersion:
-        """Return the stored version, and open it if necessary. Raises ESTALE if the name has another one by now."""
-        if self.version is None:
-            try:
-                version = await StoredVersion.open(self._remote, self.path)
-            except FileNotFoundError:
-                raise self._stale() from None
-            if version_of(version.stat) != version_of(self.stat):
-                await version.close()
-                raise self._stale()
-            self.version = version
-        return self.version
+                await self.need_content()
+        border = self.size if self.change == "rewrite" else self.stat.size
+        end = min(start + size, border)
+        tail = b""
+        if self._tail is not None and not self.has_name and start + size > border:
+            tail = os.pread(self._tail.fileno(), start + size - max(start, border), max(start - border, 0))
+        if start >= end:
+            return tail
+        if self._whole is not None:
+            return os.pread(self._whole.fileno(), end - start, start) + tail
+        version = self.version
+        assert version is not None, "it was opened above"
+        if descriptor.ahead is None or descriptor.ahead.version is not version:
+            descriptor.ahead = ReadAhead(version)
+        try:
+            return await descriptor.ahead.read(start, end) + tail
+        except OSError:
+            if self.version is version:
+                raise
+        return await self.read(descriptor, start, size)  # the version was released for a longer one meanwhile
 
     # --- changing the draft
-    async def write(self, content: bytes, offset: int | None) -> int:
+    async def write(self, content: bytes | memoryview, offset: int | None) -> int:
         """Write at `offset`, or with None at the end. Return how many bytes the local disk has taken."""
-        if offset is not None:
-            await self._begin_rewrite(self.size)
         start = self.size if offset is None else offset
-        written = os.pwrite(self._open_draft().fileno(), content, start)
-        self.change = self.change or "append"
+        self._check_size(start + len(content))
+        if offset is None and self.change != "rewrite":
+            self._tail = self._tail or self._new_draft()
+            written = os.pwrite(self._tail.fileno(), content, start - self.stat.size)
+            self.change = "append"
+        else:
+            written = os.pwrite((await self._begin_rewrite(self.size)).fileno(), content, start)
         self.size = max(self.size, start + written)
-        self.mtime_ns = time.time_ns()
+        self.set_later(Settings(mtime_ns=time.time_ns()))
         return written
 
     async def truncate(self, size: int) -> None:
         """Cut the file, or fill it up with zeros."""
-        await self._begin_rewrite(size)
-        os.ftruncate(self._open_draft().fileno(), size)
+        self._check_size(size)
+        os.ftruncate((await self._begin_rewrite(size)).fileno(), size)
         self.size = size
-        self.mtime_ns = time.time_ns()
+        self.set_later(Settings(mtime_ns=time.time_ns()))
 
-    async def _begin_rewrite(self, kept_size: int) -> None:
-        """Copy the first `kept_size` bytes into the draft, as far as it lacks them."""
-        end = min(kept_size, self._draft_start)
-        if end:
-            ahead = ReadAhead(await self._open_version())
-            for start in range(0, end, READ_SIZE):
-                piece = await ahead.read(start, min(start + READ_SIZE, end))
-                if os.pwrite(self._open_draft().fileno(), piece, start) < len(piece):
-                    raise OSError(errno.ENOSPC, f"the local disk of {self._folder} is full", self.path)
-        self._draft_start = 0
+    def set_later(self, settings: Settings) -> None:
+        """Show settings at once, and leave them to the next store."""
+        given = {name: getattr(settings, name) for name in Settings.__struct_fields__}
+        self.settings = replace(self.settings, **{name: value for name, value in given.items() if value is not None})
+        self._changed_ns = time.time_ns()
+
+    def _check_size(self, size: int) -> None:
+        if size > FILE_SIZE_MAX:
+            raise refusal(errno.EFBIG, self.node)
+
+    async def _begin_rewrite(self, kept_size: int) -> IO[bytes]:
+        """Return a draft that has at least the first `kept_size` bytes of the file."""
+        if self._whole is None:
+            self._whole = await self._fetch(min(kept_size, self.stat.size))
         self.change = "rewrite"
+        if self._tail is not None:
+            for start in range(self.stat.size, min(kept_size, self.size), READ_SIZE):
+                self._write_all(self._whole, os.pread(self._tail.fileno(), READ_SIZE, start - self.stat.size), start)
+            self._tail = _closed(self._tail)
+        return self._whole
 
-    def _open_draft(self) -> IO[bytes]:
-        if self._draft is None:
-            self._draft = tempfile.TemporaryFile(dir=self._folder, buffering=0)  # noqa: SIM115 - `discard` closes it
-        return self._draft
+    async def _fetch(self, size: int) -> IO[bytes]:
+        """Return a new draft with the first `size` bytes of the version."""
+        if not size:
+            return self._new_draft()
+        await self.need_content()
+        assert self.version is not None, "the version has bytes"
+        ahead = ReadAhead(self.version)
+        draft = self._new_draft()
+        try:
+            for start in range(0, size, READ_SIZE):
+                self._write_all(draft, await ahead.read(start, min(start + READ_SIZE, size)), start)
+        except BaseException:
+            draft.close()
+            raise
+        return draft
+
+    def _write_all(self, draft: IO[bytes], piece: bytes, start: int) -> None:
+        if os.pwrite(draft.fileno(), piece, start) < len(piece):
+            raise OSError(errno.ENOSPC, f"the local disk of {self._folder} is full", str(self.node))
+
+    def _new_draft(self) -> IO[bytes]:
+        return tempfile.TemporaryFile(dir=self._folder, buffering=0)
 
     # --- storing
     async def store(self) -> None:
-        """Make the changes a new version. A file without a name keeps them to itself."""
+        """Make the changes a new version. A file without a name keeps them to itself.
+
+        Raises `FileExistsError` if the name of a new file is taken.
+        """
         if self.change is not None and self.has_name:
-            await (self._append() if self.change == "append" else self._replace())
+            self.is_storing = True
+            try:
+                await (self._append() if self.change == "append" else self._replace())
+            finally:
+                self.is_storing = False
         self.end_reservation()
         for descriptor in self.descriptors:
             descriptor.has_changes = False
             descriptor.last_writer = None
 
     async def _replace(self) -> None:
-        draft = self._open_draft()
-        draft.seek(0)
-        async with self._remote.calling(self.path) as progress:
-            try:
-                stored = await self._remote.files.put(
-                    draft,
-                    self.path,
-                    size=self.size,
-                    mode=self.mode if self.stat is None else None,
-                    replace=self.stat is not None,
-                    expected=None if self.stat is None else self.stat.inode,
-                    mtime_ns=self.mtime_ns,
-                    progress=progress,
-                )
-            except (OtherVersion, AlreadyExists, NotFound, IsAFolder, NotAFolder) as error:
-                raise self._stale() from error
+        if self.place is None and not self.size and not self.stat.size:
+            await self._touch()
+            return
+        expected = self.stat.inode if self.place is None else None
+        self.stat = await self._send(
+            self._whole, self.size, StoreFile(Guard(), self.stat.id, None, self.settings, expected, self.place)
+        )
+        self.place = None
         self.change = None
-        self.refresh(stored)
+        self.settings = NO_SETTINGS
         await self._close_version()  # the draft has all of the new version
 
-    async def _append(self) -> None:
-        files = self._remote.files
-        stored = self.stat
-        start = 0 if stored is None else stored.size
-        async with self._remote.calling(self.path) as progress:
-            if self.size > start:
-                draft = self._open_draft()
-                draft.seek(start)
-                stored = await files.append(draft, self.path, size=self.size - start, mode=self.mode, progress=progress)
-            elif stored is None:
-                try:
-                    stored = await files.create(self.path, mode=self.mode, mtime_ns=self.mtime_ns)
-                except AlreadyExists:
-                    stored = await files.stat(self.path)
-        self.stat = stored
+    async def _touch(self) -> None:
+        """Store an empty file that was emptied. It keeps its version, so those who open a lock file do not conflict."""
+        change = SetSettings(self._remote.guard(self.era), self.stat.id, self.settings, self.stat.inode)
+        with self._remote.changing():
+            async with self._remote.calling(self.node, is_patient=True):
+                with suppress(OtherVersion, NotFound):  # then the other change counts as the later one
+                    self.stat = await self._remote.metadata.change(change, Stat)
+        self._changes = self._remote.changes
         self.discard()
-        if self.version is not None:
-            await self._follow_append()
 
-    async def _follow_append(self) -> None:
-        """Let the readers go on with the present version, which may have the appends of others, too."""
-        await self._close_version()
-        with suppress(OSError):  # the append is made, and a read will try again
-            self.version = await StoredVersion.open(self._remote, self.path)
-            self.stat = self.version.stat
-            self.discard()
+    async def _append(self) -> None:
+        change = StoreFile(Guard(), self.stat.id, None, NO_SETTINGS, is_append=True)
+        stored = await self._send(self._tail, self.size - self.stat.size, change)
+        later = None
+        with suppress(OSError):  # the append is made, and the next read at the end tries again
+            later = await self._open_later(stored)
+        self.discard()  # only now, so that the size never goes back
+        if later is not None:
+            await self.move_to(*later)
+
+    async def _send(self, draft: IO[bytes] | None, size: int, change: StoreFile) -> Stat:
+        remote = self._remote
+        remote.check_era(self.era, self.node)
+        remote.guard(self.era)  # so that nothing is uploaded in vain
+        if draft is not None:
+            draft.seek(0)
+        with remote.changing():
+            async with remote.calling(self.node, is_patient=True) as progress:
+                try:
+                    stored = await remote.by_id.store(
+                        draft or b"", size, change, lambda: remote.guard(self.era), progress
+                    )
+                except AlreadyExists as error:
+                    raise refusal(errno.EEXIST, self.node) from error
+                except (OtherVersion, NotFound, NotAFolder) as error:
+                    raise self._stale() from error
+        self._changes = remote.changes
+        self.checked_s = time.monotonic()
+        return stored
 
     def discard(self) -> None:
-        """Drop the draft, and go back to the stored version. A new file is gone then."""
-        if self._draft is not None:
-            self._draft.close()
-            self._draft = None
+        """Drop the drafts, and go back to the stored version. A new file is gone then."""
+        if self.change == "rewrite":
+            self._whole = _closed(self._whole)
+        self._tail = _closed(self._tail)
         self.change = None
-        self.size = self._draft_start = 0 if self.stat is None else self.stat.size
-        if self.stat is not None:
-            self.refresh(self.stat)
+        self.settings = NO_SETTINGS
+        self.size = self.stat.size
 
     def end_reservation(self) -> None:
         """Let the empty file of `O_EXCL` stay, also if the mount is killed."""
@@ -240,6 +365,7 @@ class OpenFile:
     async def close(self) -> None:
         """Drop all that is not stored, and release the version."""
         self.discard()
+        self._whole = _closed(self._whole)
         reservation = self.reservation
         self.reservation = None
         if reservation is not None:
@@ -253,4 +379,16 @@ class OpenFile:
             await version.close()
 
     def _stale(self) -> OSError:
-        return OSError(errno.ESTALE, "another writer has changed the file since it was opened", self.path)
+        return stale(self.node)
+
+
+def stale(node: Node) -> OSError:
+    """Return the error for a writer that another one has overtaken."""
+    return OSError(errno.ESTALE, "another writer has changed the file since it was opened", str(node))
+
+
+def _closed(draft: IO[bytes] | None) -> IO[bytes] | None:
+    """Close a draft, if there is one, and return None in its place."""
+    if draft is not None:
+        draft.close()
+    return None

@@ -11,6 +11,8 @@ from typing import NamedTuple
 from ..chunks import block_count
 from ..clients.client import Reader
 from ..messages import BLOCK_SIZE, READ_SIZE, NotFound, Replaced
+from ..operations import Found
+from .nodes import Node
 from .remote import Remote
 
 AHEAD_SIZE_MAX = 4 << 20
@@ -20,38 +22,43 @@ AHEAD_SIZE_MAX = 4 << 20
 class StoredVersion:
     """One version of a file, which stays readable until `close`, also if the file is replaced or removed."""
 
-    def __init__(self, remote: Remote, path: str, reader: Reader, content: bytes | None) -> None:
+    def __init__(self, remote: Remote, node: Node, found: Found, reader: Reader, content: bytes | None) -> None:
+        self.found = found
         self.stat = reader.stat
         self._remote = remote
-        self._path = path
+        self._node = node
         self._reader = reader
         self._content = content
 
     @classmethod
-    async def open(cls, remote: Remote, path: str) -> StoredVersion:
-        """Open the present version. A file of one block is read at once, since a pin costs two changes of the log."""
-        async with remote.calling(path):
-            reader = await remote.files.open(path, pin=False)
-            if reader.stat.size <= BLOCK_SIZE:
-                with suppress(Replaced):
-                    return cls(remote, path, reader, await reader.read(0, BLOCK_SIZE))
-            return cls(remote, path, await remote.files.open(path), None)
+    async def open(cls, remote: Remote, node: Node, lasting_id: int, version: int | None = None) -> StoredVersion:
+        """Open a version of a file, or with None the present one. Raises `FileNotFoundError` if that is gone.
+
+        A file of one block is read at once, since a pin costs two changes of the log.
+        """
+        async with remote.calling(node):
+            if node.size <= BLOCK_SIZE:
+                found, reader = await remote.by_id.open(node.era, lasting_id, version, pin=False)
+                if reader.stat.size <= BLOCK_SIZE:
+                    with suppress(Replaced):
+                        return cls(remote, node, found, reader, await reader.read(0, BLOCK_SIZE))
+            return cls(remote, node, *await remote.by_id.open(node.era, lasting_id, version, pin=True), None)
 
     async def read(self, start: int, end: int) -> bytes:
         """Return the bytes from `start` to `end`."""
         if self._content is not None:
             return self._content[start:end]
-        async with self._remote.calling(self._path):
+        async with self._remote.calling(self._node):
             try:
                 return await self._reader.read(start, end - start)
             except NotFound as error:  # the pin was lost with the session, and the name is gone
-                raise OSError(errno.ESTALE, str(error), self._path) from error
+                raise OSError(errno.ESTALE, str(error), str(self._node)) from error
 
     async def close(self) -> None:
         """Release the version. If the servers are away, the end of the session does that."""
         if self._content is None:
             with suppress(OSError):
-                async with self._remote.calling(self._path):
+                async with self._remote.calling(self._node):
                     await self._reader.close()
 
 

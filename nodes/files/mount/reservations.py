@@ -9,38 +9,43 @@ from __future__ import annotations
 
 import fcntl
 import json
-import os
 import secrets
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
-from ..clients.metadata import raise_if_denied
-from ..messages import NotAFolder, NotFound, OtherVersion
-from ..operations import Compose, Part, Remove
-from ..paths import join
+from ..messages import NotAFolder, NotFound, OtherEra, OtherVersion
+from ..operations import Found, GetEntry, Guard, Place, RemoveEntry, Stat
 from .remote import Remote
 
 SUFFIX = ".reserved"
 
 
-class Reservation:
-    """The locked note about one empty file. The file's time, in nanoseconds, tells it from any other empty file."""
+class EmptyFile(NamedTuple):
+    """The content of a note. The file's time, in nanoseconds, tells it from a later empty version.
 
-    def __init__(self, folder: Path, path: str, mtime_ns: int) -> None:
-        self.mtime_ns = mtime_ns
+    `path` is only for messages. But a note of version 0.4 has nothing else to find the file by.
+    """
+
+    path: str
+    mtime_ns: int
+    era: int = 0
+    id: int = 0
+
+
+class Reservation:
+    """The locked note about one empty file."""
+
+    def __init__(self, folder: Path, empty: EmptyFile) -> None:
+        self._empty = empty
         self._note = folder / f"{secrets.token_hex(8)}{SUFFIX}"
         self._file = self._note.open("xb", buffering=0)
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX)
-            self.move(path)
+            self._file.write(json.dumps(empty).encode() + b"\n")
         except OSError:
             self.end()
             raise
-
-    def move(self, path: str) -> None:
-        """Note the present path of the file. The last line of the note counts."""
-        self._path = path
-        self._file.write(json.dumps([path, self.mtime_ns]).encode() + b"\n")
 
     def end(self) -> None:
         """Remove the note, and leave the file as it is."""
@@ -50,7 +55,7 @@ class Reservation:
     async def undo(self, remote: Remote) -> None:
         """Remove the file and the note. If the servers are away, the note stays for the next mount."""
         with self._file, suppress(OSError):
-            await _remove_if_unchanged(remote, self._path, self.mtime_ns)
+            await _remove_if_unchanged(remote, self._empty)
             self._note.unlink(missing_ok=True)
 
 
@@ -60,12 +65,12 @@ async def clean_up(remote: Remote, folder: Path) -> None:
         with suppress(FileNotFoundError, BlockingIOError), note.open("rb") as file:  # its mount is alive
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             try:
-                path, mtime_ns = json.loads(file.read().splitlines()[-1])
+                empty = EmptyFile(*json.loads(file.read().splitlines()[-1]))
             except (IndexError, TypeError, ValueError):
                 pass  # the mount died before the note was complete, and so before it made the file
             else:
-                if await _remove_if_unchanged(remote, path, mtime_ns):
-                    remote.say(f"removed the empty file {path}, whose mount ended before the file was closed")
+                if await _remove_if_unchanged(remote, empty):
+                    remote.say(f"removed the empty file {empty.path}, whose mount ended before the file was closed")
             note.unlink()
 
 
@@ -73,16 +78,17 @@ def _notes_in(folder: Path) -> list[Path]:
     return sorted(folder.glob(f"*{SUFFIX}"))
 
 
-async def _remove_if_unchanged(remote: Remote, path: str, mtime_ns: int) -> bool:
-    async with remote.calling(path):
+async def _remove_if_unchanged(remote: Remote, empty: EmptyFile) -> bool:
+    async with remote.calling(empty.path):
         try:
-            found = await remote.files.stat(path, follow=False)
-            if (found.kind, found.size, found.mtime_ns) != ("file", 0, mtime_ns):
+            lasting_id = empty.id or (await remote.files.stat(empty.path, follow=False)).id
+            found = await remote.metadata.query(GetEntry(empty.era, lasting_id), Found)
+            stat = found.stat
+            if stat is None or (stat.kind, stat.size, stat.mtime_ns) != ("file", 0, empty.mtime_ns):
                 return False
-            # `Remove` takes any version. `Compose` renames only the expected one, and one request is one step.
-            aside = join(os.path.dirname(path), f".{secrets.token_hex(8)}{SUFFIX}")
-            moving = Compose(aside, (Part(path, found.inode),), replace=False)
-            raise_if_denied(await remote.files.change((moving, Remove(aside))))
-        except (NotFound, NotAFolder, OtherVersion):
+            removal = RemoveEntry(Guard(found.era), Place(found.folder, stat.name), expected=stat.inode)
+            with remote.changing():
+                await remote.metadata.change(removal, Stat)
+        except (NotFound, NotAFolder, OtherVersion, OtherEra):
             return False
     return True

@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
 from zactor.errors import UserError
 
-from .binding import FuseCalls, load_library
-from .filesystem import MountedFiles
+from ..messages import NotUpgraded
+from .binding import FuseCalls
+from .filesystem import MountedFiles, MountOptions
+from .kernel import KernelChannel
 from .mount_point import MountPoint
 from .remote import Remote
 from .reservations import clean_up
-
-THREAD_NAME = "zactor.mount"
-
-END_S = 0.5
-"""Seconds to wait for libfuse after the unmount. It goes on for as long as a program has a file open."""
 
 
 async def serve(
@@ -28,54 +23,37 @@ async def serve(
     folder: Path,
     *,
     name: str,
-    has_local_locks: bool,
+    options: MountOptions,
     on_mounted: Callable[[], None],
     stopping: asyncio.Event,
 ) -> None:
     """Serve a mount until it is unmounted, or `stopping` is set. `folder` takes drafts and notes."""
-    await clean_up(remote, folder)
-    files = MountedFiles(remote, folder, point.still_writes)
-    calls = FuseCalls(load_library(), files, remote.say, has_local_locks=has_local_locks)
-    ended = _in_thread(lambda: calls.serve(point.folder, name))
     try:
-        await _either(ended, calls.is_mounted)
+        await remote.metadata.check_ids()
+    except NotUpgraded as error:
+        raise UserError(str(error)) from None
+    await clean_up(remote, folder)
+    files = MountedFiles(remote, folder, point.still_writes, options)
+    channel = KernelChannel(await asyncio.to_thread(point.mount, name, allows_others=options.allows_others))
+    calls = FuseCalls(channel, files, remote.say)
+    try:
+        channel.listen(calls.receive)
+        await _either(channel.has_ended, calls.is_mounted)
         if not calls.is_mounted.is_set():
-            raise UserError(f"the system has refused to mount {point.folder}; libfuse names the cause above")
-        point.note_mounted()
+            raise UserError(f"the kernel has ended the mount on {point.folder} at once; see: dmesg")
         on_mounted()
-        await _either(ended, stopping)
+        await _either(channel.has_ended, stopping)
     finally:
         try:
             await asyncio.to_thread(point.unmount)  # the kernel may call the mount meanwhile
-            await asyncio.wait((ended,), timeout=END_S)
         finally:
             await calls.stop()
+            channel.close()
             await files.close()
 
 
-def is_libfuse_running() -> bool:
-    """Return whether libfuse still serves programs that have files of an ended mount open."""
-    return any(thread.name == THREAD_NAME for thread in threading.enumerate())
-
-
-def _in_thread(run: Callable[[], None]) -> asyncio.Future[None]:
-    """Run libfuse in a thread for which the process does not wait. The future ends with the thread."""
-    loop = asyncio.get_running_loop()
-    ended = loop.create_future()
-
-    def run_and_tell() -> None:
-        try:
-            with suppress(RuntimeError):  # libfuse has printed the cause
-                run()
-        finally:
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(ended.set_result, None)
-
-    threading.Thread(target=run_and_tell, name=THREAD_NAME, daemon=True).start()
-    return ended
-
-
-async def _either(ended: asyncio.Future[None], event: asyncio.Event) -> None:
-    waiting = asyncio.create_task(event.wait())
-    await asyncio.wait((ended, waiting), return_when=asyncio.FIRST_COMPLETED)
-    waiting.cancel()
+async def _either(*events: asyncio.Event) -> None:
+    waits = [asyncio.create_task(event.wait()) for event in events]
+    await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    for wait in waits:
+        wait.cancel()

@@ -15,7 +15,7 @@ from nodes.files.metaserver import merging
 from nodes.files.metaserver.actor import MARK_AGAIN_S, Metadata
 from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
 from zactor.errors import Refused
-from zactor.message import Ref, encode
+from zactor.message import Ref
 
 pytestmark = pytest.mark.costly
 
@@ -216,22 +216,21 @@ def test_the_content_of_a_snapshot_is_repaired_and_freed() -> None:
     assert {each.used for each in system.space().servers if each.is_up} == {0}
 
 
-def test_the_first_use_writes_a_snapshot_that_older_versions_refuse(system) -> None:
+def test_the_upgrade_writes_one_snapshot_that_older_versions_refuse(system) -> None:
     system.put("/a", b"a")
-    assert not system.events("snapshot_taken")
-
     log_of(system, 2)
     system.run(1)
     system.kill("metadata")
     system.restart("metadata")
     system.run(2)
 
-    assert (len(system.events("snapshot_taken")), system.actors()["metadata"].namespace.stored_format) == (1, 3)
+    assert (len(system.events("snapshot_taken")), system.actors()["metadata"].namespace.stored_format) == (1, 4)
 
 
 def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> None:
     with monkeypatch.context() as older:
-        older.setattr("nodes.files.metaserver.upgrading.ASK_SHARING", b"unknown")  # refused, as by version 0.3
+        for question in ("ASK_SHARING", "ASK_IDS"):  # both are refused, as by version 0.3
+            older.setattr(f"nodes.files.metaserver.upgrading.{question}", b"unknown")
         system = System(servers=2, replicas=3)
         away = next(name for name in system.metadata if name != leader_of(system))
         with pytest.raises(NotUpgraded, match=f"{away} runs a version before 0.4"):
@@ -247,13 +246,13 @@ def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> 
     assert system.append("/log", b"a").size == 1
 
 
-@pytest.mark.parametrize("refused", [op.ContinueSnapshots(), op.AllowSharing()], ids=["step", "upgrade"])
+@pytest.mark.parametrize("refused", [op.ContinueSnapshots(), op.AllowIds()], ids=["step", "upgrade"])
 def test_a_proposal_of_the_leader_that_fails_is_repeated_at_a_later_survey(monkeypatch, refused) -> None:
     propose = Metadata.propose
     attempts = []
 
     def fail_once(actor: Metadata, body: bytes, tell) -> None:
-        if body == encode((refused,)):
+        if op.decode_operations(body)[0] == refused:
             attempts.append(actor.now_ns())
             if len(attempts) == 1:
                 return tell(Refused("the disk is full"))
@@ -270,13 +269,12 @@ def test_a_proposal_of_the_leader_that_fails_is_repeated_at_a_later_survey(monke
 
 
 def test_the_snapshot_that_older_versions_refuse_is_written_later_if_it_cannot_be_at_once(monkeypatch) -> None:
-    system = System(servers=2)
-
-    async def refuse() -> None:
+    async def refuse(_snapshotter: object) -> None:
         raise Refused("an earlier snapshot is being written")
 
     with monkeypatch.context() as patch:
-        patch.setattr(system.actors()["metadata"]._member_parts.snapshotter, "take_now", refuse)
+        patch.setattr(type(System(servers=2).actors()["metadata"]._member_parts.snapshotter), "take_now", refuse)
+        system = System(servers=2)
         log_of(system, 1)
     assert not system.events("snapshot_taken")
 

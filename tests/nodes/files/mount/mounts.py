@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import functools
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.metadata import raise_if_denied
-from nodes.files.metaserver.upgrading import ASK_SHARING
-from nodes.files.mount.filesystem import MountedFiles
+from nodes.files.metaserver.upgrading import ASK_IDS, ASK_SHARING
+from nodes.files.mount.filesystem import MountedFiles, MountOptions
+from nodes.files.mount.locking import MountLocks
+from nodes.files.mount.names import MountedNames, Shown
+from nodes.files.mount.nodes import Node
 from nodes.files.mount.remote import Remote
-from nodes.files.operations import AllowSharing, ContinueSnapshots, TakeSnapshot
+from nodes.files.operations import AllowIds, ContinueSnapshots, FileLock, Settings, Stat, TakeSnapshot
 from tests.nodes.files.standins import Cluster
 from zactor.message import Ref, encode
 from zactor.replication.messages import Query
+from zactor.replication.sessions import encode_skip
+
+A = TypeVar("A")
 
 NEW = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
 EXCLUSIVE = os.O_WRONLY | os.O_CREAT | os.O_EXCL
@@ -28,14 +35,153 @@ APPEND = os.O_WRONLY | os.O_CREAT | os.O_APPEND
 
 
 class SharingCluster(Cluster):
-    """A file system whose leader has allowed appends and snapshots."""
+    """A file system whose leader has allowed appends, snapshots and ids."""
 
     def __init__(self) -> None:
         super().__init__(latency_turns=1)
-        self.own(AllowSharing())
+        self.own(AllowIds())
+
+    def rewind(self) -> None:
+        """Put the record into the log with which a restore goes on."""
+        self._log(encode_skip())
 
     def _host(self, message: Any) -> Any:
-        return encode("") if isinstance(message, Query) and message.body == ASK_SHARING else super()._host(message)
+        is_about_version = isinstance(message, Query) and message.body in (ASK_SHARING, ASK_IDS)
+        return encode("") if is_about_version else super()._host(message)
+
+
+class Status(NamedTuple):
+    kind: str
+    size: int
+    mode: int
+    mtime_ns: int
+
+
+def status_of(stat: Stat) -> Status:
+    return Status(stat.kind, stat.size, stat.mode, stat.mtime_ns)
+
+
+class Kernel:
+    """Makes the requests that Linux makes for a system call with a path. Thread n belongs to process n // 10."""
+
+    def __init__(self, files: MountedFiles) -> None:
+        self.files = files
+        self.remote = files.remote
+        self.refreshed: list[Node] = []
+        self.names = MountedNames(files, lambda thread: thread // 10)
+        self.locks = MountLocks(files, self._refresh, lambda thread: thread // 10)
+        self.after_lookup: Callable[[], Awaitable[object]] | None = None
+        self.read = files.read
+        self.write = files.write
+        self.sync = files.sync
+        self.truncate_open = files.truncate
+        self.release = self.locks.release
+        self.space = self.names.space
+
+    async def _refresh(self, node: Node) -> None:
+        self.refreshed.append(node)
+
+    async def close(self) -> None:
+        self.locks.stop()
+        await self.files.close()
+
+    async def walk(self, path: str, thread: int = 0, start: Node | None = None) -> Shown:
+        root = self.files.nodes.root
+        shown = await self.names.status(start or root) if path in ("/", "") else Shown(start or root, root.stat)
+        for index, name in enumerate(filter(None, path.split("/"))):
+            if shown.node.stat.kind != "folder":
+                raise OSError(errno.ENOTDIR, path)
+            shown = await self.names.lookup(shown.node, name, thread, is_in_walk=index > 0)
+        return shown
+
+    async def _place(self, path: str, thread: int = 0) -> tuple[Node, str]:
+        folder, name = os.path.split(path)
+        return self.files.nodes.root if folder == "/" else (await self.walk(folder, thread)).node, name
+
+    @staticmethod
+    async def _twice(call: Callable[[], Awaitable[A]]) -> A:
+        try:
+            return await call()
+        except OSError as error:
+            if error.errno != errno.ESTALE:
+                raise
+        return await call()
+
+    async def open(self, path: str, flags: int, mode: int = 0o644, thread: int = 0) -> int:
+        async def attempt() -> int:
+            folder, name = await self._place(path, thread)
+            try:
+                shown = await self.names.lookup(folder, name, thread, is_in_walk=folder.parent is not None)
+            except FileNotFoundError:
+                if not flags & os.O_CREAT:
+                    raise
+                return await self.files.create(folder, name, flags, Settings(mode), thread)
+            if flags & os.O_CREAT and flags & os.O_EXCL:
+                raise OSError(errno.EEXIST, path)
+            if shown.stat.kind != "file":
+                raise OSError(errno.EISDIR, path)
+            if self.after_lookup is not None:
+                await self.after_lookup()
+            return await self.files.open(shown.node, flags, thread)
+
+        return await self._twice(attempt)
+
+    async def flush(self, handle: int, thread: int = 0) -> None:
+        await self.locks.flush(handle, thread // 10, thread)
+
+    async def lock(self, handle: int, kind: Any, *ends: int, thread: int = 0, waits: bool = False) -> None:
+        """Call fcntl(2) for the bytes between two `ends`, or without them flock(2)."""
+        owner = thread // 10 if ends else 1_000 + handle
+        lock = FileLock(owner, kind, *ends, is_flock=not ends, process=thread // 10)
+        await self.locks.set(handle, lock, (lambda: False) if waits else None)
+
+    async def status(self, path: str) -> Status:
+        return status_of((await self.walk(path)).stat)
+
+    async def fstat(self, handle: int, thread: int = 0) -> Shown:
+        return await self.names.status(self.files.descriptors[handle].node, None, thread)
+
+    async def id_and_size(self, handle: int) -> tuple[int, int]:
+        stat = (await self.fstat(handle)).stat
+        return stat.id, stat.size
+
+    async def close_file(self, handle: int) -> None:
+        await close(self, handle)
+
+    async def status_open(self, handle: int) -> Status:
+        return status_of((await self.fstat(handle)).stat)
+
+    async def check_access(self, path: str, wanted: int) -> None:
+        await self.names.check_access((await self.walk(path)).node, wanted)
+
+    async def truncate(self, path: str, size: int) -> None:
+        await self.names.truncate((await self.walk(path)).node, size)
+
+    async def open_folder(self, path: str) -> Node:
+        return (await self.walk(path)).node
+
+    async def list_folder(self, folder: Node) -> dict[str, str]:
+        return {stat.name: stat.kind for stat in (await self.names.entries(folder))[2:]}
+
+    async def make_folder(self, path: str, mode: int) -> None:
+        await self.names.make(*await self._place(path), "folder", Settings(mode))
+
+    async def make_link(self, path: str, target: str) -> None:
+        await self.names.make(*await self._place(path), "link", Settings(), target=target)
+
+    async def remove(self, path: str) -> None:
+        is_folder = (await self.walk(path)).stat.kind == "folder"
+        await self.names.remove(*await self._place(path), is_folder=is_folder)
+
+    async def rename(self, path: str, to: str, *, replace: bool = True) -> None:
+        await self.walk(path)
+        await self.names.rename(*await self._place(path), *await self._place(to), may_replace=replace)
+
+    async def set_mode(self, path: str, mode: int) -> None:
+        await self.names.set((await self.walk(path)).node, Settings(mode))
+
+    async def set_time(self, path: str, mtime_ns: int) -> None:
+        await self.names.set((await self.walk(path)).node, Settings(mtime_ns=mtime_ns))
 
 
 class Mounts:
@@ -53,8 +199,8 @@ class Mounts:
     def remote(self, timeout_s: float = 30.0) -> Remote:
         return Remote(FilesClient(self.cluster, Ref("metadata")), self.said.append, timeout_s)
 
-    def mount(self, timeout_s: float = 30.0) -> MountedFiles:
-        return MountedFiles(self.remote(timeout_s), self.folder, self._still_writes)
+    def mount(self, timeout_s: float = 30.0, **options: Any) -> Kernel:
+        return Kernel(MountedFiles(self.remote(timeout_s), self.folder, self._still_writes, MountOptions(**options)))
 
     async def stored(self, path: str = "/") -> dict[str, bytes]:
         """Return the files of a folder, as the servers have them."""
@@ -69,7 +215,7 @@ class Mounts:
     def count(self, kind: type) -> int:
         return sum(isinstance(message, kind) for _, message in self.cluster.asked)
 
-    async def _still_writes(self, thread: int, _path: str) -> bool:
+    async def _still_writes(self, thread: int, _id: int, _name: str) -> bool:
         return thread in self.holders
 
 
@@ -92,7 +238,7 @@ def with_mounts(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[...,
     return plain
 
 
-async def close(mount: MountedFiles, handle: int) -> None:
+async def close(mount: Kernel, handle: int) -> None:
     """Do what the kernel does at the last close(2)."""
     try:
         await mount.flush(handle)
@@ -100,29 +246,26 @@ async def close(mount: MountedFiles, handle: int) -> None:
         await mount.release(handle)
 
 
-async def written(mount: MountedFiles, path: str, content: bytes, flags: int = NEW, offset: int = 0) -> int:
+async def written(mount: Kernel, path: str, content: bytes, flags: int = NEW, offset: int = 0) -> int:
     """Open and write a file, and return its handle."""
     handle = await mount.open(path, flags)
     await mount.write(handle, content, None if flags & os.O_APPEND else offset)
     return handle
 
 
-async def write(mount: MountedFiles, path: str, content: bytes, flags: int = NEW, offset: int = 0) -> None:
+async def write(mount: Kernel, path: str, content: bytes, flags: int = NEW, offset: int = 0) -> None:
     await close(mount, await written(mount, path, content, flags, offset))
 
 
-async def read(mount: MountedFiles, path: str) -> bytes:
+async def read(mount: Kernel, path: str) -> bytes:
     handle = await mount.open(path, os.O_RDONLY)
     content = await mount.read(handle, 0, 1 << 30)
     await close(mount, handle)
     return content
 
 
-async def names(mount: MountedFiles, path: str = "/") -> list[str]:
-    handle = await mount.open_folder(path)
-    found = sorted(await mount.list_folder(handle))
-    await mount.release_folder(handle)
-    return found
+async def names(mount: Kernel, path: str = "/") -> list[str]:
+    return sorted(await mount.list_folder(await mount.open_folder(path)))
 
 
 async def errno_of(call: Awaitable[object]) -> int | None:

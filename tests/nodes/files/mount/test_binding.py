@@ -1,10 +1,13 @@
-"""The binding to FUSE and the mount point, without a mount: arguments, refusals, and the checks of a start."""
+"""The binding to FUSE and the mount point, without a mount: requests as bytes, refusals, and the checks of a start."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
+import fcntl
+import itertools
 import os
+import socket
 import stat
 import threading
 from types import SimpleNamespace
@@ -12,163 +15,255 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from nodes.files.mount import mount_point
-from nodes.files.mount.binding import RENAME_NOREPLACE, UTIME_NOW, UTIME_OMIT, FuseCalls
+from nodes.files.mount import kernel, mount_point
+from nodes.files.mount.binding import FuseCalls
 from nodes.files.mount.cli import local_folder
+from nodes.files.mount.kernel import KernelChannel, KernelRequest, Opcode
 from nodes.files.mount.mount_point import MountPoint, require_fuse
-from tests.nodes.files.mount.mounts import APPEND, Mounts, errno_of, with_mounts, written
+from tests.nodes.files.mount.mounts import APPEND, Kernel, errno_of, with_mounts
 from zactor.errors import UserError
 from zactor.home.keyfile import KeyFile, KeyHome
 from zactor.plugins import libraries
 
 pytestmark = pytest.mark.linux
 
-LIBRARY = SimpleNamespace(fuse_get_context=lambda: (0, 0, 7), fuse_version_major=3)
+ROOT = 1
+USER = 1_000
+GROUP = 100
 
 
-def calls_of(m: Mounts, *, has_local_locks: bool = False) -> FuseCalls:
-    return FuseCalls(LIBRARY, m.a, m.said.append, has_local_locks=has_local_locks)
+class Device:
+    """Sends the requests of thread 7 of `USER`, and takes the place of the channel for the answers."""
+
+    def __init__(self, mount: Kernel, said: list[str]) -> None:
+        self.calls = FuseCalls(self, mount.files, said.append)
+        self.uniques = itertools.count(1)
+        self._answers: dict[int, asyncio.Future[bytes]] = {}
+
+    def answer(self, unique: int, content: bytes = b"", error: int = 0) -> None:
+        future = self._answers.pop(unique)
+        future.set_exception(OSError(error, "")) if error else future.set_result(content)
+
+    def send(self, opcode: int, node: int, body: bytes = b"") -> asyncio.Future[bytes]:
+        unique = next(self.uniques)
+        answer = self._answers[unique] = asyncio.Future()
+        self.calls.receive(KernelRequest(opcode, unique, node, USER, GROUP, 7, body))
+        return answer
+
+    async def entry(self, opcode: int, node: int, body: bytes) -> SimpleNamespace:
+        answer = await self.send(opcode, node, body)
+        values = kernel.ATTR.unpack_from(answer, kernel.ENTRY_OUT.size)
+        names = "ino size blocks atime mtime ctime atime_ns mtime_ns ctime_ns mode links uid gid rdev"
+        attributes = dict(zip(names.split(), values, strict=False))
+        return SimpleNamespace(node=kernel.ENTRY_OUT.unpack_from(answer)[0], **attributes)
+
+    async def look_up(self, name: bytes, folder: int = ROOT) -> SimpleNamespace:
+        return await self.entry(Opcode.LOOKUP, folder, name + b"\0")
+
+    async def open(self, name: bytes, flags: int) -> tuple[int, int]:
+        node = (await self.look_up(name)).node
+        return node, kernel.OPEN_OUT.unpack(await self.send(Opcode.OPEN, node, kernel.WORD_IN.pack(flags)))[0]
+
+    async def write(self, node: int, handle: int, content: bytes, offset: int = 0, flags: int = 0) -> None:
+        await self.send(Opcode.WRITE, node, kernel.IO_IN.pack(handle, offset, len(content), 0, flags) + content)
+
+    def set(self, node: int, given: int, *, handle=0, size=0, mtime_s=0, uid=0) -> asyncio.Future[bytes]:
+        return self.send(Opcode.SETATTR, node, kernel.SETATTR_IN.pack(given, handle, size, mtime_s, 0, 0, uid, 0))
+
+
+def test_the_structs_have_the_sizes_of_the_kernel():
+    names = "IN_HEADER OUT_HEADER INIT_OUT ATTR ENTRY_OUT ATTR_OUT SETATTR_IN MKNOD_IN IO_IN LK_IN STATFS_OUT STORE"
+
+    assert [getattr(kernel, name).size for name in names.split()] == [40, 16, 64, 88, 40, 16, 88, 16, 40, 48, 80, 24]
+
+
+@with_mounts
+async def test_the_mount_asks_only_for_the_features_that_it_serves(m):
+    answer = await Device(m.a, m.said).send(Opcode.INIT, 0, kernel.INIT_IN.pack(7, 45, 1 << 17, (1 << 32) - 1))
+
+    assert kernel.INIT_OUT.unpack(answer)[:4] == (7, 31, 1 << 17, 0x44042B)
+
+
+def test_the_channel_passes_each_request_on_and_sends_each_answer_in_one_piece():
+    async def talk():
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        channel = KernelChannel(ours.detach())
+        received = asyncio.Future()
+        channel.listen(received.set_result)
+        with theirs:
+            theirs.send(kernel.IN_HEADER.pack(42, Opcode.LOOKUP, 5, ROOT, USER, GROUP, 7) + b"a\0")
+            assert await received == (Opcode.LOOKUP, 5, ROOT, USER, GROUP, 7, b"a\0")
+            channel.answer(5, error=errno.ENOENT)
+            assert theirs.recv(99) == kernel.OUT_HEADER.pack(16, -errno.ENOENT, 5)
+            channel.close()
+
+    asyncio.run(talk())
 
 
 @with_mounts
 async def test_o_append_ignores_the_offset_that_the_kernel_has_guessed(m):
     await m.files.put(b"old ", "/f", mode=0o640)
-    calls = calls_of(m)
-    info = SimpleNamespace(flags=APPEND)
+    device = Device(m.a, m.said)
+    node, handle = await device.open(b"f", APPEND)
+    await device.write(node, handle, b"new", 0, APPEND)
+    await device.send(Opcode.FLUSH, node, kernel.FLUSH_IN.pack(handle, 1))
 
-    def append():
-        calls.open("/f", info)
-        calls.write(None, b"new", 0, info)
-        calls.flush(None, info)
-        return calls.getattr("/f")
-
-    found = await asyncio.to_thread(append)
+    found = await device.look_up(b"f")
 
     assert await m.stored() == {"f": b"old new"}
-    assert (found["st_mode"], found["st_size"], found["st_blocks"]) == (stat.S_IFREG | 0o640, 7, 1)
+    assert (found.mode, found.size, found.blocks, found.links) == (stat.S_IFREG | 0o640, 7, 1, 1)
 
 
 @pytest.mark.parametrize("flag", ["O_SYNC", "O_DSYNC"])
 @with_mounts
 async def test_a_synchronous_write_is_stored_when_it_returns(m, flag):
-    calls = calls_of(m)
-    info = SimpleNamespace(flags=APPEND | getattr(os, flag))
-    await asyncio.to_thread(calls.open, "/f", info)
+    await m.files.create("/f")
+    device = Device(m.a, m.said)
 
-    assert await asyncio.to_thread(calls.write, None, b"safe", 0, info) == 4
+    await device.write(*await device.open(b"f", APPEND), b"safe", 0, APPEND | getattr(os, flag))
+
     assert await m.stored() == {"f": b"safe"}
 
 
 @with_mounts
-async def test_two_versions_never_both_fill_the_cache_of_the_kernel(m):
-    calls = calls_of(m)
+async def test_a_plain_write_has_its_offset_and_is_stored_by_fsync_or_by_the_release(m):
+    await m.files.put(b"old", "/other")
+    device = Device(m.a, m.said)
+    made = await device.send(Opcode.CREATE, ROOT, kernel.CREATE_IN.pack(os.O_WRONLY, stat.S_IFREG | 0o600) + b"f\0")
+    node = kernel.NUMBER.unpack_from(made)[0]
+    handle, _ = kernel.OPEN_OUT.unpack(made[-kernel.OPEN_OUT.size :])
+    await device.write(node, handle, b"xyz", 1)
+    await device.set(node, kernel.FATTR_SIZE | kernel.FATTR_FH, handle=handle, size=3)
+    assert await m.stored() == {"other": b"old"}
+    await device.send(Opcode.FSYNC, node, kernel.NUMBER.pack(handle))
+    found = await m.files.stat("/f")
+    assert (await m.files.read("/f"), found.mode, found.owner, found.group) == (b"\0xy", 0o600, USER, GROUP)
 
-    def read(handle, lock_owner=0):
-        return asyncio.to_thread(calls.read, None, 9, 0, SimpleNamespace(fh=handle, lock_owner=lock_owner))
+    await device.write(node, handle, b"w")
+    await device.send(Opcode.RELEASE, node, kernel.NUMBER.pack(handle))
+    await device.send(Opcode.RENAME, ROOT, kernel.NUMBER.pack(ROOT) + b"f\0other\0")
+    await device.set(node, kernel.FATTR_SIZE, size=2)
 
-    async def open_version(content, flags=os.O_RDONLY):
-        await m.files.put(content, "/f")
-        return await m.a.open("/f", flags)
-
-    await open_version(b"of tail")
-    old = await open_version(b"old")
-    await open_version(b"of a log", APPEND)
-    assert await read(old) == b"old"
-    new = await open_version(b"new")
-
-    assert await errno_of(read(old)) == await errno_of(read(new)) == errno.ESTALE
-    assert (await read(old, lock_owner=1), await read(new, lock_owner=1)) == (b"old", b"new")
-
-    await m.a.release(old)
-    assert await read(new) == b"new"
-    await m.a.remove("/f")
-    assert await read(new) == b"new"
-
-
-@pytest.mark.parametrize(("flags", "number"), [(os.O_WRONLY | os.O_APPEND, errno.ESTALE), (os.O_RDONLY, errno.ENOENT)])
-@with_mounts
-async def test_the_kernel_looks_again_if_the_file_of_a_writer_has_gone_since_it_was_found(m, flags, number):
-    opening = asyncio.to_thread(calls_of(m).open, "/rotated", SimpleNamespace(flags=flags))
-
-    assert await errno_of(opening) == number
+    assert await m.stored() == {"other": b"wx"}
 
 
 @with_mounts
-async def test_a_time_may_be_left_out_or_be_now(m):
+async def test_a_time_may_be_left_out_or_be_now_or_be_beyond_what_is_stored(m):
     await m.files.create("/f", mtime_ns=5)
-    calls = calls_of(m)
+    device = Device(m.a, m.said)
+    node = (await device.look_up(b"f")).node
 
-    await asyncio.to_thread(calls.utimens, "/f", (1, UTIME_OMIT))
+    await device.set(node, kernel.FATTR_ATIME)
     assert (await m.files.stat("/f")).mtime_ns == 5
-
-    await asyncio.to_thread(calls.utimens, "/f", (1, UTIME_NOW))
+    await device.set(node, kernel.FATTR_MTIME | kernel.FATTR_MTIME_NOW)
     assert (await m.files.stat("/f")).mtime_ns > 10**18
+    await device.set(node, kernel.FATTR_MTIME, mtime_s=-(1 << 40))
+    assert (await m.files.stat("/f")).mtime_ns == 1 - (1 << 63)
+
+
+@with_mounts
+async def test_owners_are_shown_and_changed_only_where_others_may_enter(m):
+    shared = Device(m.mount(allows_others=True), m.said)
+    private = Device(m.a, m.said)
+    await m.files.mkdir("/old")
+    folder = await shared.entry(Opcode.MKDIR, ROOT, kernel.WORD_IN.pack(0o2775) + b"team\0")
+    await shared.set(folder.node, kernel.FATTR_GID)
+    pipe = await shared.entry(Opcode.MKNOD, folder.node, kernel.MKNOD_IN.pack(stat.S_IFCHR | 0o600, 259) + b"\xff\0")
+    inner = await shared.entry(Opcode.MKDIR, folder.node, kernel.WORD_IN.pack(0o700) + b"inner\0")
+
+    assert (pipe.mode, pipe.rdev, pipe.uid, pipe.gid) == (stat.S_IFCHR | 0o600, 259, USER, 0)
+    assert (await shared.look_up(b"\xff", folder.node)).ino == pipe.ino
+    assert (inner.mode, (await shared.look_up(b"team")).links) == (stat.S_IFDIR | 0o2700, 3)
+    assert (await shared.look_up(b"old")).uid == (await private.look_up(b"team")).uid == os.getuid()
+    node = (await private.look_up(b"team")).node
+    assert await errno_of(private.set(node, kernel.FATTR_UID, uid=os.getuid() + 1)) == errno.EPERM
+    await private.set(node, kernel.FATTR_UID, uid=os.getuid())
+    assert (await m.files.stat("/team")).owner == USER
+
+
+@pytest.mark.parametrize("opcode", [Opcode.READDIR, Opcode.READDIRPLUS], ids=lambda each: each.name)
+@with_mounts
+async def test_a_listing_comes_in_pieces_with_the_ids(m, opcode):
+    ids = {name: (await m.files.create(f"/{name}")).id for name in ("a", "bb", "c" * 255)}
+    mount = m.mount(cache_s=3_600.0)
+    device = Device(mount, m.said)
+    handle, _ = kernel.OPEN_OUT.unpack(await device.send(Opcode.OPENDIR, ROOT))
+    skipped = kernel.ENTRY_OUT.size + kernel.ATTR.size if opcode == Opcode.READDIRPLUS else 0
+    found = {}
+    offset = 0
+    while piece := await device.send(opcode, ROOT, kernel.IO_IN.pack(handle, offset, 280 + skipped, 0, 0)):
+        while piece:
+            ino, offset, size, _ = kernel.DIRENT.unpack_from(piece, skipped)
+            start = skipped + kernel.DIRENT.size
+            found[piece[start : start + size].decode()] = ino
+            piece = piece[start + size + -size % 8 :]
+
+    assert found == {".": ROOT, "..": ROOT, **ids}
+    nodes = [mount.files.nodes.latest(mount.remote.era, each) for each in ids.values()]
+    assert [node is not None for node in nodes] == [opcode == Opcode.READDIRPLUS] * 3
+    forgotten = b"".join(kernel.FORGET_ONE.pack(node.number, 1) for node in nodes if node is not None)
+    device.calls.receive(KernelRequest(Opcode.BATCH_FORGET, 0, 0, 0, 0, 0, bytes(8) + forgotten))
+    assert mount.files.nodes.latest(mount.remote.era, ids["a"]) is None
 
 
 @with_mounts
 async def test_what_cannot_work_has_its_error_number(m):
     await m.files.create("/f")
     await m.files.create("/g")
-    calls = calls_of(m)
+    device = Device(m.a, m.said)
+    node, handle = await device.open(b"f", os.O_RDWR)
     refusals = [
-        (errno.EPERM, calls.link, "/h", "/f"),
-        (errno.EPERM, calls.mknod, "/p", stat.S_IFIFO, 0),
-        (errno.EPERM, calls.chown, "/f", os.getuid() + 1, -1),
-        (errno.EPERM, calls.chown, "/f", -1, os.getgid() + 1),
-        (errno.ENOLCK, calls.lock, None, None, 0, None),
-        (errno.ENOLCK, calls.flock, None, None, 0),
-        (errno.EEXIST, calls.rename, b"/f", b"/g", RENAME_NOREPLACE),
-        (errno.EINVAL, calls.rename, b"/f", b"/g", 2),
+        (errno.EPERM, device.send(Opcode.LINK, ROOT)),
+        (errno.ENOSYS, device.send(21, ROOT)),
+        (errno.EEXIST, device.send(Opcode.RENAME2, ROOT, kernel.RENAME2_IN.pack(ROOT, 1) + b"f\0g\0")),
+        (errno.EINVAL, device.send(Opcode.RENAME2, ROOT, kernel.RENAME2_IN.pack(ROOT, 2) + b"f\0g\0")),
+        (errno.EFBIG, device.set(node, kernel.FATTR_SIZE | kernel.FATTR_FH, handle=handle, size=1 << 60)),
     ]
 
-    for number, call, *arguments in refusals:
-        assert await errno_of(asyncio.to_thread(call, *arguments)) == number
-    calls.chown("/f", os.getuid(), os.getgid())
-    assert not hasattr(calls_of(m, has_local_locks=True), "lock"), "so the kernel serves them"
+    assert [await errno_of(answer) for _, answer in refusals] == [number for number, _ in refusals]
+
+
+@pytest.mark.parametrize(("end", "number"), [("signal", errno.EINTR), ("unmount", errno.ENOTCONN)])
+@with_mounts
+async def test_a_wait_for_a_lock_ends_with_a_signal_or_with_the_mount(m, end, number):
+    await m.b.lock(await m.b.open("/f", APPEND), "exclusive", 0, 9)
+    device = Device(m.a, m.said)
+    node, handle = await device.open(b"f", os.O_RDWR)
+    wanted = kernel.LK_IN.pack(handle, 1 << 63, 5, 5, fcntl.F_WRLCK, 7, 0)
+    assert kernel.LOCK.unpack(await device.send(Opcode.GETLK, node, wanted)) == (0, 9, fcntl.F_WRLCK, 0)
+    waiting = device.send(Opcode.SETLKW, node, wanted)
+
+    if end == "signal":
+        device.calls.receive(
+            KernelRequest(Opcode.INTERRUPT, 0, 0, 0, 0, 0, kernel.NUMBER.pack(next(device.uniques) - 1))
+        )
+    else:
+        await device.calls.stop()
+
+    assert await errno_of(waiting) == number
 
 
 @with_mounts
 async def test_a_fault_is_printed_and_an_ended_mount_serves_nothing(m):
-    calls = calls_of(m)
+    device = Device(m.a, m.said)
 
-    assert await errno_of(asyncio.to_thread(calls.read, None, 1, 0, SimpleNamespace(fh=99, lock_owner=1))) == errno.EIO
+    assert await errno_of(device.send(Opcode.FSYNC, ROOT, kernel.NUMBER.pack(99))) == errno.EIO
     assert "KeyError: 99" in m.said[0]
 
-    await calls.stop()
+    await device.calls.stop()
 
-    assert await errno_of(asyncio.to_thread(calls.getattr, "/")) == errno.ENOTCONN
-
-
-@with_mounts
-async def test_a_plain_write_has_its_offset_and_is_stored_by_fsync_or_by_the_release(m):
-    await m.files.put(b"old", "/other")
-    calls = calls_of(m)
-    info = SimpleNamespace(flags=os.O_WRONLY | os.O_CREAT)
-    await asyncio.to_thread(calls.create, "/f", stat.S_IFREG | 0o600, info)
-    await asyncio.to_thread(calls.write, None, b"xyz", 1, info)
-    await asyncio.to_thread(calls.truncate, None, 3, SimpleNamespace(contents=info))
-    assert await m.stored() == {"other": b"old"}
-    await asyncio.to_thread(calls.fsync, None, 0, info)
-    assert (await m.files.read("/f"), (await m.files.stat("/f")).mode) == (b"\0xy", 0o600)
-
-    await asyncio.to_thread(calls.write, None, b"w", 0, info)
-    await asyncio.to_thread(calls.release, None, info)
-    await asyncio.to_thread(calls.rename, b"/f", b"/other", 0)
-    await asyncio.to_thread(calls.truncate, b"/other", 2, None)
-
-    assert await m.stored() == {"other": b"wx"}
+    assert await errno_of(device.look_up(b"f")) == errno.ENOTCONN
 
 
 @with_mounts
 async def test_the_end_of_a_mount_waits_for_a_store_in_progress(m):
-    calls = calls_of(m)
-    info = SimpleNamespace(fh=await written(m.a, "/f", b"whole"))
-    is_storing = asyncio.Event()
-    m.cluster.before = lambda _server, _message: is_storing.set()
-    closing = asyncio.create_task(asyncio.to_thread(calls.flush, None, info))
-    await is_storing.wait()
+    await m.files.create("/f")
+    device = Device(m.a, m.said)
+    node, handle = await device.open(b"f", os.O_WRONLY)
+    await device.write(node, handle, b"whole")
+    closing = device.send(Opcode.FLUSH, node, kernel.FLUSH_IN.pack(handle, 1))
 
-    await calls.stop()
+    await device.calls.stop()
 
     assert m.cluster.namespace.lifetimes.byte_count == 5
     await closing
@@ -178,12 +273,13 @@ def test_only_a_descriptor_for_writing_counts_as_still_open(tmp_path):
     point = MountPoint(tmp_path)
 
     def still_writes(thread=None):
-        return asyncio.run(point.still_writes(threading.get_native_id() if thread is None else thread, "/f"))
+        thread = threading.get_native_id() if thread is None else thread
+        return asyncio.run(point.still_writes(thread, (tmp_path / "f").stat().st_ino, "f"))
 
     with (tmp_path / "f").open("w"):
         assert still_writes()
         assert not still_writes(0), "the kernel gives 0 for a process of another namespace"
-    with (tmp_path / "f").open():
+    with (tmp_path / "f").open(), (tmp_path / "other").open("w"):
         assert not still_writes()
 
 
@@ -239,21 +335,12 @@ def test_only_a_dead_mount_of_zactor_is_removed(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("lacking", "text"),
     [
-        ("mfusepy", "mfusepy 3.2 or newer, which is not installed: .* install .*'mfusepy>=3.2,<4'"),
-        ("libfuse", "FUSE 3, which is not installed: sudo dnf install fuse3"),
         ("fusermount3", "FUSE 3, which is not installed: sudo dnf install fuse3"),
         ("device", "which is missing: sudo modprobe fuse"),
     ],
 )
 def test_without_fuse_the_error_has_the_command_that_installs_it(tmp_path, monkeypatch, lacking, text):
-    def load_library():
-        if lacking == "libfuse":
-            raise OSError("Unable to find libfuse")
-        return LIBRARY
-
     programs = {"dnf", "fusermount3"} - {lacking}
-    monkeypatch.setattr(libraries, "installed_version", lambda each: None if each.name == lacking else "")
-    monkeypatch.setattr(mount_point, "load_library", load_library)
     monkeypatch.setattr(mount_point.shutil, "which", lambda name: name if name in programs else None)
     monkeypatch.setattr(mount_point, "DEVICE", tmp_path / "fuse")
 

@@ -74,7 +74,7 @@ async def test_a_descriptor_stores_again_after_its_own_store(m):
     assert await m.a.read(handle, 0, 99) == await read(m.b, "/f") == b"one two three"
 
 
-@pytest.mark.parametrize("change", ["replace", "append", "remove", "rename", "create"])
+@pytest.mark.parametrize("change", ["replace", "append", "remove", "rename onto", "create"])
 @with_mounts
 async def test_close_fails_with_estale_if_another_writer_was_faster(m, change):
     if change != "create":
@@ -82,8 +82,9 @@ async def test_close_fails_with_estale_if_another_writer_was_faster(m, change):
     handle = await written(m.a, "/f", b"mine")
     if change == "remove":
         await m.b.remove("/f")
-    elif change == "rename":
-        await m.b.rename("/f", "/g")
+    elif change == "rename onto":
+        await m.files.put(b"theirs", "/g")
+        await m.b.rename("/g", "/f")
     else:
         await write(m.b, "/f", b"theirs", APPEND if change == "append" else NEW)
     theirs = await m.stored()
@@ -189,15 +190,15 @@ async def test_a_call_may_meet_a_store_at_any_moment(m, call):
 @with_mounts
 async def test_a_new_file_is_found_when_its_store_overtakes_the_answer_to_a_stat(m, monkeypatch):
     handle = await written(m.a, "/f", b"new")
-    stat = m.a._files.stat
+    query = m.a.remote.metadata.query
 
-    async def slow_stat(path, follow):
+    async def slow_query(question, kind):
         try:
-            return await stat(path, follow)
+            return await query(question, kind)
         finally:
             await m.a.sync(handle)
 
-    monkeypatch.setattr(m.a._files, "stat", slow_stat)
+    monkeypatch.setattr(m.a.remote.metadata, "query", slow_query)
 
     assert (await m.a.status("/f")).size == 3
 
@@ -343,12 +344,15 @@ async def test_truncation_fetches_only_what_stays(m, size):
 
 
 @with_mounts
-async def test_an_appender_cannot_rewrite_a_version_that_has_gone(m):
+async def test_a_descriptor_that_only_appends_cuts_the_present_version(m):
     await m.files.put(b"old", "/f")
     handle = await m.a.open("/f", APPEND)
     await m.files.put(b"new", "/f")
 
-    assert await errno_of(m.a.truncate_open(handle, 2)) == errno.ESTALE
+    await m.a.truncate_open(handle, 2)
+    await close(m.a, handle)
+
+    assert await m.stored() == {"f": b"ne"}
 
 
 # --- reading
@@ -462,9 +466,9 @@ async def test_mode_and_time_that_are_set_before_the_close_stay(m, flags):
 async def test_a_link_has_a_time_of_its_own(m):
     await m.files.put(b"", "/f", mtime_ns=1)
     await m.a.make_link("/l", "f")
-    await m.a.set_time("/l", 1 << 70)
+    await m.a.set_time("/l", (1 << 63) - 1)
 
-    assert await m.b.read_link("/l") == "f"
+    assert (await m.b.walk("/l")).stat.target == "f"
     assert await m.b.status("/l") == ("link", 1, 0o777, (1 << 63) - 1)
     assert (await m.b.status("/f")).mtime_ns == 1
 
@@ -476,9 +480,7 @@ async def test_refusals_have_the_usual_numbers(m):
     assert await errno_of(m.a.open("/none", os.O_RDONLY)) == errno.ENOENT
     assert await errno_of(m.a.set_mode("/none", 0)) == errno.ENOENT
     assert await errno_of(m.a.remove("/none")) == errno.ENOENT
-    assert await errno_of(m.a.open("/", NEW)) == errno.EISDIR
     assert await errno_of(m.a.status("/" + "x" * 256)) == errno.ENAMETOOLONG
-    assert await errno_of(m.a.read_link("/f")) == errno.EINVAL
     assert await errno_of(m.a.check_access("/f", os.X_OK)) == errno.EACCES
     assert m.said == []
 
@@ -579,7 +581,7 @@ async def test_calls_fail_while_the_servers_are_away_and_work_afterwards(m, monk
     assert await m.a.read(reader, 0, 10) == LARGE[:10]
     assert await m.files.read("/f") == b"kept"
     assert [text.partition(",")[0] for text in m.said] == [
-        "/large: the servers do not answer",
+        "/: the servers do not answer",
         "the metadata server answers again",
     ]
 
@@ -624,7 +626,7 @@ async def test_progress_begins_the_time_again(m, monkeypatch):
     handle = await written(m.a, "/f", LARGE * 25)
     began_s = now_s
     m.cluster.before = take_long
-    m.a._remote._timeout_s = 45.0
+    m.a.remote._timeout_s = 45.0
     await close(m.a, handle)
 
     assert now_s - began_s > 45.0
@@ -648,12 +650,14 @@ async def test_the_next_mount_removes_only_the_unchanged_reservations_of_a_dead_
     for path in ("/d/unfinished", "/replaced", "/removed"):
         await written(m.a, path, b"part", EXCLUSIVE)
     await write(m.a, "/empty", b"", EXCLUSIVE)
-    await m.a.rename("/d", "/e")
+    await m.b.rename("/d", "/e")
     await m.b.open("/alive", EXCLUSIVE)
     await m.files.create("/replaced", replace=True)
     await m.files.remove("/removed")
+    await m.files.create("/of 0.4", mtime_ns=7)
+    (m.folder / "0.reserved").write_bytes(b'["/old name", 7]\n["/of 0.4", 7]\n')
     (m.folder / "cut.reserved").write_bytes(b'["/emp')
-    for descriptor in m.a._descriptors.values():  # the system closes the files of a killed process
+    for descriptor in m.a.files.descriptors.values():  # the system closes the files of a killed process
         descriptor.file.reservation._file.close()
         descriptor.file.reservation = None
 
@@ -662,20 +666,21 @@ async def test_the_next_mount_removes_only_the_unchanged_reservations_of_a_dead_
     assert await m.stored() == {"alive": b"", "empty": b"", "replaced": b""}
     assert await m.stored("/e") == {}
     assert len(list(m.folder.iterdir())) == 1
-    assert m.said == ["removed the empty file /e/unfinished, whose mount ended before the file was closed"]
+    said = "removed the empty file {}, whose mount ended before the file was closed"
+    assert m.said == [said.format("/of 0.4"), said.format("/d/unfinished")]
 
 
 @with_mounts
 async def test_a_reservation_that_is_replaced_during_its_removal_stays(m, monkeypatch):
     await m.a.open("/f", EXCLUSIVE)
-    stat = m.a._files.stat
+    query = m.a.remote.metadata.query
 
-    async def stat_and_lose_the_race(path, follow):
-        found = await stat(path, follow)
+    async def ask_and_lose_the_race(question, kind):
+        found = await query(question, kind)
         await m.files.put(b"theirs", "/f")
         return found
 
-    monkeypatch.setattr(m.a._files, "stat", stat_and_lose_the_race)
+    monkeypatch.setattr(m.a.remote.metadata, "query", ask_and_lose_the_race)
     await m.a.close()
 
     assert await m.stored() == {"f": b"theirs"}

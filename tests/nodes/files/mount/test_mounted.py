@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import shutil
 import subprocess
@@ -36,6 +35,8 @@ mount_on() {
     mounted=$!
     soon grep -q 'mounted on' "$1.log"
 }
+find_leader() { leader=$(zactor raft status --json | python -c "$LEADER") && [ -n "$leader" ]; }
+kill_some() { soon find_leader; zactor kill "$1" "$leader"; }
 ip link set lo up
 zactor up -d disk.yaml > /dev/null
 """
@@ -43,8 +44,6 @@ zactor up -d disk.yaml > /dev/null
 REAL_PROGRAMS = r"""
 used() { zactor fs df --json | grep -o '"used":[0-9]*'; }
 is_as_before() { [ "$(used)" = "$used_before" ] && [ "$(df a)" = "$df_before" ]; }
-find_leader() { leader=$(zactor raft status --json | python -c "$LEADER") && [ -n "$leader" ]; }
-kill_some() { soon find_leader; zactor kill "$1" "$leader"; }
 append() {
     for ((number = 1; ; number++)); do
         echo "$1 $number" >> "$1/work/log"
@@ -127,9 +126,18 @@ def errno_of(call, *arguments):
     except OSError as error:
         return errno.errorcode[error.errno]
 
+def sent(source):
+    with tempfile.TemporaryFile() as copy:
+        os.sendfile(copy.fileno(), source, 0, 99)
+        return os.pread(copy.fileno(), 99, 0)
+
+def mapped(source):
+    return mmap.mmap(source, 0, access=mmap.ACCESS_COPY)[:]
+
 Path("a/f").write_text("old")
 reader = os.open("b/f", os.O_RDONLY)
 slower = os.open("b/f", os.O_WRONLY)
+assert mapped(reader) == b"old"
 with open("a/f", "w") as file:
     file.write("newer")
     file.flush()
@@ -137,7 +145,12 @@ with open("a/f", "w") as file:
     assert Path("b/f").read_text() == "old"
 assert (Path("b/f").read_text(), os.read(reader, 99)) == ("newer", b"old")
 newer = os.open("b/f", os.O_RDONLY)
-assert errno_of(os.sendfile, os.open("copy", os.O_WRONLY | os.O_CREAT), reader, 0, 9) == "ESTALE"
+assert (os.fstat(reader).st_size, os.fstat(newer).st_size) == (3, 5)
+assert os.fstat(reader).st_ino == os.fstat(newer).st_ino == os.stat("a/f").st_ino
+assert (sent(newer), sent(reader), mapped(newer), mapped(reader)) == (b"newer", b"old", b"newer", b"old")
+fcntl.flock(reader, fcntl.LOCK_SH)
+assert (sent(reader), mapped(reader), os.pread(reader, 9, 0)) == (b"newer",) * 3
+fcntl.flock(reader, fcntl.LOCK_UN)
 assert Path(shutil.copyfile("b/f", "copy")).read_text() == "newer"
 os.close(newer)
 os.write(slower, b"x")
@@ -158,19 +171,142 @@ with tempfile.TemporaryFile(dir="a") as file:
     file.write(b"nameless")
     file.truncate(4)
     file.seek(0)
-    assert file.read() == b"name"
+    assert (file.read(), os.fstat(file.fileno()).st_size, os.fstat(file.fileno()).st_nlink) == (b"name", 4, 0)
 
-assert errno_of(os.link, "a/f", "a/g") == errno_of(os.mkfifo, "a/g") == errno_of(os.chown, "a/f", 77, 77) == "EPERM"
-assert errno_of(fcntl.flock, held, fcntl.LOCK_EX) == errno_of(fcntl.lockf, held, fcntl.LOCK_EX) == "ENOLCK"
+assert errno_of(os.link, "a/f", "a/g") == errno_of(os.chown, "a/f", 77, 77) == "EPERM"
+fcntl.lockf(held, fcntl.LOCK_EX)
+assert errno_of(fcntl.lockf, os.open("b/lock", os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB) == "EAGAIN"
+fcntl.lockf(os.open("c/lock", os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)  # with --local-locks
 assert errno_of(os.setxattr, "a/f", "user.a", b"") == "ENOTSUP"
 assert errno_of(mmap.mmap, os.open("a/lock", os.O_RDWR), 0) == "ENODEV"
-fcntl.flock(os.open("b/f", os.O_RDONLY), fcntl.LOCK_EX)
-assert errno_of(fcntl.flock, os.open("b/f", os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB) == "EAGAIN"
+fcntl.flock(os.open("c/f", os.O_RDONLY), fcntl.LOCK_EX)
+assert errno_of(fcntl.flock, os.open("c/f", os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB) == "EAGAIN"
 assert sorted(os.listdir("b")) == ["f", "lock"]
 """
 
+SQLITE_WRITER = """
+import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], timeout=600, isolation_level=None)
+for _ in range(int(sys.argv[2])):
+    database.execute("begin immediate")
+    database.execute("create table if not exists counts (n, filler)")
+    database.execute("insert into counts select count(*), randomblob(3000) from counts")
+    database.execute("commit")
+"""
+
+SQLITE_CHECK = """
+import sqlite3, sys
+database = sqlite3.connect(sys.argv[1])
+assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+assert [n for n, in database.execute("select n from counts")] == list(range(int(sys.argv[2])))
+try:
+    database.execute("pragma journal_mode=wal")
+    database.execute("insert into counts values (0, 0)")
+except sqlite3.OperationalError:
+    sys.exit()
+sys.exit("WAL was not refused")
+"""
+
+SAVES = """
+import os, subprocess
+saving = subprocess.Popen(["bash", "-ec", "for n in $(seq 60); do seq $n > a/.new; mv a/.new a/saved; done"])
+while saving.poll() is None:
+    for mount in "ab":
+        with open(f"{mount}/saved") as file:
+            lines = file.read().split()
+        assert lines == [str(n + 1) for n in range(len(lines))] and lines
+assert saving.returncode == 0
+"""
+
+SHARED_WORK = r"""
+mount_on a
+mount_on b
+mount_on c --cache 1s
+
+echo 1 > a/saved
+python -c "$SAVES"
+
+writers=()
+for each in a a b c; do python -c "$SQLITE_WRITER" $each/counts.db 8 & writers+=($!); done
+for each in "${writers[@]}"; do wait $each; done
+python -c "$SQLITE_CHECK" b/counts.db 32
+
+count() { for _ in $(seq 10); do (flock 9; echo $(($(cat $1/count) + 1)) > $1/count) 9> $1/count.lock; done; }
+echo 0 > a/count
+count a &
+first=$!
+count c
+wait $first
+[ "$(cat b/count)" = 20 ]
+flock a/count.lock sh -c '! flock -n b/count.lock true && ! flock -w 0.3 b/count.lock true'
+flock -n b/count.lock true
+
+exec 8>> a/log
+tail -s 0.1 -f b/log > followed 8>&- &
+following=$!
+python -uc 'import time; print("first"); print("second"); time.sleep(999)' >&8 &
+soon grep -q second followed
+echo third >> c/log
+soon grep -q third followed
+kill $! $following
+exec 8>&-
+[ "$(xargs < followed)" = 'first second third' ]
+
+mkdir a/project
+printf 'out: in\n\tcp in out\n' > a/project/Makefile
+echo 1 > a/project/in
+make -sC a/project
+make -qC b/project
+echo 2 > b/project/in
+make -sC a/project
+[ "$(cat b/project/out)" = 2 ]
+python -m venv --without-pip c/venv
+b/venv/bin/python -c 'import sys; assert sys.prefix.endswith("b/venv")'
+cp "$(type -P echo)" a/echo
+[ "$(b/echo runs)" = runs ]
+
+PYTHONPATH=$REPOSITORY python -m tests.nodes.files.mount.model a b 1 600 &
+story=$!
+soon test -d a/story-1/d
+for server in store/0 store/1; do kill -0 $story; kill_some $server; sleep 3; done
+wait $story
+[ -z "$(grep -hv 'mounted on\|the changes are discarded: another writer' a.log b.log c.log)" ]
+"""
+
+USERS_AND_RESTORE = r"""
+as() { setpriv --reuid "$1" --regid "$1" --clear-groups "${@:2}"; }
+chmod 755 .
+mount_on a --allow-other
+mount_on b
+mkdir -m 1777 a/tmp
+fails 'Permission denied' as 1001 ls b
+fails 'Permission denied' as 1001 touch a/file
+as 1001 sh -c 'umask 077; echo secret > a/tmp/mine; mkfifo a/tmp/pipe'
+fails 'Permission denied' as 1002 cat a/tmp/mine
+fails 'not permitted' as 1002 rm -f a/tmp/mine
+[ "$(stat -c '%u %F' a/tmp/mine a/tmp/pipe b/tmp/pipe | xargs)" = '1001 regular file 1001 fifo 0 fifo' ]
+mknod a/null c 1 3
+fails 'Permission denied' cat a/null
+cp "$(type -P id)" a/id
+chmod 4755 a/id
+[ "$(as 1001 a/id -u)" = 1001 ]
+
+ino=$(stat -c %i b/tmp/mine)
+zactor save saved.zsave
+coproc python -uc 'import os; held = os.open("b/tmp/mine", 0); print(); input(); os.read(held, 1)' 2> held.said
+read -r -u "${COPROC[0]}"
+zactor down
+zactor restore saved.zsave -t disk.yaml --yes
+zactor up -d disk.yaml > /dev/null
+echo >&"${COPROC[1]}"
+soon grep -q 'Stale file handle' held.said
+soon cat b/tmp/mine
+[ "$(stat -c %i b/tmp/mine)" = "$ino" ]
+"""
+
 BAD_INPUT = r"""
-mount_on b --local-locks
+mount_on b
+mount_on c --local-locks
 mount_on a --call-timeout 5s
 fails 'is mounted already' zactor fs mount a
 python -c "$SYSTEM_CALLS"
@@ -178,7 +314,7 @@ python -c "$SYSTEM_CALLS"
 echo old > a/f
 head -c 40M /dev/zero > large
 fails 'No space left on device' cp large a/f
-fails 'No space left on device' sh -c 'cat large >> a/f'
+fails 'No space left on device' dd if=large of=a/f bs=40M oflag=append conv=notrunc
 [ "$(cat b/f)" = old ]
 
 zactor down
@@ -215,8 +351,8 @@ wait $mounted
 
 def run_story(folder: Path, story: str, *, replicas: int, capacity: str) -> None:
     """Run a story by bash. When it ends, its namespaces end, with all processes and mounts."""
-    if not all(map(shutil.which, ("fusermount3", "git", "rsync"))) or not importlib.util.find_spec("mfusepy"):
-        pytest.skip("needs FUSE: apt-get install fuse3 git rsync; pip install mfusepy")
+    if not all(map(shutil.which, ("fusermount3", "git", "rsync", "make"))):
+        pytest.skip("needs FUSE: apt-get install fuse3 git make rsync")
     if not os.access("/dev/fuse", os.W_OK) or subprocess.run([*APART, "true"], capture_output=True).returncode:
         pytest.skip("needs /dev/fuse, and the right to make namespaces: run it as root")
     (folder / "disk.yaml").write_text(TOPOLOGY.replace("REPLICAS", str(replicas)).replace("CAPACITY", capacity))
@@ -229,6 +365,9 @@ def run_story(folder: Path, story: str, *, replicas: int, capacity: str) -> None
         "REPOSITORY": str(ROOT),
         "LEADER": LEADER,
         "SYSTEM_CALLS": SYSTEM_CALLS,
+        "SQLITE_WRITER": SQLITE_WRITER,
+        "SQLITE_CHECK": SQLITE_CHECK,
+        "SAVES": SAVES,
     }
     command = [*APART, "timeout", "1800", "bash", "-eEc", f"{BEGINNING}{story}zactor down"]
     done = subprocess.run(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
@@ -239,6 +378,14 @@ def test_git_tar_rsync_and_appends_work_while_servers_are_killed_and_a_snapshot_
     if not (ROOT / ".git").exists():
         pytest.skip("this is no checkout of git")
     run_story(tmp_path, REAL_PROGRAMS, replicas=3, capacity="2GiB")
+
+
+def test_sqlite_flock_tail_make_and_random_calls_work_from_several_mounts(tmp_path):
+    run_story(tmp_path, SHARED_WORK, replicas=3, capacity="2GiB")
+
+
+def test_the_kernel_enforces_the_modes_and_a_restore_makes_descriptors_stale(tmp_path):
+    run_story(tmp_path, USERS_AND_RESTORE, replicas=1, capacity="256MiB")
 
 
 def test_errors_reach_the_program_and_a_mount_outlives_its_topology_and_its_own_death(tmp_path):

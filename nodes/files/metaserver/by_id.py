@@ -1,0 +1,278 @@
+"""The requests of mounts, which name a file by its lasting id, and a name by the id of its folder.
+
+A path may lead to another file at any moment, and a descriptor or a working folder must not. So nothing here walks a
+path: `Tables.places` leads from an id to its entry. The changes themselves are those of the requests by path. As in
+`changes.py`, each method first does all that can refuse.
+
+Ids mean nothing after the state has gone back in time, and locks are lost then. So each request names its *era*.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from zactor.errors import Refused
+from zactor.replication.statemachine import Entry
+
+from .. import operations as op
+from ..messages import (
+    PAGE_SIZE_MAX,
+    AlreadyExists,
+    BadCommit,
+    FileGone,
+    IsAFolder,
+    LockLost,
+    NotAFolder,
+    NotFound,
+    NotUpgraded,
+    OtherEra,
+)
+from ..paths import check_target, single_name
+from .changes import FOLDER_MODE, ContentChanges, check_expected
+from .sharing import SharingChanges
+from .tables import NAME_AT, ROOT, Facts, SymlinkInode
+from .tree import ResolvedPath
+
+if TYPE_CHECKING:
+    from .namespace import Namespace
+
+
+class RequestsById:
+    """Makes the changes and answers the queries that name ids."""
+
+    def __init__(self, namespace: Namespace, contents: ContentChanges, sharing: SharingChanges) -> None:
+        self._contents = contents
+        self._sharing = sharing
+        self._superblock = namespace.superblock
+        self._tables = namespace.tables
+        self._tree = namespace.tree
+        self._writes = namespace.writes
+        self._inodes = namespace.inodes
+        self._lifetimes = namespace.lifetimes
+        self._locks = namespace.locks
+
+    # --- changes
+    def change(self, change: op.ChangeById, entry: Entry) -> op.Outcome | None:
+        """Check the guard of a change, and make the change."""
+        self.check(change.guard, entry.session)
+        match change:
+            case op.ReserveIds():
+                first = self._superblock.next_inode
+                self._superblock.next_inode += change.count
+                return op.Reserved(first)
+            case op.MakeEntry():
+                return self._make(change, entry.time_ns)
+            case op.RemoveEntry():
+                return self._remove(change, entry.time_ns)
+            case op.MoveEntry():
+                return self._move(change, entry.time_ns)
+            case op.SetSettings():
+                return self._set(change, entry.time_ns)
+            case op.StoreFile():
+                return self._store(change, entry)
+            case op.SetLock():
+                return self._lock(change, entry)
+        assert isinstance(change, op.DropLocks), "the namespace pins files itself"
+        self._locks.end_session(entry.session)
+        return None
+
+    def check(self, guard: op.Guard, session: int) -> None:
+        """Raise `LockLost` or `OtherEra` unless the state is what the sender of a change counts on."""
+        if guard.lock_session and (guard.lock_session, guard.lock_era) != (session, self._superblock.era):
+            raise LockLost("the mount has lost its locks: it was silent for too long, or the files were restored")
+        self._check_era(guard.era)
+
+    def _check_era(self, era: int) -> None:
+        if era not in (0, self._superblock.era):
+            raise OtherEra("the file system was restored or made anew since the file was found; open it again")
+
+    def _make(self, change: op.MakeEntry, time_ns: int) -> op.Stat:
+        resolved = self._free_place(change.place)
+        settings = change.settings
+        if change.kind == "file":
+            facts = Facts(time_ns, 0, 0, settings.owner, settings.group, change.special, change.device)
+            create = op.Create("", mode=settings.mode, mtime_ns=settings.mtime_ns)
+            return self._contents.create_at(resolved, create, time_ns, facts)
+        if change.kind == "link":
+            check_target(change.target)
+            inode = self._tree.add_link(resolved, change.target, time_ns)
+        else:
+            inode = self._tree.add_folder(resolved.parent, resolved.name, FOLDER_MODE, time_ns, is_implied=False)
+        return self._apply_settings(resolved, inode, settings, time_ns)
+
+    def _remove(self, change: op.RemoveEntry, time_ns: int) -> op.Stat:
+        name = change.place.name
+        resolved = self._resolve(change.place)
+        inode = resolved.inode
+        if inode is None:
+            raise NotFound(f"there is no file or folder {name}")
+        if change.is_folder and inode not in self._tables.folders:
+            raise NotAFolder(f"{name} is not a folder")
+        if not change.is_folder and inode in self._tables.folders:
+            raise IsAFolder(f"{name} is a folder")
+        check_expected(op.Part(name, change.expected), inode)
+        stat = self._tree.stat(resolved.name, inode)
+        self._tree.remove_at(resolved, inode, name, time_ns)
+        self._lifetimes.unlinked(inode)
+        self._keep_folder(resolved.parent, time_ns)
+        return stat
+
+    def _move(self, change: op.MoveEntry, time_ns: int) -> op.Moved:
+        resolved = self._resolve(change.place)
+        goal = self._resolve(change.to)
+        names = (change.place.name, change.to.name)
+        replaced = self._tree.move(resolved, goal, *names, replace=change.replace, time_ns=time_ns)
+        assert resolved.inode is not None, "a missing name is refused"
+        self._keep_folder(resolved.parent, time_ns)
+        stat = self._tree.stat(goal.name, resolved.inode)
+        if replaced is None:
+            return op.Moved(stat)
+        replaced_id = self._tables.id_of(replaced)
+        self._lifetimes.unlinked(replaced)
+        return op.Moved(stat, replaced_id)
+
+    def _keep_folder(self, inode: int, time_ns: int) -> None:
+        """Make an implied folder permanent. No program expects a folder to vanish with its last entry."""
+        self._tree.make_permanent(inode, self._tables.folders[inode].mode, time_ns)
+
+    def _set(self, change: op.SetSettings, time_ns: int) -> op.Stat:
+        resolved, inode = self._find(change.id)
+        name = resolved.name.decode()
+        self._tree.check_writable(resolved, name)
+        check_expected(op.Part(name, change.expected), inode)
+        return self._apply_settings(resolved, inode, change.settings, time_ns)
+
+    def _apply_settings(self, resolved: ResolvedPath, inode: int, settings: op.Settings, time_ns: int) -> op.Stat:
+        fields = _given(mode=settings.mode, mtime_ns=settings.mtime_ns)
+        if inode not in self._tables.folders and isinstance(self._tables.leaf(inode), SymlinkInode):
+            fields.pop("mode", None)
+        self._tree.set_at(resolved, inode, time_ns, **fields)
+        self._tree.stamp(inode, time_ns, **_given(owner=settings.owner, group=settings.group))
+        return self._tree.stat(resolved.name, inode)
+
+    def _store(self, change: op.StoreFile, entry: Entry) -> op.Stat:
+        resolved, facts = self._prepare_store(change, entry.time_ns)
+        settings = change.settings
+        facts = msgspec.structs.replace(facts, **_given(owner=settings.owner, group=settings.group))
+        name = resolved.name.decode()
+        written = change.written
+        if written is None:
+            create = op.Create(name, mode=settings.mode, mtime_ns=settings.mtime_ns)
+            return self._contents.create_at(resolved, create, entry.time_ns, facts)
+        commit = op.Commit(
+            written.inode,
+            name,
+            written.size,
+            written.checksum,
+            written.chunks,
+            settings.mode,
+            mtime_ns=settings.mtime_ns,
+        )
+        chunks = self._writes.check(entry.session, commit)
+        if change.is_append:
+            return self._sharing.append_at(resolved, commit, chunks, entry.time_ns)
+        return self._contents.commit_at(resolved, commit, chunks, entry.time_ns, facts)
+
+    def _prepare_store(self, change: op.StoreFile, time_ns: int) -> tuple[ResolvedPath, Facts]:
+        """Check where a `StoreFile` goes, and return that name and the facts of the new version."""
+        if change.is_append and (change.written is None or change.place is not None):
+            raise BadCommit("an append needs a put, and a file that exists")
+        if change.place is not None:
+            resolved = self._free_place(change.place)
+            if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.places:
+                raise BadCommit(f"{change.id} is no reserved id")
+            return resolved, Facts(time_ns, change.id)
+        resolved, inode = self._find(change.id)
+        name = resolved.name.decode()
+        if self._inodes.file(inode) is None or self._tables.facts(inode).special:
+            raise BadCommit(f"{name} is no regular file")
+        self._tree.check_writable(resolved, name)
+        check_expected(op.Part(name, change.expected), inode)
+        return resolved, self._contents.next_facts(inode, time_ns)
+
+    def _lock(self, change: op.SetLock, entry: Entry) -> op.LockState:
+        lock = msgspec.structs.replace(change.lock, session=entry.session)
+        if lock.start > lock.end:
+            raise Refused(f"a lock cannot begin at {lock.start} and end at {lock.end}")
+        state = self._lock_state(change.id, lock, entry.index)
+        if state.conflict is None:
+            self._locks.set(change.id, lock)
+        return state
+
+    # --- queries
+    def answer(self, query: op.IdQuestion, index: int) -> op.Answer:
+        """Answer a query from the state at the log's `index`. Raises `Refused`."""
+        if not self._superblock.era:
+            raise NotUpgraded("not all metadata servers are known to run 0.5 or later")
+        self._check_era(query.era)
+        match query:
+            case op.GetEntry(name=""):
+                return self._found_by_id(query.id, index)
+            case op.GetEntry():
+                return self._found(self._resolve(op.Place(query.id, query.name)), index)
+            case op.GetEntries():
+                page = self._tree.page_of(self._folder(query.id), query.after, PAGE_SIZE_MAX)
+                return op.Entries(self._found_by_id(query.id, index), page)
+            case op.GetFile():
+                return self.content(query.id, query.version, index)
+            case op.GetLock():
+                return self._lock_state(query.id, query.lock, index)
+
+    def content(self, lasting_id: int, version: int | None, index: int) -> op.Found:
+        """Return a version of a file with its chunks: the inode `version`, also without a name, or the present one."""
+        resolved = self._find(lasting_id)[0] if version is None else ResolvedPath(0, b"", version)
+        file = None if resolved.inode is None else self._inodes.file(resolved.inode)
+        if resolved.inode is None or file is None:
+            raise FileGone(f"the file {lasting_id} has no such version any more")
+        chunks = tuple([self._inodes.chunk(*piece) for piece in self._inodes.pieces(resolved.inode, file)])
+        return msgspec.structs.replace(self._found(resolved, index), chunks=chunks)
+
+    def _lock_state(self, lasting_id: int, lock: op.FileLock, index: int) -> op.LockState:
+        return op.LockState(self._locks.conflict(lasting_id, lock), lock.session, self._found_by_id(lasting_id, index))
+
+    def _found_by_id(self, lasting_id: int, index: int) -> op.Found:
+        try:
+            resolved, _ = self._find(lasting_id)
+        except FileGone:
+            return op.Found(self._superblock.era, index, None)
+        return self._found(resolved, index)
+
+    def _found(self, resolved: ResolvedPath, index: int) -> op.Found:
+        stat = None if resolved.inode is None else self._tree.stat(resolved.name, resolved.inode)
+        return op.Found(self._superblock.era, index, stat, resolved.parent)
+
+    # --- finding entries
+    def _find(self, lasting_id: int) -> tuple[ResolvedPath, int]:
+        """Return the name and the present inode of an id. Raises `FileGone`."""
+        if lasting_id == ROOT:
+            return ResolvedPath(ROOT, b"", ROOT), ROOT
+        key = self._tables.places.get(lasting_id)
+        if key is None:
+            raise FileGone("the file or folder was removed")
+        inode = self._tables.entries[key]
+        return ResolvedPath(int.from_bytes(key[:NAME_AT], "big"), key[NAME_AT:], inode), inode
+
+    def _folder(self, lasting_id: int) -> int:
+        """Return the inode of a folder, which is its id. Raises `FileGone`, `NotAFolder`."""
+        if lasting_id not in self._tables.folders:
+            resolved, _ = self._find(lasting_id)
+            raise NotAFolder(f"{resolved.name.decode()} is not a folder")
+        return lasting_id
+
+    def _resolve(self, place: op.Place) -> ResolvedPath:
+        folder = self._folder(place.folder)
+        name = single_name(place.name)
+        return ResolvedPath(folder, name, self._tables.find(folder, name))
+
+    def _free_place(self, place: op.Place) -> ResolvedPath:
+        resolved = self._resolve(place)
+        if resolved.inode is not None:
+            raise AlreadyExists(f"there is a {place.name} already")
+        self._tree.check_writable(resolved, place.name)
+        return resolved
+
+
+def _given(**values: int | None) -> dict[str, int]:
+    return {name: value for name, value in values.items() if value is not None}

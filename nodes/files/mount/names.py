@@ -1,0 +1,293 @@
+"""The calls of a mount about names and attributes. A name is given by the node of its folder, and never by a path.
+
+The answers of the servers (`answers.py`) are laid over with what only this mount knows: new files, and the changes of
+open files (`filesystem.py`). All methods raise `OSError`.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ..operations import Kind, MakeEntry, Moved, MoveEntry, Place, RemoveEntry, SetSettings, Settings, Special, Stat
+from .filesystem import MountedFiles, locked
+from .nodes import Node
+from .open_file import Descriptor, OpenFile
+from .remote import Seen, refusal
+
+HOLDS_MAX = 16
+"""How often a second lookup tries to hold a file whose name passes from file to file."""
+
+
+class Shown(NamedTuple):
+    """What the kernel gets about a node, and for how many seconds it may keep the name and the attributes."""
+
+    node: Node
+    stat: Stat
+    has_name: bool = True
+    name_valid_s: float = 0.0
+    stat_valid_s: float = 0.0
+
+
+class MountSpace(NamedTuple):
+    """The space of a mount, for statfs(2). The sizes are those of files, and so do not count their copies."""
+
+    size_bytes: int
+    free_bytes: int
+    names: int
+
+
+class MountedNames:
+    """Finds, lists, makes, removes and renames the names of one mount, and reads and sets their attributes."""
+
+    def __init__(self, files: MountedFiles, process_of: Callable[[int], int | None]) -> None:
+        self._files = files
+        self._remote = files.remote
+        self._answers = files.answers
+        self._nodes = files.nodes
+        self._process_of = process_of
+
+    # --- reading
+    async def lookup(self, folder: Node, name: str, thread: int = 0, *, is_in_walk: bool = False) -> Shown:
+        """Find a name, and count a reference of the kernel to its node."""
+        self._remote.check_era(folder.era, folder)
+        place = Place(folder.id, name)
+        for _ in range(HOLDS_MAX):
+            is_retry = self._files.is_retrying(thread)
+            new = self._files.new_files.get(place)
+            kept = None if is_retry else self._answers.kept(folder, name, is_in_walk=is_in_walk)
+            seen = kept or await self._answers.ask(folder, name)
+            stat = seen.found.stat
+            if stat is None:
+                return self._look_up_new(folder, name, self._files.new_files.get(place, new), thread)
+            if not is_retry or stat.kind != "file" or stat.special:
+                break
+            with suppress(FileNotFoundError):
+                return self.show(await self._files.hold(folder, name, seen, thread))
+        file = self._files.version_of(seen)
+        if file is not None:
+            await self._files.take(file, seen)
+        return self._enter(folder, name, seen)
+
+    def _look_up_new(self, folder: Node, name: str, file: OpenFile | None, thread: int) -> Shown:
+        """Show a file that the servers did not know when they were asked. It may have been stored since."""
+        if file is None or not file.has_name or (file.place is not None and file.change is None):
+            self._files.end_retry(thread)
+            raise refusal(errno.ENOENT, name)
+        file.node = self._nodes.enter(folder, name, file.era, file.stat, file)
+        return self._show(file.node, file.status, file)
+
+    def _enter(self, folder: Node, name: str, seen: Seen) -> Shown:
+        stat = seen.found.stat
+        assert stat is not None, "the name was found"
+        file = self._files.version_of(seen)
+        node = self._nodes.enter(folder, name, seen.found.era, stat, file)
+        for each in self._files.versions(node.era, node.id):
+            each.node = node
+        valid_s = self._answers.valid_s if self._answers.kept(folder, name) else 0.0
+        return self._show(node, stat if file is None else file.status, file, valid_s)
+
+    def listed(self, folder: Node, name: str) -> Shown | None:
+        """Do a `lookup` of a name that was just listed, if that needs no question."""
+        seen = self._answers.kept(folder, name)
+        return None if seen is None else self._enter(folder, name, seen)
+
+    def show(self, node: Node) -> Shown:
+        """Show a node that is open."""
+        assert node.file is not None, "the node has a descriptor"
+        return self._show(node, node.file.status, node.file, self._files.options.cache_s)
+
+    def _show(self, node: Node, stat: Stat, file: OpenFile | None, valid_s: float = 0.0) -> Shown:
+        node.stat = stat
+        node.size = stat.size
+        if node.parent is not None and node.parent.has_locks:  # a lock must show the journal beside a database, too
+            valid_s = 0.0
+        if file is None:
+            return Shown(node, stat, True, valid_s, valid_s)
+        return Shown(node, stat, file.has_name and not file.is_gone, valid_s)
+
+    async def status(
+        self, node: Node, descriptor: Descriptor | None = None, thread: int = 0, *, is_in_walk: bool = False
+    ) -> Shown:
+        """Return what fstat(2) shows. A file that has been removed shows its last attributes."""
+        self._remote.check_era(node.era, node)
+        if node.file is None:
+            seen = await self._answers.find(node, "", is_in_walk=is_in_walk)
+            if node.file is None:
+                return self._show_closed(node, seen)
+        file = self._file_of(node, thread) if descriptor is None else descriptor.file
+        await self._files.catch_up(file, is_in_walk=is_in_walk)
+        shown = node.file or file  # it may have been closed and opened again meanwhile
+        if not any(each.file is file for each in node.descriptors):
+            file = shown
+        return self._show(node, file.status, file)
+
+    def _show_closed(self, node: Node, seen: Seen) -> Shown:
+        stat = seen.found.stat
+        if stat is None:
+            return Shown(node, node.stat, has_name=False)
+        file = self._files.version_of(seen)
+        valid_s = self._answers.valid_s if self._answers.kept(node, "") else 0.0
+        return self._show(node, stat if file is None else file.status, file, valid_s)
+
+    def _file_of(self, node: Node, thread: int) -> OpenFile:
+        """Return the version that a thread means. fstat(2) names no descriptor, and locks leave some behind."""
+        descriptors = node.descriptors
+        if any(each.is_left_behind for each in descriptors):
+            process = self._process_of(thread)
+            descriptors = [each for each in descriptors if self._process_of(each.opener) == process] or descriptors
+        return descriptors[-1].file
+
+    async def check_access(self, node: Node, wanted: int, *, is_in_walk: bool = False) -> None:
+        """Answer access(2) where modes are not enforced. The kernel runs only a file that has an `x` in its mode."""
+        stat = (await self.status(node, is_in_walk=is_in_walk)).stat
+        if wanted & os.X_OK and stat.kind == "file" and not stat.mode & 0o111:
+            raise refusal(errno.EACCES, node)
+        if wanted & os.W_OK and stat.is_read_only:
+            raise refusal(errno.EROFS, node)
+
+    async def entries(self, folder: Node) -> list[Stat]:
+        """Return the entries of a folder, after '.' and '..'."""
+        self._remote.check_era(folder.era, folder)
+        new = self._new_files_in(folder.id)
+        found, items = await self._answers.entries(folder)
+        by_name = {file.node.name: replace(file.status, name=file.node.name) for file in new}
+        by_name.update({stat.name: stat for stat in items})
+        dots = [replace(folder.stat, name="."), replace(folder.stat, name="..", id=found.folder)]
+        return [*dots, *by_name.values()]
+
+    async def space(self) -> MountSpace:
+        """Return the size of the file system, and how much of it is free."""
+        async with self._remote.calling("/"):
+            space = await self._remote.files.space()
+        servers = [each for each in space.servers if each.is_up]
+        size = sum(each.capacity for each in servers) // space.copies
+        free = sum(each.room for each in servers if not each.is_leaving) // space.copies
+        return MountSpace(size, free, space.files + space.folders)
+
+    # --- changing names
+    async def make(
+        self,
+        folder: Node,
+        name: str,
+        kind: Kind,
+        settings: Settings,
+        *,
+        target: str = "",
+        special: Special = "",
+        device: int = 0,
+    ) -> Shown:
+        """Make a folder, a link, or an empty or special file."""
+        era = self._remote.era
+        change = MakeEntry(
+            self._remote.guard(folder.era), Place(folder.id, name), kind, settings, target, special, device
+        )
+        stat = await self._remote.change(folder, change, Stat)
+        return self._show(self._nodes.enter(folder, name, era, stat, None), stat, None, self._files.options.cache_s)
+
+    async def remove(self, folder: Node, name: str, *, is_folder: bool) -> None:
+        """Remove a file, a link or an empty folder. Those who have the file open go on with it."""
+        place = Place(folder.id, name)
+        self._refuse_if_new_files_in(place)
+        async with locked(self._open_at(place)):
+            new = self._files.new_files.get(place)
+            try:
+                change = RemoveEntry(self._remote.guard(folder.era), place, is_folder)
+                removed = await self._remote.change(folder, change, Stat)
+            except FileNotFoundError:
+                if new is None:
+                    raise
+            else:
+                self._files.unname(self._files.versions(self._remote.era, removed.id))
+            self._files.unname([] if new is None else [new])
+
+    async def rename(self, folder: Node, name: str, to_folder: Node, to_name: str, *, may_replace: bool = True) -> None:
+        """Rename as rename(2) does. What was written is stored first, so that no overwritten content gets the name."""
+        place = Place(folder.id, name)
+        to = Place(to_folder.id, to_name)
+        self._remote.check_era(to_folder.era, to_folder)
+        self._refuse_if_new_files_in(to)
+        if not may_replace and to in self._files.new_files:
+            raise refusal(errno.EEXIST, to_name)
+        if place == to:
+            return
+        written = [file for file in self._files.all_open() if (file.change or file.reservation) and not file.is_gone]
+        moving_id = self._nodes.id_at(place)
+        moving = [file for file in written if any(node.id == moving_id for node in file.node.way_up())]
+        async with locked([*moving, *self._open_at(to)]):
+            for file in moving:
+                await self._files.store_now(file)
+            change = MoveEntry(self._remote.guard(folder.era), place, to, may_replace)
+            moved = await self._remote.change(folder, change, Moved)
+            era = self._remote.era
+            self._files.unname(self._files.versions(era, moved.replaced))
+            self._files.unname([self._files.new_files[to]] if to in self._files.new_files else [])
+            versions = self._files.versions(era, moved.stat.id)
+            for node in [self._nodes.latest(era, moved.stat.id), *(file.node for file in versions)]:
+                if node is not None:
+                    self._nodes.move(node, to_folder, to_name)
+
+    def _open_at(self, place: Place) -> list[OpenFile]:
+        return self._files.versions(self._remote.era, self._nodes.id_at(place))
+
+    def _new_files_in(self, folder: int) -> list[OpenFile]:
+        return [file for place, file in self._files.new_files.items() if place.folder == folder]
+
+    def _refuse_if_new_files_in(self, place: Place) -> None:
+        """Raise ENOTEMPTY for the name of a folder that has files which the servers do not know yet."""
+        if self._new_files_in(self._nodes.id_at(place)):
+            raise refusal(errno.ENOTEMPTY, place.name)
+
+    # --- changing attributes
+    async def set(self, node: Node, settings: Settings) -> Shown:
+        """Set mode, owner, group or time. A file whose store is still to come gets them with that store."""
+        self._remote.check_era(node.era, node)
+        versions = self._files.versions(node.era, node.id)
+        async with locked(versions):
+            file = node.file or next(reversed(versions), None)
+            guard = self._remote.guard(node.era)
+            if file is not None and _is_only_local(file, settings):
+                file.set_later(settings)
+                return self._show(node, file.status, file)
+            if file is not None and file.change == "append" and settings.mtime_ns is not None:
+                await self._files.store_now(file)  # the append would set the time again
+            try:
+                stat = await self._remote.change(node, SetSettings(guard, node.id, settings), Stat)
+            except FileNotFoundError:
+                if file is None:
+                    raise refusal(errno.ESTALE, node) from None  # the kernel looks the name up again
+                file.set_later(settings)
+                return self._show(node, file.status, file)
+            for each in versions:
+                each.note_change(stat)
+            if file is not None and file.change == "rewrite" and settings.mtime_ns is not None:
+                file.set_later(Settings(mtime_ns=settings.mtime_ns))
+            if node.file is None and (file is None or not file.leads_to(stat)):
+                return self._show(node, stat, None, self._files.options.cache_s)
+            shown = node.file or file
+            assert shown is not None, "one of both was found"
+            return self._show(node, shown.status, shown)
+
+    async def truncate(self, node: Node, size: int, thread: int = 0) -> None:
+        """Set the size of a file, and store it, as truncate(2) does."""
+        files = self._files
+        handle = await files.open(node, os.O_WRONLY if size else os.O_WRONLY | os.O_APPEND, thread)
+        descriptor = files.descriptors[handle]
+        try:
+            await files.truncate(handle, size)
+        finally:
+            await files.release(handle)
+        descriptor.raise_error()
+
+
+def _is_only_local(file: OpenFile, settings: Settings) -> bool:
+    """Return whether settings may wait for the store: others cannot see the content yet, or only its time is set."""
+    if file.place is not None or not file.has_name:
+        return True
+    is_only_time = settings == Settings(mtime_ns=settings.mtime_ns)
+    return file.change == "rewrite" and (file.reservation is not None or is_only_time)

@@ -1,0 +1,124 @@
+"""The files, folders and links that the kernel knows. The kernel names each by the number of its *node*.
+
+The kernel keeps one size and one cache of pages for each node, and `sendfile`, `copy_file_range` and `mmap` trust both.
+So a node whose descriptors read one version must never show another. A file that is replaced while it is open gets a
+second node for the new version. Both show the file's id as `st_ino`.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from ..metaserver.tables import ROOT
+from ..operations import Place, Stat
+
+if TYPE_CHECKING:
+    from .open_file import Descriptor, OpenFile
+
+DEPTH_MAX = 2_048
+"""The most folders above a node that are followed. After moves elsewhere, the known parents may form a circle."""
+
+
+class Node:
+    """One file, folder or link, as it was last shown to the kernel: `stat`, under `name` in `parent`."""
+
+    def __init__(self, number: int, era: int, stat: Stat) -> None:
+        self.number = number
+        self.era = era
+        self.id = stat.id
+        self.stat = stat
+        self.size = stat.size  # which the kernel believes
+        self.parent: Node | None = None
+        self.name = ""
+        self.lookups = 0  # the kernel's references
+        self.descriptors: list[Descriptor] = []  # the last one has the version that the kernel's cache may hold
+        self.has_locks = False  # a file in this folder was locked, so its names are not cached
+
+    def __str__(self) -> str:
+        """Return the last known path, for messages."""
+        return "/" + "/".join(reversed([node.name for node in self.way_up() if node.parent is not None]))
+
+    @property
+    def file(self) -> OpenFile | None:
+        """The version that the node shows, if the node is open."""
+        return self.descriptors[-1].file if self.descriptors else None
+
+    @property
+    def place(self) -> Place | None:
+        """The last known name. The root has none."""
+        return None if self.parent is None else Place(self.parent.id, self.name)
+
+    def way_up(self) -> Iterator[Node]:
+        """Yield this node and the folders above it."""
+        node: Node | None = self
+        for _ in range(DEPTH_MAX):
+            if node is None:
+                return
+            yield node
+            node = node.parent
+
+
+class NodeTable:
+    """The nodes by number, and the latest node of each id and of each name."""
+
+    def __init__(self) -> None:
+        self.root = Node(ROOT, 0, Stat("", ROOT, "folder", 0, 0o755, 0, id=ROOT))
+        self._numbers = itertools.count(ROOT + 1)
+        self._by_number = {ROOT: self.root}
+        self._latest: dict[int, Node] = {}
+        self._by_place: dict[Place | None, Node] = {}
+
+    def __getitem__(self, number: int) -> Node:
+        return self._by_number[number]
+
+    def latest(self, era: int, lasting_id: int) -> Node | None:
+        """Return the node that the last lookup of an id has got, unless the kernel has forgotten it."""
+        node = self._latest.get(lasting_id)
+        return node if node is not None and node.era == era else None
+
+    def enter(self, folder: Node, name: str, era: int, stat: Stat, file: OpenFile | None) -> Node:
+        """Return the node for a lookup, and count the kernel's reference. `file` is the open version of `stat`."""
+        node = self.latest(era, stat.id)
+        if node is None or node.file not in (None, file):
+            node = Node(next(self._numbers), era, stat)
+            self._by_number[node.number] = node
+            self._latest[node.id] = node
+        self.move(node, folder, name)
+        node.lookups += 1
+        return node
+
+    def id_at(self, place: Place) -> int:
+        """Return the id that the kernel has last found under a name, or 0."""
+        node = self._by_place.get(place)
+        return 0 if node is None else node.id
+
+    def move(self, node: Node, folder: Node, name: str) -> None:
+        """Note the present name of a node."""
+        self._leave_place(node)
+        node.parent = folder
+        node.name = name
+        if node.number in self._by_number:
+            self._by_place[node.place] = node
+
+    def _leave_place(self, node: Node) -> None:
+        if self._by_place.get(node.place) is node:
+            del self._by_place[node.place]
+
+    def change_id(self, node: Node, lasting_id: int) -> None:
+        """Let the node of a new file stand for the file that another client has made under that name first."""
+        if self._latest.get(node.id) is node:
+            del self._latest[node.id]
+        node.id = lasting_id
+        self._latest[lasting_id] = node
+
+    def forget(self, number: int, count: int) -> None:
+        """Drop references of the kernel, and the node with the last one."""
+        node = self._by_number[number]
+        node.lookups -= count
+        if node.lookups <= 0 and node is not self.root:
+            del self._by_number[number]
+            self._leave_place(node)
+            if self._latest.get(node.id) is node:
+                del self._latest[node.id]
