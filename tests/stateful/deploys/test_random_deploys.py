@@ -170,17 +170,24 @@ class Operator:
         self.project.write(version.files())
         self.region = version.region
 
-    def deploy(self, version: Version, flag: str = "--code") -> None:
+    def deploy(self, version: Version, earlier: list[Version]) -> None:
         """Deploy files that have not run before."""
         for slot in version.addresses():
-            former = (version.nodes[slot[0]].was, slot[1])
+            former = (self.former_name(slot[0], version, earlier), slot[1])
             version.states[slot] = self.stored.get(former) or self.stored.get(slot) or len(self.counts) + 1
             self.counts[version.states[slot]] += 0
         self.write(version)
-        self.up(version, flag, [TWO_STATES, NEW_REPLICAS])
+        self.up(version, "--code", [TWO_STATES, NEW_REPLICAS])
         if "boxes" in version.nodes:
             self.idle.append(f"boxes:idle{len(self.idle)}")
             self.ask(self.idle[-1])
+
+    def former_name(self, name: str, version: Version, earlier: list[Version]) -> str:
+        """Return the `was` of a node. A name that comes back also takes its state from a node that goes."""
+        had = next((each.states[name, 0] for each in reversed(earlier) if name in each.nodes), None)
+        taken = {*version.nodes, *(node.was for node in version.nodes.values())}
+        going = [slot[0] for slot, state in earlier[-1].states.items() if state == had] if earlier else []
+        return version.nodes[name].was or next((each for each in going if each not in taken), "")
 
     def up(self, version: Version, flag: str, allowed: list[str]) -> str:
         """Have a version run, at times from a topology that is down. Return all that the commands have said."""
@@ -279,14 +286,15 @@ def operate(seed: int) -> dict[str, int]:
     versions = drawn_versions(dice)
     with project_with("shop", {}) as project:
         operator = Operator(project, dice)
-        for version in versions:
-            operator.deploy(version)
+        for index, version in enumerate(versions):
+            operator.deploy(version, versions[:index])
         target = dice.choice((0, dice.randrange(len(versions) - 1)))
         for index in reversed(range(target, len(versions) - 1)):
             operator.go_back(versions[index + 1], versions[index])
-        if dice.random() < 0.25:  # forward again with the last files, which know only the last rename
+        last = replace(versions[-1], region=versions[target].region)
+        if dice.random() < 0.25 and last != versions[target]:  # the last files know only the last rename
             operator.up(versions[-1], "--code", [TWO_STATES, NEW_REPLICAS])
-            operator.go_back(replace(versions[-1], region=versions[target].region), versions[target])
+            operator.go_back(last, versions[target])
         operator.restore_on_an_empty_disk(versions[target])
     return operator.marks
 
