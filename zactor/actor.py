@@ -402,7 +402,7 @@ class Actor:
 
         Raises:
             Overloaded: The target's mailbox or the connection is full. A link with `overflow="drop"` drops instead.
-            TooLarge: The message exceeds 8 MiB.
+            TooLarge: The arrays and `Bulk` of the message exceed 1 GiB, or the rest exceeds 8 MiB.
         """
         sender = self._cell
         kernel = sender.kernel
@@ -497,7 +497,7 @@ class Actor:
             """Send a message to all subscribers of a topic, and go on. A subscriber with a full mailbox loses it.
 
             Raises:
-                TooLarge: The message exceeds 8 MiB.
+                TooLarge: The arrays and `Bulk` of the message exceed 1 GiB, or the rest exceeds 8 MiB.
                 TypeError: The topic does not name the class of the message.
             """
             cell = self._cell
@@ -569,7 +569,7 @@ class Actor:
                 The ask, for `cancel` and `take_back`.
 
             Raises:
-                TooLarge: The message exceeds 8 MiB with its new envelope.
+                TooLarge: The body of the message exceeds 8 MiB with its new envelope.
                 ValueError: The `Opaque` holds no message.
             """
             cell = self._cell

@@ -220,7 +220,7 @@ class Overloaded(Failure):
 
 
 class TooLarge(Failure):
-    """A message or an answer exceeds 8 MiB, or a value exceeds its limit in durable state."""
+    """A message or an answer exceeds 8 MiB besides 1 GiB of arrays and `Bulk`, or a durable value is too large."""
 
 
 class DiskFull(Refused):

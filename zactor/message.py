@@ -33,7 +33,7 @@ A_co = TypeVar("A_co", covariant=True)
 M = TypeVar("M", bound="Message[Any]")
 
 MESSAGE_SIZE_MAX = 8 << 20
-"""The most bytes of one encoded message with its envelope. Larger data has to be sent in pieces."""
+"""The most bytes of one encoded message in a frame. Arrays and `Bulk` may have more: see `values/bulk.py`."""
 
 BUILT_IN = "zactor.durable."
 """The prefix of the wire names of the messages that every durable actor takes besides its own messages."""
@@ -252,7 +252,7 @@ else:
         `class Get(Message[str], idempotent=True)`, a balancer or `retry=True` may have the message handled twice. With
         `class Heartbeat(Message[None], repeated=True)` you declare that your protocol sends the message again, so it is
         no dead letter when the receiver is away or full. A subclass inherits neither option. A message has at most
-        8 MiB. See `zactor help messages`.
+        8 MiB, besides 1 GiB of arrays and `Bulk` fields. See `zactor help messages`.
         """
 
         wire: ClassVar[str] = "zactor.Message"
@@ -297,7 +297,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
 
     `name` is the wire name of the message inside, and `is_idempotent` says whether its class is idempotent. An ask of
     an `Opaque` is answered by an `Opaque`, which has the `load` of the actor that answered. A handler that returns an
-    `Opaque` answers with the content.
+    `Opaque` answers with the content. `blobs` has the bytes that travel beside the `body`.
     """
 
     name: str

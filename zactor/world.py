@@ -342,6 +342,7 @@ class World(Protocol):
 
         Returns False if the lane is full; `writable(process)` follows later. `process` may also be a source that
         `receive` has named. Then the frame goes back by that connection, even to an unknown sender, and may be lost.
+        A blob may also be a `memoryview` of bytes.
         """
 
     def disconnect(self, process: str) -> None:

@@ -22,8 +22,8 @@ from msgspec.structs import replace
 from zactor.actor import Actor, Down, LinkChanged, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.declarations import describe
-from zactor.errors import Failure, Overloaded, Refused
-from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Refs, decoder
+from zactor.errors import Failure, Overloaded, Refused, TooLarge
+from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, Envelope, Message, Opaque, Refs, decoder
 from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.supervision import Supervision
@@ -97,6 +97,7 @@ class Broker(Actor):
 
     turn_messages = 2 * RUN_MAX
     supervision = Supervision(directives=((Exception, "restart"),))  # batch handlers would resume, with half a change
+    _forwards_bulk = True  # the kernel leaves nested arrays beside the body, and takes all that the workers may get
     only_drains = True  # so a pod that stops sends `LetGo` first
     inherits_state = True  # the drains
 
@@ -208,6 +209,8 @@ class Broker(Actor):
                 raise NoService(f"{name} is a stream, and only linked workers can answer streams")
             if service is None:  # the request waits for the first worker that offers the service
                 service = self.service(name)
+            if request.size > MESSAGE_SIZE_MAX and self.services.get(name) is service:
+                raise TooLarge(f"{request.size} bytes; a request for an external worker has at most {MESSAGE_SIZE_MAX}")
             if service.has_keys:
                 request.key = _key(name, request.message)
             request.service = service
@@ -285,6 +288,8 @@ class Broker(Actor):
         del self.open_requests[request.number]
         if request.is_job:
             self.jobs_done += 1
+        if request.size > MESSAGE_SIZE_MAX:
+            service.queue.excuse(request.size, now_ns)
         if is_opaque and (answer.blobs or len(answer.body) >= LARGE_BYTES):
             service.queue.excuse(len(answer.body) + sum(map(len, answer.blobs)), now_ns)
         elif not is_opaque and (size := sum(map(len, answer))) >= LARGE_BYTES:

@@ -20,6 +20,7 @@ import msgspec
 from zactor.context import Later
 from zactor.errors import ActorFailed
 from zactor.message import Message, Opaque
+from zactor.values.nested_arrays import inlined
 
 from .core import Balancer
 from .dialects import ERROR, MMI, REQ, Address, Frames, WorkerCommand, WorkerDialect
@@ -178,7 +179,7 @@ class ExternalWorkers:
         if external.can_return and external.dialect is REQ:
             gateway.returning.file.remove(external.address[0])  # a busy REQ socket would discard a further request
         message = request.message
-        body = [bytes(message.body), *message.blobs] if message.__class__ is Opaque else message
+        body = frames_of(message) if message.__class__ is Opaque else message
         gateway.outbox.append([*external.free.popleft(), *external.dialect.request(tag, body)])
 
     def _on_answer(self, external: ExternalWorker, address: Address, tag: bytes, body: Frames) -> None:
@@ -281,3 +282,9 @@ class ExternalWorkers:
         if not self._is_beating:
             self._is_beating = True
             self._broker.after(BEAT_S, Beat())
+
+
+def frames_of(message: Opaque) -> Frames:
+    """Return a message or an answer for an external program: the body with all nested arrays, and then the bulk."""
+    body, blobs = inlined(message.body, message.blobs)
+    return [bytes(body), *blobs]

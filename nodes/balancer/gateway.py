@@ -23,7 +23,7 @@ from zactor.world import CONNECTION_REFUSED, KEY_SHOWN, NOT_CONNECTED, PORT_NOTI
 from .core import Balancer
 from .dialects import BARE, ERROR, Address, ClientDialect, Frames, envelope_size, learn
 from .dialects import MMI as MMI
-from .external import ExternalWorker, ExternalWorkers
+from .external import ExternalWorker, ExternalWorkers, frames_of
 from .log_limit import should_log
 from .messages import NoService, WorkerLost
 from .returning import ReturningWorkers
@@ -231,7 +231,10 @@ class BalancerGateway:
 
     def reply(self, asker: Asker, answer: Opaque | Frames) -> None:
         """Queue an answer for a client, in the client's dialect."""
-        body = [bytes(answer.body), *answer.blobs] if isinstance(answer, Opaque) else answer
+        if isinstance(answer, Opaque) and answer.blobs and (size := sum(map(len, answer.blobs))) > MESSAGE_SIZE_MAX:
+            self.fail(asker, TooLarge(f"{size} bytes; an answer for an external client has at most {MESSAGE_SIZE_MAX}"))
+            return
+        body = frames_of(answer) if isinstance(answer, Opaque) else answer
         self.outbox.append([*asker.address, *asker.dialect.answer(asker.service, body)])
 
     def fail(self, asker: Asker, error: Failure) -> None:

@@ -42,9 +42,12 @@ class RequestQueue:
         self._empty_ns = 0  # when the queue was last empty
 
     def add(self, request: Request, spare: int = 0) -> None:
-        """Append a request. Raises `Overloaded` when the queue is full; `spare` requests may exceed `count_max`."""
+        """Append a request. Raises `Overloaded` when the queue is full; `spare` requests may exceed `count_max`.
+
+        An empty queue takes one request of any size.
+        """
         size = self.size + request.size
-        if self.count >= self.count_max + spare or size > self._size_max:
+        if self.count >= self.count_max + spare or (size > self._size_max and self.count):
             raise Overloaded(f"{self.count} requests of {self.size} bytes wait already")
         if not self.count:  # an idle balancer does not call `look`
             self._empty_ns = request.arrived_ns

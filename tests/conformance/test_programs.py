@@ -30,6 +30,7 @@ PROGRAMS = (
     "process_restart",
     "pause",
     "bulk",
+    "arrays",
     "slow_client",
     "clean_stop",
 )  # fmt: skip

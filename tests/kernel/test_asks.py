@@ -27,6 +27,7 @@ from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
 from zactor.kernel.scheduler import Kernel
 from zactor.message import MESSAGE_SIZE_MAX, Envelope, Message, Ref, format_id
 from zactor.sim.virtual import Virtual
+from zactor.values.bulk import BULK_BYTES_MAX
 
 MILLISECOND_NS = 1_000_000
 
@@ -581,8 +582,8 @@ def test_an_answer_that_is_too_large_to_travel_fails_its_asker() -> None:
     outside = virtual.outside("front")
     before = server_of(back)
 
-    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
-        virtual.result(outside.ask(outside.to("server"), Fill(size=MESSAGE_SIZE_MAX + 1)))
+    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {BULK_BYTES_MAX:,}"):
+        virtual.result(outside.ask(outside.to("server"), Fill(size=BULK_BYTES_MAX + 1)))
 
     assert len(virtual.result(outside.ask(outside.to("server"), Fill(size=MESSAGE_SIZE_MAX // 2)))) > 4_000_000
     assert server_of(back) is before

@@ -22,6 +22,7 @@ from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import LATENCY_NS, Virtual
+from zactor.values.bulk import BULK_BYTES_MAX
 
 MEBIBYTE = 1 << 20
 
@@ -275,10 +276,10 @@ def test_an_answer_whose_bulk_is_no_bytes_fails_the_ask_and_nothing_else() -> No
 def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
     virtual, front, back, outside = two("remote")
 
-    with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
-        outside.say("store", Chunk(number=1, body=bytes(MESSAGE_SIZE_MAX)))
+    with pytest.raises(TooLarge, match=f"at most {BULK_BYTES_MAX:,}"):
+        outside.say("store", Image(name="a", pixels=bytes(BULK_BYTES_MAX), mask=b"x"))
     with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
-        virtual.result(outside.ask(outside.to("store"), Read(size=MESSAGE_SIZE_MAX)))
+        virtual.result(outside.ask(outside.to("store"), Text(size=MESSAGE_SIZE_MAX)))
 
     assert got(back) == []
     assert front.unsent == 1

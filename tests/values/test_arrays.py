@@ -177,9 +177,9 @@ def test_the_limit_is_that_of_a_message() -> None:
     pair, most = Pair("q"), np.zeros((8 << 20) - 200, np.uint8)
     assert pair.ask(Echo(array=most)).shape == most.shape
     with pytest.raises(TooLarge):
-        pair.ask(Echo(array=np.zeros(9 << 20, np.uint8)))
+        pair.ask(Echo(array=np.zeros(1 << 30, np.uint8), mask=np.zeros(1)))
     with pytest.raises(TooLarge):
-        pair.ask(Make(code="np.zeros(9 << 20, np.uint8)"))
+        pair.ask(Make(code="np.broadcast_to(0.0, 1 << 28)"))
     with pytest.raises(TooLarge):  # and no MemoryError
         pair.ask(Echo(array=np.broadcast_to(0.0, (1 << 24, 1 << 24))))
 

@@ -203,6 +203,8 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
         code = OK
     if as_json:
         about = {"recording": recording.name, "damage": recording.damage, "log_fields": fields}
+        if recording.ended_early:
+            about["ended_early"] = recording.ended_early
         print_json(msgspec.to_builtins(outcome) | about)
         return code
     for damage in damage_lines(recording):
@@ -210,6 +212,11 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
     known = f"{outcome.inputs} inputs, {outcome.outputs} outputs as recorded"
     not_known = f", {outcome.unknown} that nobody had taken" if outcome.unknown else ""
     sys.stdout.write(f"{one_line(outcome.node)}  {recording.name}  {known}{not_known}\n")
+    if recording.ended_early:
+        because = harmless(recording.ended_early)
+        sys.stdout.write(f"  the recording has ended early, so nothing is known of later inputs: {because}\n")
+    if outcome.unkept and outcome.difference is None:
+        sys.stdout.write(f"  the recording lacks an input: {harmless(outcome.unkept)}\n")
     sys.stdout.writelines(f"  failed at {harmless(each)}\n" for each in outcome.failures)
     if (more := outcome.failure_count - len(outcome.failures)) > 0:
         sys.stdout.write(f"  and {more} more times; see them with: --log error\n")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import secrets
 import time
 from collections import Counter
@@ -282,6 +283,7 @@ class RunConnection:
 
     async def close(self) -> None:
         """Wait until the sent messages have left, say goodbye to the processes, and close the sockets."""
+        await self._world.finish_large(math.inf if self.close_s == CLOSE_S else self.close_s)
         await self._world.leave(self.close_s)
         self._report_losses()
         await self._world.close()

@@ -7,18 +7,21 @@ from typing import Any
 
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import own_message, recorded_text, same_value, text_of
-from zactor.errors import ActorFailed, Failure
+from zactor.errors import ActorFailed, Failure, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk
 from zactor.kernel.formats.layouts import layout_of
-from zactor.kernel.formats.wire import UNEXPECTED, split, split_answer, unwrap
+from zactor.kernel.formats.wire import UNEXPECTED, unwrap
 from zactor.kernel.runtime import runtime_of
 from zactor.kernel.tap import digest_of
 from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Opaque, Ref, format_id
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.objects import Placeholder
-from zactor.recording.values import FUNCTIONS, LostValue, checksum_of, operation_digest
+from zactor.recording.pieces import checksum_of_piece
+from zactor.recording.values import FUNCTIONS, LostValue, operation_digest
+from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import encoded
+from zactor.values.nested_arrays import inlined
 from zactor.values.secret import Secret, blanked, has_blank
 from zactor.version import VERSION
 from zactor.world import Operation
@@ -64,11 +67,15 @@ class OutputComparison:
             self.unknown += 1
             return
         output = f"{known.wire} {format_id(mail.id)} to {known.to}"
+        blobs: tuple[Piece, ...]
         if message.__class__ is Opaque:
             wire, body, blobs = unwrap(message)
         else:
             wire = message.wire
-            body, blobs = split(message)
+            try:
+                body, blobs = take_apart(message)
+            except TooLarge as problem:
+                raise Differs(output, recorded_text(known), str(problem)) from None
         if (target.name, wire) != (known.to, known.wire):
             raise Differs(output, recorded_text(known), f"{wire} to {target.name}: {text_of(message)}")
         self._compare(output, known, body, blobs, message, message.__class__)
@@ -77,17 +84,19 @@ class OutputComparison:
             raise Differs(output, text, f"while it handles {format_id(handling)}")
 
     def _compare(
-        self, output: str, known: RecordedOutput, body: Any, blobs: tuple[bytes, ...], value: Any, kind: Any
+        self, output: str, known: RecordedOutput, body: Any, blobs: tuple[Piece, ...], value: Any, kind: Any
     ) -> None:
         if isinstance(known.body, LostValue):
             self.unknown += 1
             return
-        pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
+        if len(blobs) > len(known.blobs):  # an older version, or its receiver, had the nested arrays in the body
+            body, blobs = inlined(encoded(body), copied_pieces(blobs))
+        pieces = [(len(blob), checksum_of_piece(blob)) for blob in blobs]
         same = blanked(encoded(body)) == known.body or same_value(encoded(body), known.body, kind)
         if not same and any(map(has_blank, value if isinstance(value, tuple) else (value,))):
             self.unknown += 1  # stored bytes with a secret cannot have the recorded checksum
             return
-        if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
+        if not same or pieces != [(len(blob), checksum_of_piece(blob)) for blob in known.blobs]:
             raise Differs(output, recorded_text(known, kind), text_of(value, kind))
         self.compared += 1
 
@@ -139,9 +148,8 @@ class OutputComparison:
         output = f"the answer to {format_id(ask.id)}"
         if error is None:
             try:
-                body, blobs = (
-                    (value.body, value.blobs) if value.__class__ is Opaque else split_answer(value, ask.message)
-                )
+                known_as = None if ask.message is None else ask.message.answer
+                body, blobs = (value.body, value.blobs) if value.__class__ is Opaque else take_apart(value, known_as)
                 encoded(body)
             except Exception as problem:  # as in `Mailroom.answer`
                 error = unsendable_answer(cell.name, problem, cell, ask.message)

@@ -7,6 +7,7 @@ may be the cause, and not the actor.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,15 +18,16 @@ from zactor.debug.alone import read_again
 from zactor.debug.outcome import Differs
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.layouts import MARK, Layout, layout_of
-from zactor.kernel.formats.wire import unsplit
-from zactor.kernel.versions import read_answer
+from zactor.kernel.formats.wire import opaque_parts
+from zactor.kernel.versions import read_answer, read_for
 from zactor.message import Load, Opaque, format_id
 from zactor.recording.extract import (
     ActorExtract,
     RecordedInput,
 )
+from zactor.recording.pieces import FULL_KEPT_BYTES, with_zeros
 from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, thaw
-from zactor.values.codec import encoded, exactly, read
+from zactor.values.codec import encoded, exactly
 from zactor.world import List
 
 _name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode
@@ -44,16 +46,15 @@ class InputDecoder:
         """Decode a message for an actor. Raises `Differs` if the class or the handler has changed."""
         assert not isinstance(fed.body, LostValue)
         handlers = cell.kind._wires
-        for blob in fed.blobs:
-            if isinstance(blob, ElidedBytes):
-                self._note_unkept(f"{fed.wire} {format_id(fed.id)} brought {len(blob)} bytes of bulk")
+        blobs = self._pieces(f"{fed.wire} {format_id(fed.id)}", fed.blobs)
         handler = handlers.get(fed.wire)
         try:
             if fed.wire == Opaque.wire or (handler is None and Opaque in cell.handlers):
                 is_wrapped = fed.wire == Opaque.wire
                 name, body = _name_and_body(fed.body) if is_wrapped else (fed.wire, Raw(fed.body))
+                body, blobs = opaque_parts(cell.kind, body, blobs)
                 return Opaque(
-                    name=name, body=body, blobs=fed.blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
+                    name=name, body=body, blobs=blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
                 )
             if handler is None:
                 raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
@@ -64,8 +65,7 @@ class InputDecoder:
             if mark and mark not in (own.mark, getattr(handler.message, "_former_mark", "")):
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
                 raise Differs("an input", recorded, f"{own} in this source: replay it with the recorded code")
-            message = read(handler.decode, handler.message, fed.body)
-            return unsplit(message, fed.blobs) if fed.blobs or handler.is_bulk else message
+            return read_for(handler, fed.body, blobs)
         except Exception as problem:
             raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
 
@@ -102,10 +102,10 @@ class InputDecoder:
             _, content, recorded_load, *_ = value
             body = encoded(exactly(content))
             load = None if recorded_load is None else Load(*recorded_load)
-        if any(isinstance(blob, ElidedBytes) for blob in blobs):
-            self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
+        blobs = self._pieces(f"the answer to {format_id(wait.id)}", blobs)
         if kind is Opaque:
-            return Opaque(name="", body=Raw(body), blobs=tuple(blobs), load=load), None
+            content, blobs = opaque_parts(wait.cell.kind, Raw(body), blobs)
+            return Opaque(name="", body=content, blobs=blobs, load=load), None
         if mark == getattr(kind, "_former_answer_mark", None):
             mark = ""  # the answer has only grown by a field with a default
         try:
@@ -120,8 +120,17 @@ class InputDecoder:
             self.unkept = self.unkept or f"the result of a call cannot be made again: {problem}"
             raise Differs("an input", "the result of a call", "nothing") from None
 
-    def _note_unkept(self, text: str) -> None:
-        hint = "keep all of it with `record: full`"
+    def _pieces(self, what: str, recorded: Sequence[bytes]) -> tuple[bytes, ...]:
+        """Return the pieces of bulk of a message, and note the first one that the recording lacks."""
+        pieces = with_zeros(recorded)
+        for piece in pieces:
+            if isinstance(piece, ElidedBytes):
+                is_too_large = sum(map(len, pieces)) > FULL_KEPT_BYTES
+                self._note_unkept(f"{what} brought {len(piece)} bytes of bulk", is_too_large=is_too_large)
+        return pieces
+
+    def _note_unkept(self, text: str, *, is_too_large: bool = False) -> None:
+        hint = "no recording keeps more than 8 MiB of it" if is_too_large else "keep all of it with `record: full`"
         self.unkept = self.unkept or f"{text}, of which only length and checksum were kept; {hint}"
 
 

@@ -10,6 +10,7 @@ import inspect
 import os
 import sysconfig
 import traceback
+from functools import partial
 from pathlib import Path
 from types import CodeType
 from typing import Any
@@ -18,11 +19,12 @@ from zactor.debug.envelopes import PLAIN, form_of
 from zactor.debug.formatting import Contents, unwrap
 from zactor.kernel.cell import Cell
 from zactor.kernel.formats.layouts import layout_of
-from zactor.kernel.formats.wire import unsplit
 from zactor.kernel.versions import read_message
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, encode, format_id
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
+from zactor.recording.pieces import with_zeros
 from zactor.recording.values import LostValue
+from zactor.values.bulk import put_together
 from zactor.values.codec import decode_any, read
 from zactor.values.secret import hidden
 
@@ -75,8 +77,8 @@ def recorded_text(known: RecordedOutput, answer: Any = Any) -> str:
 
 def unpacked(message: Opaque, kind: Any) -> Any:
     """Decode an `Opaque` as the class `kind`. Raises `msgspec.MsgspecError` if the body does not fit."""
-    value = read(decoder(kind), kind, message.body)
-    return unsplit(value, message.blobs) if message.blobs else value
+    decode = partial(read, decoder(kind), kind)
+    return put_together(decode, message.body, with_zeros(message.blobs)) if message.blobs else decode(message.body)
 
 
 def kind_of(message: Opaque) -> type[Message[Any]] | None:

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 import msgspec
 
 from zactor.actor import Actor, Handler
-from zactor.kernel.formats.wire import ACCEPTANCE, INDEPENDENT, JOB, PATIENT, SHIELDED, Asking, Chain
+from zactor.kernel.formats.wire import ACCEPTANCE, BULK, INDEPENDENT, JOB, PATIENT, SHIELDED, Asking, Chain, lane_of
+from zactor.kernel.formats.wire import GATEWAY as GATEWAY
 from zactor.kernel.metrics import Measures
 from zactor.message import Load, Message, Opaque, Ref
 from zactor.supervision import Restarts, Supervision
@@ -47,8 +48,8 @@ WITHDRAWN = 1 << 8
 FINISHING = 1 << 9
 """The handler of the ask must not be cancelled any more."""
 
-GATEWAY = "@gateway-"
-"""The prefix of the names of gateways. A tell has no flags, so `is_shielded` knows a gateway's tell by this prefix."""
+LARGE_ASK = 1 << 10
+"""The ask has taken the bulk lane because of its size."""
 
 Command: TypeAlias = Literal["start", "stop", "leave", "cancel"]
 """An order of the kernel for an actor's next turn.
@@ -98,6 +99,11 @@ group of exceptions may hold, too. The kernel's own `Cancelled` is no failure.
 def sender_name(mail: Mail) -> str | None:
     """The name of the actor that sent a message."""
     return mail.sender.name if isinstance(mail.sender, Cell) else mail.sender
+
+
+def lane_of_ask(wait: Wait) -> int:
+    """Return the lane that an ask to another process has taken."""
+    return BULK if wait.flags & LARGE_ASK else lane_of(wait.message)
 
 
 def without_ask(mail: Mail) -> Mail:

@@ -61,6 +61,7 @@ from zactor.kernel.cell import (
 )
 from zactor.kernel.connections.link import LocalIdentity
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery.arrivals import LargeArrivals
 from zactor.kernel.delivery.backlogs import Backlogs
 from zactor.kernel.delivery.held import HeldMessages
 from zactor.kernel.delivery.incoming import IncomingMail
@@ -116,6 +117,7 @@ class Kernel:
         "_last",
         "answer_checks",
         "armed",
+        "arrivals",
         "backlogs",
         "busy_ns",
         "bytes_received",
@@ -230,7 +232,7 @@ class Kernel:
         self.dead: Counter[str] = Counter()  # dead letters, by reason
         self.busy_ns = 0  # the time of all passes
         self.bytes_received = 0
-        self.held_bytes = 0  # the size of all messages from other processes that wait in mailboxes
+        self.held_bytes = 0  # the size of all messages from other processes that wait in mailboxes, but large ones
         self.measures: dict[str, Measures] = {}  # the users' own metrics, by node
 
         # The parts.
@@ -244,6 +246,7 @@ class Kernel:
         self.waits = Waits(self)
         self.cycles = Cycles(self)
         self.backlogs = Backlogs(self)
+        self.arrivals = LargeArrivals(self)
         self.jobs = JobCounts(self)
         self.held = HeldMessages(self)
         self.left_threads = LeftThreads(self)
@@ -614,8 +617,10 @@ class Kernel:
     def free(self, cell: Cell, size: int) -> None:
         """Count bytes that have left a mailbox, and let other processes send again if these bytes held them back."""
         held_before = self.held_bytes
-        self.held_bytes -= size
         cell.bytes -= size
+        if self.arrivals.waiting:
+            size -= self.arrivals.freed(cell)
+        self.held_bytes -= size
         if held_before >= PROCESS_BYTES > self.held_bytes:
             self.peers.relieved()
 

@@ -54,11 +54,13 @@ class Tap(Protocol):
     def operation(self, cell: Cell, number: int, operation: Operation) -> None:
         """Note an operation that an actor begins, which is an output, too."""
 
-    def received(self, process: str, heard_ns: int, frame: bytes, blobs: Sequence[bytes]) -> None:
-        """Note a received frame with letters."""
+    def received(
+        self, process: str, heard_ns: int, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int] = ()
+    ) -> None:
+        """Note a received frame with letters. A large message has the `checksums` of its blobs."""
 
-    def sent(self, process: str, frame: bytes, blobs: Sequence[bytes]) -> None:
-        """Note a sent frame with letters."""
+    def sent(self, process: str, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int] = ()) -> None:
+        """Note a sent frame with letters, as `received` does."""
 
     def dropped(self, number: int, target: str, count: int) -> None:
         """Note that `count` messages from another process, from this id on, became dead letters for an actor."""

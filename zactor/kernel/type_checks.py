@@ -13,15 +13,16 @@ The actors of one node always share a process. Their messages to each other coun
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw, ValidationError
 
 from zactor.errors import TooLarge
 from zactor.kernel.cell import Cell
-from zactor.kernel.formats.wire import split, split_answer, unsplit
 from zactor.kernel.versions import read_answer
-from zactor.message import Message, Opaque, may_change
+from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, may_change
+from zactor.values.bulk import copied_pieces, put_together, take_apart
 from zactor.values.codec import decoder, encoded, read
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ class TypeChecks:
         self.trusted: set[type] = {Opaque}  # the receiver of an `Opaque` decodes it
         self.plain: set[type] = {Opaque}
         self._counts: Counter[type] = Counter()
+        self._warned: set[type] = set()
 
     def check(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> None:
         """Warn if a message of the class `kind`, or an answer to one, could not go to another process."""
@@ -55,21 +57,30 @@ class TypeChecks:
         if self._counts[kind] >= CHECKED_COUNT:
             self._trust(kind)
 
+    def check_size(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> None:
+        """Warn of a value that cannot be encoded for another process, even if its class is trusted."""
+        if kind not in self._warned and value.__class__ is not Opaque and _node(sender) is not _node(receiver):
+            self._try_codec(kind, value, sender, receiver, decodes=False)
+
     def _trust(self, kind: Any) -> None:
         self.trusted.add(kind)
         if issubclass(kind, Message) and not may_change(kind):
             self.plain.add(kind)
 
-    def _try_codec(self, kind: Any, value: object, sender: Cell, receiver: Cell) -> None:
+    def _try_codec(self, kind: Any, value: object, sender: Cell, receiver: Cell, *, decodes: bool = True) -> None:
         """Encode and decode a value as two processes do, and warn if that fails."""
         try:
-            body, blobs = split_answer(value, kind) if self._of_answers else split(value)
+            body, pieces = take_apart(value, kind.answer if self._of_answers else None)
             content = Raw(encoded(body))
-        except TooLarge:  # no wrong type: within a process, a value may have any size
-            return
+            if len(content) > MESSAGE_SIZE_MAX:
+                limit = f"at most {MESSAGE_SIZE_MAX} travel to another process, besides 1 GiB of arrays and Bulk fields"
+                raise TooLarge(f"it is too large, with {len(content)} bytes; {limit}")
         except Exception as problem:
             self._warn("value_cannot_travel", kind, sender, receiver, problem)
             return
+        if not decodes or sum(map(len, pieces)) > MESSAGE_SIZE_MAX:  # a further copy would cost too much
+            return
+        blobs = copied_pieces(pieces) if pieces else ()
         try:
             if self._of_answers:
                 read_answer(kind, content, blobs, "", None)
@@ -84,19 +95,28 @@ class TypeChecks:
     def _warn(self, event: str, kind: Any, sender: Cell, receiver: Cell, problem: Exception) -> None:
         """Log a warning. The class is trusted from now on, so that it gets no second one."""
         self._trust(kind)
+        self._warned.add(kind)
         fields = {"answer_to" if self._of_answers else "message": kind.__name__, "to": receiver.name}
         self._kernel.world.log("warning", sender.name, event, fields | {"because": str(problem)})
+
+
+def warn_if_too_large(kind: Any, value: object, sender: Cell, receiver: Cell, *, is_answer: bool = False) -> None:
+    """Check the size of a local message or answer that a recorder has found too long."""
+    kernel = receiver.kernel
+    checks = kernel.answer_checks if is_answer else kernel.message_checks
+    checks.check_size(kind, value, sender, receiver)
 
 
 def _read_message(kind: Any, content: Raw, blobs: tuple[bytes, ...]) -> None:
     """Decode a message as `delivery/incoming.py` does, for the exception."""
     decode = decoder(kind)
-    try:
-        message = decode(content)
-    except ValidationError:
-        message = read(decode, kind, content)
     if blobs:
-        unsplit(message, blobs)
+        put_together(partial(read, decode, kind), content, blobs)
+        return
+    try:
+        decode(content)
+    except ValidationError:
+        read(decode, kind, content)
 
 
 def _node(cell: Cell) -> Cell:

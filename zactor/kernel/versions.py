@@ -25,8 +25,10 @@ from zactor.kernel.formats.layouts import (
     reading,
     signed,
 )
-from zactor.kernel.formats.wire import Several, unsplit
+from zactor.kernel.formats.wire import Several
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder
+from zactor.values.bulk import arranged as arranged
+from zactor.values.bulk import put_together, unsplit
 from zactor.values.codec import encoded, read
 from zactor.values.reading import is_beyond_c
 
@@ -63,9 +65,14 @@ def read_message(cell: Cell, message: Opaque) -> Message[object]:
     assert handler is not None
     if message.is_stream != handler.message._is_stream:
         raise LayoutMismatch(other_sort(handler.message))
-    value = read(handler.decode, handler.message, message.body)
-    blobs = arranged(message.blobs, handler.places) if handler.places else message.blobs
-    return unsplit(value, blobs) if blobs or handler.is_bulk else value  # type: ignore[no-any-return]
+    return read_for(handler, message.body, message.blobs)  # type: ignore[no-any-return]
+
+
+def read_for(handler: Handler, body: bytes | msgspec.Raw, blobs: tuple[bytes, ...]) -> Any:
+    """Decode a message for its handler, with its pieces of bulk. Raises as `read_message` does."""
+    if not (blobs or handler.is_bulk):
+        return read(handler.decode, handler.message, body)
+    return put_together(functools.partial(read, handler.decode, handler.message), body, blobs, handler.places)
 
 
 def other_sort(kind: type[Message[object]]) -> str:
@@ -122,11 +129,6 @@ def decoder_of_several(kind: type[Message[object]]) -> Callable[[msgspec.Raw], l
     return decoder(Several[kind])  # type: ignore[valid-type]
 
 
-def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[bytes, ...]:
-    """Return pieces of bulk in the order of this class's fields."""
-    return tuple(b"" if place is None else blobs[place] for place in places)
-
-
 def read_answer(
     kind: type[Message[object]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Layout | None
 ) -> Any:
@@ -136,12 +138,12 @@ def read_answer(
         if layout is None:
             raise LayoutMismatch(f"it is another version of {own}, whose fields nobody has told")
         how = reading(kind.answer, layout.text)
-        value = _decoder(kind.answer, how)(body)
-        blobs = arranged(blobs, how.blobs) if how.blobs else blobs
-    else:
-        decode = answer_decoder(kind)
-        try:
-            value = decode(body)
-        except msgspec.ValidationError:
-            value = read(decode, kind.answer, body)
-    return unsplit(value, blobs) if blobs or bulk_fields(value.__class__) else value
+        return put_together(_decoder(kind.answer, how), body, blobs, how.blobs)
+    decode = answer_decoder(kind)
+    if blobs:
+        return put_together(functools.partial(read, decode, kind.answer), body, blobs)
+    try:
+        value = decode(body)
+    except msgspec.ValidationError:
+        value = read(decode, kind.answer, body)
+    return unsplit(value, ()) if bulk_fields(value.__class__) else value

@@ -352,6 +352,8 @@ class NodeProcess:
         if self.failure is None:
             for name in list(kernel.cells):  # actors that are no nodes, such as the store of durable actors
                 kernel.life.stop(name, self.because)
+        if self.failure is None:
+            await self.world.finish_large(until_s - self._loop.time())
         await self.world.leave(STOP_S)
         await telemetry.flush(self.world, self._export)
         for report in self._last_report:

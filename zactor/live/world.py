@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.clocks import hlc
 from zactor.kernel.actors.timing import time_handlers
+from zactor.kernel.connections.link import large_unsent_bytes
 from zactor.kernel.delivery.deferring import ReadersBehind
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.hooks import OwnerHooks
@@ -57,6 +58,12 @@ def own_generators() -> None:
     Only for a thread that runs nothing but actors.
     """
     sys.set_asyncgen_hooks(firstiter=None, finalizer=None)
+
+
+LARGE_PATIENCE_S = 10.0
+"""Seconds for which an ending process or client waits for a receiver that takes nothing of a large message."""
+
+LARGE_LOOK_S = 0.01
 
 
 def _boot() -> int:
@@ -212,6 +219,23 @@ class LiveWorld:
     def is_cut_off_from(self, process: str) -> bool:
         """Return whether a fault keeps all frames from going to a process."""
         return self._faults is not None and self._faults.cuts(process)
+
+    async def finish_large(self, timeout_s: float) -> None:
+        """Wait until the large messages have left, which takes longer than a goodbye may.
+
+        The wait ends after `timeout_s`, or when no byte has left for `LARGE_PATIENCE_S`.
+        """
+        until_s = self.loop.time() + timeout_s
+        moved_s = 0.0
+        bytes_before = 0
+        while unsent_bytes := large_unsent_bytes(self.kernel.peers.links.values()):
+            now_s = self.loop.time()
+            if unsent_bytes != bytes_before:
+                bytes_before = unsent_bytes
+                moved_s = now_s
+            if now_s > min(until_s, moved_s + LARGE_PATIENCE_S):
+                return
+            await asyncio.sleep(LARGE_LOOK_S)
 
     async def leave(self, deadline_s: float = LEAVE_S) -> None:
         """Say goodbye to all processes, and wait at most `deadline_s` for the frames in flight, in both directions."""

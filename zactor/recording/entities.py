@@ -19,10 +19,21 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.kernel.formats.layouts import MARK
-from zactor.kernel.formats.wire import decode_frame, unfolded
+from zactor.kernel.formats.wire import decode_frame
 from zactor.message import encode
-from zactor.recording.extract import body_of
-from zactor.recording.file import ACTOR, FRAME, HEAD_ABOUT, HEAD_VERSION, INPUT, KIND, RECEIVED, STAMP, Recording
+from zactor.recording.extract import body_of, letters_with_pieces
+from zactor.recording.file import (
+    ACTOR,
+    FRAME,
+    FRAME_PIECES,
+    HEAD_ABOUT,
+    HEAD_VERSION,
+    INPUT,
+    KIND,
+    RECEIVED,
+    STAMP,
+    Recording,
+)
 from zactor.recording.values import LostValue
 from zactor.version import VERSION
 
@@ -72,6 +83,7 @@ class EntityInput(msgspec.Struct):
     mark: str = ""
     readings: list[Any] = []
     deeds: list[Deed] | None = None
+    pieces: tuple[bytes, ...] = ()
 
 
 class EntityStay(msgspec.Struct):
@@ -186,10 +198,11 @@ class _StayReader:
             if self._place not in entry[FRAME]:
                 return
             frame = decode_frame(entry[FRAME])
-            for letter in unfolded(frame.letters):
+            for letter, pieces in letters_with_pieces(frame, entry[FRAME_PIECES]):
                 for each in self.in_frames.get(letter.id, ()) if letter.ask is not None else ():
                     _, sign, mark = frame.names[letter.kind].partition(MARK)
                     each.body = bytes(letter.body)
                     each.mark = sign + mark
+                    each.pieces = pieces
         except Exception:  # the frame was too large or is damaged, so its bodies stay lost
             return

@@ -25,6 +25,7 @@ from zactor.message import Opaque
 from zactor.recording.file import (
     CHECKPOINT,
     DROPPED,
+    ENDED,
     HEAD,
     INPUT,
     MAIL,
@@ -211,7 +212,7 @@ class ActorExtract:
                 self._dropped.update(range(record[1], record[1] + min(count, FRAME_LETTERS)))
         elif kind == CHECKPOINT and record[1] == self.name:
             self._checkpoint(*record[2:])
-        elif kind not in (HEAD, TAKEN, CHECKPOINT):
+        elif kind not in (HEAD, TAKEN, CHECKPOINT, ENDED):
             raise ValueError(f"of kind {kind}")
 
     def _checkpoint(
@@ -380,7 +381,7 @@ class ActorExtract:
         if data is None:
             return  # the frame was too large to be kept, so its messages count as lost
         frame = decode_frame(data)
-        for letter, pieces in _letters(frame, blobs):
+        for letter, pieces in letters_with_pieces(frame, blobs):
             kind = frame.names[letter.kind]
             if kind.startswith("$reply"):
                 self.replies[letter.id] = (letter, kind.removeprefix("$reply"), pieces)
@@ -395,7 +396,7 @@ class ActorExtract:
         frame = decode_frame(data)
         if self.name not in frame.names:
             return
-        for letter, pieces in _letters(frame, blobs):
+        for letter, pieces in letters_with_pieces(frame, blobs):
             if frame.names[letter.sender] != self.name:
                 continue
             kind = intern(frame.names[letter.kind].partition(MARK)[0])
@@ -410,7 +411,7 @@ class ActorExtract:
                 self.sent[letter.id] = RecordedOutput(target, kind, body, pieces, letter.cause, letter.root)
 
 
-def _letters(frame: Frame, blobs: list[bytes]) -> Iterator[tuple[Letter, tuple[bytes, ...]]]:
+def letters_with_pieces(frame: Frame, blobs: list[bytes]) -> Iterator[tuple[Letter, tuple[bytes, ...]]]:
     """Yield each letter of a frame with its pieces of bulk."""
     taken = 0
     for letter in unfolded(frame.letters):

@@ -42,7 +42,7 @@ from zactor.values.secret import blanked, has_secret
 FORMAT = 2
 MAGIC = b"zactrec%c" % FORMAT
 
-HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT = range(10)
+HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT, ENDED = range(11)
 """Kinds of entries. An entry is a list that begins with its kind:
 
 | entry | content |
@@ -57,6 +57,7 @@ HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT 
 | `DROPPED, first id, actor, count` | messages that the actor was not fed |
 | `CHECKPOINT, actor, module, class, generation, spawned, state, rng, rows` | a state from which a replay can begin |
 | the same, and `variables` | a checkpoint with the context variables that `on_start` has left |
+| `ENDED, reason` | the last entry of a recording that has ended before its process |
 
 In the first entry of a turn, `turn` is the kernel's sequence, token, stamp and time. In later entries, `turn` is None.
 """
@@ -72,6 +73,7 @@ KIND, ACTOR, TURN = range(3)
 HEAD_PROCESS = 2
 HEAD_ABOUT = 4
 HEAD_VERSION = 5
+FRAME_PIECES = 2
 FRAME = 4
 MAIL_ROWS = 4
 SETTLED_ROWS = 3
@@ -92,6 +94,9 @@ FREE_BYTES_MIN = 256 << 20
 
 HEAD_BYTES = 1 << 20
 """How much of a file is read to find the head. If this part has no readable head, the whole file is read."""
+
+ENDED_BYTES = 128
+"""The room at the end of each segment for the entry `ENDED`, which is needed when no further segment can be had."""
 
 PREPARE_BYTES = 256 << 10
 """How much of a segment is pre-faulted at a time."""
@@ -182,6 +187,8 @@ class Mapped:
         self._first = 0  # the ordinal of the first segment in this file
         self._count_max = max(2, budget_bytes // self.segment_bytes)
         self._ordinal = -1
+        self._end_max = self.segment_bytes - len(END) - ENDED_BYTES  # where the records of a segment end at the latest
+        self._ended_bytes = 0  # the size of the record with `ENDED`, if it was written
         self._maps: list[mmap.mmap] = []
         self._map: Any = None
         self._tape = new_tape(encode, self.payload_max)
@@ -202,9 +209,9 @@ class Mapped:
     def _make_room(self, size: int) -> None:
         """Make space for a record of `size` bytes: pre-fault more pages, or begin the next segment."""
         end = self._tape.at + HEADER.size + size
-        if end <= self.segment_bytes - len(END) and self._map is not None:
+        if end <= self._end_max and self._map is not None:
             self._prepare(end)
-        elif size > self.segment_bytes - _START.size - HEADER.size - len(END):
+        elif size > self._end_max - _START.size - HEADER.size:
             raise DiskFull(f"a record of {size} bytes does not fit into a segment")
         else:
             self._begin_segment()
@@ -220,7 +227,21 @@ class Mapped:
         ready = min(ready + len(END) + mmap.PAGESIZE & -mmap.PAGESIZE, self.segment_bytes)
         _populate(self._map, start, ready)
         self._ready = ready
-        self._tape.move(self._map, self._tape.at, ready - len(END) if self._in_place else end, self._ordinal)
+        self._tape.move(
+            self._map, self._tape.at, min(ready - len(END), self._end_max) if self._in_place else end, self._ordinal
+        )
+
+    def mark_end(self, because: str) -> None:
+        """Write the entry `ENDED`, if the disk allows it. Nothing may be recorded afterwards."""
+        index = self._ordinal - self._first
+        if index < 0:
+            return
+        payload = encode(((ENDED, because.encode("ascii", "replace")[:100].decode()),))
+        record = HEADER.pack(_checksum(payload, self._ordinal), len(payload)) + payload
+        start = (index if self.full else index % self._count_max) * self.segment_bytes
+        with contextlib.suppress(OSError):  # on a full disk, a write to the map would kill the process
+            os.pwrite(self._handle, record + END, start + self._tape.at)
+            self._ended_bytes = len(record)
 
     def begin_file(self) -> None:
         """Continue in a new file, because the present file was removed. Raises `DiskFull`."""
@@ -275,7 +296,7 @@ class Mapped:
         """Cut off the unused end of the file, and close the file."""
         index = self._ordinal - self._first
         if index >= 0 and (self.full or index < self._count_max):
-            os.ftruncate(self._handle, index * self.segment_bytes + self._tape.at)
+            os.ftruncate(self._handle, index * self.segment_bytes + self._tape.at + self._ended_bytes)
         # Each map has a copy of the handle, which would keep the lock: a purge would then spare the file.
         with contextlib.suppress(OSError):  # a file system without locks
             fcntl.flock(self._handle, fcntl.LOCK_UN)
@@ -385,6 +406,12 @@ class Recording:
                 return record
             first = first or (record if record[0] == HEAD else None)
         return first or [HEAD, FORMAT, "", 0, {}]
+
+    @property
+    def ended_early(self) -> str:
+        """Why the recording has ended before its process, or ""."""
+        last = self.records[-1][1] if len(self.records) else [HEAD]
+        return str(last[-1]) if last[KIND] == ENDED else ""
 
 
 def read(path: Path, *, head_only: bool = False) -> Recording:

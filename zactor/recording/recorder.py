@@ -21,9 +21,13 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
+from msgspec.msgpack import Ext
+
 from zactor.errors import DiskFull
 from zactor.kernel.cell import Cell, Mail, chain_of
+from zactor.kernel.formats.wire import FRAME_BYTES
 from zactor.kernel.interface import OwnedKernel
+from zactor.kernel.type_checks import warn_if_too_large
 from zactor.message import Opaque, encode
 from zactor.recording.boundlogs import without_cell
 from zactor.recording.file import (
@@ -40,15 +44,18 @@ from zactor.recording.file import (
     SENT,
     SETTLED,
     TAKEN,
+    Mapped,
     Sink,
 )
 from zactor.recording.handlers import Code, handlers_of, without_secrets
 from zactor.recording.machines import shapes_of
+from zactor.recording.pieces import gaps, keep_pieces
 from zactor.recording.rows import RUN_MIN as RUN_MIN
 from zactor.recording.rows import bounded_mail_row, bounded_result_row, mail_row, result_row, run_rows, timer_row
 from zactor.recording.rows import rng_state as rng_state
-from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, keep, operation_digest, unkept
+from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_digest, recent, unkept
 from zactor.recording.variables import frozen_variables
+from zactor.values.bulk import packed_alone
 from zactor.values.codec import encoded, packer, widened
 from zactor.version import VERSION
 from zactor.world import Operation
@@ -58,6 +65,9 @@ CHECKPOINT_ITEMS_MAX = 10_000
 
 SMALL_BYTES = 4096
 """A shorter frame waits for the next record. The second copy costs less than a record of its own."""
+
+PIECE_HEAD_BYTES = 6
+"""The most bytes that msgpack writes before a piece of bulk."""
 
 CHECKPOINT_MAIL_MAX = 256
 """The checkpoint of an actor with more messages in its mailbox is postponed, since a checkpoint includes the
@@ -129,6 +139,7 @@ class Recorder:
 
         self.segment = 0  # counts the segments from which a replay must be able to begin
         self._begun = False
+        self._has_noted_gap = False
         self._has_start = sink.full  # whether the file keeps the first input for good, and so needs no checkpoints
         self._rolled = False  # whether a segment has begun whose checkpoints are not yet planned
         self._wanted: set[Cell] = set()  # the actors that have no checkpoint in this segment
@@ -187,13 +198,16 @@ class Recorder:
         mail: Mail = cell.mailbox[0]
         message: Any = mail.message
         if mail.size or track.seen or not track.is_plain or message.__class__ is Opaque:
-            self._write((MAIL, cell.name, when, 1, self._only(mail, track)))
+            self._write((MAIL, cell.name, when, 1, self._only(cell, mail, track)))
             return
         ask: Any = mail.ask
         try:
             body = message
             if track.packs and message.__class__ in track.packs:
-                body = track.packs[message.__class__](message)
+                body = packed_alone(track.packs[message.__class__], message)
+                if body is None:  # its nested arrays are a piece of bulk
+                    self._write((MAIL, cell.name, when, 1, self._only(cell, mail, track)))
+                    return
             row: Any = (mail.id, mail.cause, mail.root, mail.sender.name, message.wire, body)
             if ask is not None:
                 row = (*row, (ask.deadline_ns, ask.chain or chain_of(ask), message.idempotent, ask.flags), ())
@@ -201,16 +215,23 @@ class Recorder:
             if self._pending or self._outputs or not self._keep((entry,)):
                 self._write(entry)
         except Exception:  # the message cannot be encoded, or is too large
-            self._write((MAIL, cell.name, when, 1, self._only(mail, track)))
+            self._write((MAIL, cell.name, when, 1, self._only(cell, mail, track)))
 
-    def _only(self, mail: Mail, track: Track) -> tuple[Any, ...] | None:
+    def _only(self, cell: Cell, mail: Mail, track: Track) -> tuple[Any, ...] | None:
         """Return what to record for a turn with a single message: its id or its row; None if it is recorded already."""
         if mail.size:
             track.gone += 1
         if track.seen:  # the message is recorded already
             track.seen -= 1
             return None
-        return (mail.id if mail.size else bounded_mail_row(mail, self._sink.full, self._payload_max // 2),)
+        return (mail.id if mail.size else self._bounded_row(cell, mail, self._payload_max // 2),)
+
+    def _bounded_row(self, cell: Cell, mail: Mail, limit: int) -> tuple[Any, ...]:
+        """Return the row of a local message. A message that is not kept may be too large for other processes, too."""
+        row = bounded_mail_row(mail, self._sink.full, limit)
+        if isinstance(row[-1], Ext) and isinstance(mail.sender, Cell):
+            warn_if_too_large(mail.message.__class__, mail.message, mail.sender, cell)
+        return row
 
     def _several(self, cell: Cell, track: Track, when: Any, count: int) -> None:
         """Record a turn that is offered several messages. Only messages from other processes have a `size`."""
@@ -251,7 +272,7 @@ class Recorder:
         except Exception:  # a message cannot be encoded, or the messages are too large together
             limit = self._payload_max // (2 * count)
             unseen = islice(mailbox, seen, count)
-            rows = [mail.id if mail.size else bounded_mail_row(mail, full, limit) for mail in unseen]
+            rows = [mail.id if mail.size else self._bounded_row(cell, mail, limit) for mail in unseen]
             self._write((MAIL, cell.name, when, count, rows))
 
     def taken(self, cell: Cell, count: int) -> None:
@@ -314,6 +335,9 @@ class Recorder:
         except Exception:  # a local answer cannot be encoded, or the answers are too large together
             limit = self._payload_max // (2 * count)
             rows = [bounded_result_row(cell, full, limit, *each) for each in islice(inputs, count)]
+            for row, (wait, value, _) in zip(rows, inputs, strict=False):
+                if isinstance(row, Ext) and wait is not None and wait.target is not None and wait.target.cell:
+                    warn_if_too_large(wait.message.__class__, value, wait.target.cell, cell, is_answer=True)
             self._write((SETTLED, cell.name, when, rows))
 
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
@@ -364,13 +388,15 @@ class Recorder:
         else:
             self._outputs.append((cell.name, number, operation))
 
-    def received(self, process: str, heard_ns: int, frame: bytes, blobs: Sequence[bytes]) -> None:
+    def received(
+        self, process: str, heard_ns: int, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int] = ()
+    ) -> None:
         """Record a frame that arrived from `process`, with its pieces of bulk."""
-        self._keep_frame(RECEIVED, process, heard_ns, frame, blobs)
+        self._keep_frame(RECEIVED, process, heard_ns, frame, blobs, checksums)
 
-    def sent(self, process: str, frame: bytes, blobs: Sequence[bytes]) -> None:
+    def sent(self, process: str, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int] = ()) -> None:
         """Record a frame that leaves for `process`, with its pieces of bulk."""
-        self._keep_frame(SENT, process, 0, frame, blobs)
+        self._keep_frame(SENT, process, 0, frame, blobs, checksums)
 
     def dropped(self, number: int, target: str, count: int) -> None:
         """Record that `count` messages of a frame, from the id `number` on, did not enter the mailbox of `target`."""
@@ -406,6 +432,17 @@ class Recorder:
                 if cell in self._wanted:
                     self._checkpoint(cell)
             del self._untried[:CHECKPOINTS_AT_ONCE]
+        if recent:
+            recent.clear()
+        if gaps:
+            self._note_gap(gaps.pop())
+
+    def _note_gap(self, size: int) -> None:
+        """Log once that a full recording lacks the content of a message. A simulation logs alike without a recorder."""
+        if isinstance(self._sink, Mapped) and self._sink.full and not self._has_noted_gap:
+            self._has_noted_gap = True
+            because = "above 8 MiB, `record: full` keeps only length and checksum of the arrays and Bulk of a message"
+            self._kernel.world.log("warning", "", "recording_lacks_bulk", {"size_bytes": size, "because": because})
 
     # --- calls from the hosts of entities
     def write(self, entry: Entry, large: int) -> None:
@@ -515,12 +552,21 @@ class Recorder:
         self._kernel.tap = None
         self._pending = []
         self._outputs = []
+        recent.clear()
+        if isinstance(self._sink, Mapped):
+            self._sink.mark_end(str(problem))
         self._kernel.world.log("warning", "", "recording_stopped", {"because": str(problem)})
 
-    def _keep_frame(self, kind: int, process: str, when_ns: int, frame: bytes, blobs: Sequence[bytes]) -> None:
+    def _keep_frame(
+        self, kind: int, process: str, when_ns: int, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int]
+    ) -> None:
         """Record a frame. A long frame gets a record of its own, and a frame that fits into no record is None."""
-        pieces = [keep(blob, self._sink.full) for blob in blobs] if blobs else ()
+        pieces: Sequence[Any] = ()
         size = len(frame)
+        if blobs:
+            pieces = keep_pieces(blobs, self._sink.full, checksums, 0 if checksums else FRAME_BYTES)
+            for piece in pieces:
+                size += PIECE_HEAD_BYTES + len(bytes(piece.data) if isinstance(piece, Ext) else piece)
         if size < SMALL_BYTES:
             self._pending.append((kind, process, pieces, when_ns, frame))
             self._pending_bytes += size
@@ -529,11 +575,11 @@ class Recorder:
             return
         if self._pending or self._outputs:
             self._write_pending()
-        start = encode(((kind, process, pieces, when_ns, None),))
         if size > self._payload_max:
-            self._append(start)
+            self._append(encode(((kind, process, (), when_ns, None),)))
         else:
-            self._append(b"%b\xc6%b" % (start[:-1], size.to_bytes(4, "big")), frame)  # msgpack's bin 32
+            start = encode(((kind, process, pieces, when_ns, None),))
+            self._append(b"%b\xc6%b" % (start[:-1], len(frame).to_bytes(4, "big")), frame)  # msgpack's bin 32
 
     def _track(self, cell: Cell) -> Track:
         cell.track = track = Track(cell)

@@ -16,15 +16,18 @@ from __future__ import annotations
 import random
 from array import array
 from collections import deque
+from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
 from zactor.kernel.formats.layouts import layout_of
-from zactor.kernel.formats.wire import split, split_answer
 from zactor.kernel.versions import read_message
 from zactor.message import Opaque, encode, is_idempotent, is_stream
-from zactor.recording.values import PIECE_BYTES, NotRecordable, freeze, keep, unkept
+from zactor.recording.pieces import keep_pieces
+from zactor.recording.values import PIECE_BYTES, NotRecordable, freeze, unkept
+from zactor.values.bulk import Piece, packed_alone, take_apart
 from zactor.values.codec import packed, packer, widened
 
 RUN_MIN = 8
@@ -37,17 +40,17 @@ def mail_row(mail: Mail, full: bool) -> _Row:
     """Return the row in which a recording holds a message: ids, sender, wire name, body, ask and pieces of bulk."""
     message = mail.message
     body: Any
-    blobs: tuple[bytes, ...]
+    blobs: tuple[Piece, ...]
     if message.__class__ is Opaque:
         body = (message.name, message.body)
         blobs = message.blobs
     else:
-        body, blobs = split(message)
+        body, blobs = take_apart(message)
     ask = mail.ask
     asked = None
     if ask is not None:
         asked = (ask.deadline_ns, chain_of(ask), is_idempotent(message), ask.flags, is_stream(message))
-    pieces = [keep(blob, full) for blob in blobs]
+    pieces = keep_pieces(blobs, full) if blobs else []
     return mail.id, mail.cause, mail.root, sender_name(mail), message.wire, body, asked, pieces
 
 
@@ -102,10 +105,16 @@ def run_rows(mailbox: deque[Mail], start: int, end: int) -> list[_Row] | None:
         if len(messages) != stop - start:
             return None
         if (pack := packer(kind)) is not None:
-            messages = list(map(pack, messages))
+            messages = packed_alone(partial(_each_packed, pack), messages)
+            if messages is None:  # their arrays need pieces, which only single rows have
+                return None
         rows.append((first.id, cause, first.root, sender.name, kind.wire, messages, len(messages)))
         start = stop
     return rows
+
+
+def _each_packed(pack: Callable[[Any], Any], messages: list[Any]) -> list[Any]:
+    return list(map(pack, messages))
 
 
 def timer_row(cell: Cell, mail: Mail) -> list[Any]:
@@ -148,9 +157,9 @@ def result_row(cell: Cell, full: bool, wait: Wait | None, value: Any, error: Bas
         except (NotRecordable, RecursionError) as problem:
             return wait.id, "value", unkept(problem)
     if value.__class__ is Opaque:
-        return wait.id, "opaque", (value.name, value.body, value.load), [keep(blob, full) for blob in value.blobs]
-    body, blobs = split_answer(value, wait.message)
-    return wait.id, "answer", body, [keep(blob, full) for blob in blobs]
+        return wait.id, "opaque", (value.name, value.body, value.load), keep_pieces(value.blobs, full)
+    body, blobs = take_apart(value, None if wait.message is None else wait.message.answer)
+    return wait.id, "answer", body, keep_pieces(blobs, full) if blobs else []
 
 
 def bounded_result_row(

@@ -56,10 +56,21 @@ class ElidedBytes(bytes):
         return zeros
 
 
+class ElidedPiece(msgspec.Struct, frozen=True):
+    """A stand-in for a long piece of bulk of which only length and checksum were recorded. It takes no memory."""
+
+    length: int
+    checksum: int
+
+    def __len__(self) -> int:
+        return self.length
+
+
 # Our msgpack extension types.
 VALUE = 1  # a tagged value
 PIECE = 2  # the length and checksum of bytes
 UNKEPT = 3  # the reason why a value is missing
+LONG_PIECE = 9  # the length and checksum of a long piece of bulk
 
 PIECE_FORMAT = struct.Struct("<QI")
 
@@ -71,7 +82,7 @@ def keep(value: bytes, full: bool) -> Any:
     """
     if full or len(value) <= PIECE_BYTES:
         return value
-    about = PIECE_FORMAT.pack(len(value), checksum_of(value))
+    about = PIECE_FORMAT.pack(len(value), recent_checksum_of(value))
     # A short journal that is padded with zeros is kept. Its file changes, so a replay could not read it again.
     is_short = value[-1] == value[PIECE_BYTES] == 0 and value[PIECE_BYTES:] == bytes(len(value) - PIECE_BYTES)
     return msgspec.msgpack.Ext(PIECE, about + bytes(value[:PIECE_BYTES]).rstrip(b"\0") if is_short else about)
@@ -106,7 +117,7 @@ def operation_digest(number: int, operation: Any) -> int:
         data = getattr(operation, "data", b"")
         if len(data) > PIECE_BYTES:
             fields = (operation.file, getattr(operation, "offset", 0))
-            return digest_of((number, kind.__name__, fields, len(data), checksum_of(data)))
+            return digest_of((number, kind.__name__, fields, len(data), recent_checksum_of(data)))
     except TypeError:  # the actor writes something other than bytes, which the disk refuses
         pass
     return digest_of((number, kind.__name__, operation))
@@ -121,18 +132,24 @@ def _seed_of(file: str) -> int:
 RECENT = 16
 """How many checksums are cached: about as many pieces as arrive in one turn."""
 
-_recent: dict[int, tuple[bytes, int]] = {}
+recent: dict[int, tuple[bytes, int]] = {}
+"""The cached checksums, by the id of their bytes. A recorder clears the cache after each pass, to free them."""
 
 
 def checksum_of(value: bytes) -> int:
-    """Return the CRC32C of bytes, or of the original of `ElidedBytes`. Cached: a piece is often stored and sent on."""
-    found = _recent.get(id(value))
+    """Return the CRC32C of bytes, or of the original of `ElidedBytes`."""
+    return value.checksum if isinstance(value, ElidedBytes) else crc32c(value)
+
+
+def recent_checksum_of(value: bytes) -> int:
+    """Return `checksum_of(value)`, cached: within one pass, a piece often arrives, is stored and is sent on."""
+    found = recent.get(id(value))
     if found is not None:  # the cache holds the bytes, so no other object can have their id
         return found[1]
-    checksum = value.checksum if isinstance(value, ElidedBytes) else crc32c(value)
-    if len(_recent) >= RECENT:
-        del _recent[next(iter(_recent))]
-    _recent[id(value)] = value, checksum
+    checksum = checksum_of(value)
+    if len(recent) >= RECENT:
+        recent.clear()
+    recent[id(value)] = value, checksum
     return checksum
 
 
@@ -286,10 +303,12 @@ _EMPTY = _tagged("dict", [])
 
 def extension(code: int, content: Any) -> Any:
     """Decode one of our msgpack extension types. A tagged value stays tagged until `thaw`."""
-    if code == PIECE:
+    if code in (PIECE, LONG_PIECE):
         length, checksum = PIECE_FORMAT.unpack_from(content)
         if length > PIECE_BYTES_MAX:
             raise ValueError(f"a piece of {length} bytes")
+        if code == LONG_PIECE:
+            return ElidedPiece(length, checksum)
         beginning = bytes(content[PIECE_FORMAT.size :])
         return beginning.ljust(length, b"\0") if beginning else ElidedBytes.of(length, checksum)
     if code == UNKEPT:

@@ -280,7 +280,7 @@ class ProcessWorld:
         kernel = self.kernel
         now_ns = self.sim.now_ns
         self._add((now_ns, self.number, frame))
-        if blobs:
+        if blobs and blobs[0].__class__ is bytes:  # the frame of a fragment has its checksum
             self._add(blobs)
         if kernel.armed:
             kernel.receive(source, frame, blobs)

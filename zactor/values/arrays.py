@@ -1,7 +1,8 @@
 """Encodes a numpy array as a dtype, a shape and bytes. numpy is optional, and is imported only to read an array.
 
 In a message, an array is a map with `dtype`, `shape` and `data`. If the bytes travel as bulk beside the body, the map
-has `piece` in place of `data`. The decoder then makes a placeholder, which `bulk.unsplit` replaces.
+has `piece` in place of `data`. The decoder then makes a placeholder, which `bulk.unsplit` replaces. `nested_arrays.py`
+has a third form, for arrays that are no fields of the message itself.
 """
 
 from __future__ import annotations
@@ -11,6 +12,9 @@ import math
 import typing
 from typing import Any
 
+from zactor.values.array_pieces import ArrayPiece
+from zactor.values.array_pieces import bytes_of as bytes_of
+from zactor.values.nested_arrays import OFFSET, current_piece, offset_for
 from zactor.values.plain import Unkeepable
 from zactor.values.shapes import is_array as is_array
 from zactor.values.shapes import is_array_type as is_array_type
@@ -36,12 +40,13 @@ def as_map(array: Any) -> dict[str, Any]:
     return header_of(array) | {"data": array.tobytes()}
 
 
-def bytes_of(array: Any) -> bytes:
-    """Return the bytes of an array in C order. The bytes of an array that has arrived in a message are not copied."""
-    base = array.base
-    is_whole = base.__class__ is bytes and len(base) == array.nbytes and array.flags.c_contiguous
-    content: bytes = base if is_whole else array.tobytes()
-    return content
+def as_sent(array: Any) -> dict[str, Any]:
+    """Return the map of an array within a message: with its bytes, or with their place in the current piece."""
+    header = header_of(array)
+    offset = offset_for(array)
+    if offset is None:
+        return header | {"data": array.tobytes()}
+    return header | {OFFSET: (offset, array.nbytes)}
 
 
 def read_only(array: Any) -> Any:
@@ -54,7 +59,7 @@ def read_only(array: Any) -> Any:
 
 
 def array_of(header: Any, content: Any) -> Any:
-    """Make a read-only array from a header and bytes, without a copy. Raises ValueError if the two do not fit."""
+    """Make a read-only array from a header and its bytes, without a copy. Raises ValueError if the two do not fit."""
     import numpy as np
 
     try:
@@ -64,11 +69,25 @@ def array_of(header: Any, content: Any) -> Any:
         raise ValueError(f"an array has a dtype and a shape as numpy knows them: {problem}") from None
     if dtype.hasobject or dtype.shape:
         raise ValueError(f"an array cannot have the dtype {dtype}")
-    if not isinstance(content, bytes) or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
+    is_bytes = isinstance(content, bytes | memoryview)
+    if not is_bytes or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
         raise ValueError("an array has bytes, and a shape of whole numbers from 0 on")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
         raise ValueError(f"an array of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
+    if content.__class__ is memoryview:  # numpy would hold the view's object instead, which may be writeable
+        content = np.frombuffer(content, np.uint8)
     return np.ndarray(shape, dtype, content)
+
+
+def _nested(header: dict[str, Any]) -> Any:
+    """Make an array whose bytes are a part of the current piece. Raises ValueError."""
+    piece = current_piece.get()
+    match header[OFFSET]:
+        case [int(start), int(size)] if piece is not None and 0 <= start <= start + size <= len(piece):
+            if isinstance(piece, ArrayPiece):  # the sender tries whether its value would come back
+                return piece.arrays[start]
+            return array_of(header, piece if size == len(piece) else memoryview(piece)[start : start + size])
+    raise ValueError("the bytes of an array did not come")
 
 
 def from_plain(annotation: Any, plain: Any) -> Any:
@@ -78,6 +97,8 @@ def from_plain(annotation: Any, plain: Any) -> Any:
     """
     if not isinstance(plain, dict):
         return _from_lists(annotation, plain)
+    if OFFSET in plain:
+        return _nested(plain)
     if "piece" not in plain:
         return array_of(plain, plain.get("data"))
     placeholder = _placeholder_class()(0)
@@ -87,11 +108,11 @@ def from_plain(annotation: Any, plain: Any) -> Any:
 
 def from_stored(plain: dict[str, Any], is_writeable: bool) -> Any:
     """Make an array from its map in the stored form. Raises ValueError."""
-    array = array_of(plain, plain["data"])
+    array = _nested(plain) if OFFSET in plain else array_of(plain, plain["data"])
     return array.copy() if is_writeable else array
 
 
-def filled(value: Any, pieces: tuple[bytes, ...]) -> Any:
+def filled(value: Any, pieces: tuple[bytes | memoryview, ...]) -> Any:
     """Turn the placeholder of a decoded numpy array into the array, with its bytes from `pieces`.
 
     Other values stay unchanged. Raises ValueError.

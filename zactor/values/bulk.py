@@ -1,54 +1,123 @@
 """Bulk: bytes that travel as separate *pieces* beside the body of a message or an answer, so no encoder copies them.
 
 The bulk of a struct is its `Bulk` fields, or else its numpy arrays. An answer that is a long `bytes` or a large array
-is bulk as a whole. The sender calls `split`, and the receiver calls `unsplit`.
+is bulk as a whole. Large arrays in other places share one further piece (`nested_arrays.py`).
+
+The sender calls `take_apart` and then `copied_pieces`, and the receiver calls `put_together`. `split` is for streams
+and other places whose values have at most 8 MiB, and keep their nested arrays in the body.
 """
 
 from __future__ import annotations
 
 import copy
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
 
 import msgspec
 
 from zactor.errors import TooLarge
 from zactor.values import arrays
+from zactor.values.array_pieces import ALIGNMENT, ArrayPiece
+from zactor.values.nested_arrays import current_piece, mentions_piece
 from zactor.values.packing import packed
-from zactor.values.plain import Unkeepable
+from zactor.values.plain import Pack, Unkeepable, encoded
 from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
 
+BULK_BYTES_MAX = 1 << 30
+"""The most bytes of the arrays and `Bulk` fields of one message or answer together."""
+
 ARRAY_BYTES_MAX = 8 << 20
-"""The most bytes of an array that is sent. This is the limit of a whole message."""
+"""The most bytes of an array for `split`."""
 
 LETTER_BYTES = 64 << 10
 """A message or answer with more bytes than this takes the bulk lane, since it would delay other messages."""
 
+Piece: TypeAlias = bytes | ArrayPiece
+"""A piece of bulk on the sender's side, before it is copied."""
+
+
+def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) -> tuple[Any, tuple[Piece, ...]]:
+    """Return the body of a value, and its pieces of bulk, without copying a large array.
+
+    With pieces, the body is encoded already. `known_as` is the type that the reader expects, if that type is not the
+    value's class. Raises TypeError if the value cannot be sent, and `TooLarge` unless it `stays_here`, in this process.
+    """
+    nested = ArrayPiece()
+    token = current_piece.set(nested)
+    try:
+        body, pieces = _fields_apart(value, known_as)
+    finally:
+        current_piece.reset(token)
+    if nested.size:
+        pieces = (*pieces, nested)
+    if not pieces:
+        return body, ()
+    size = sum(map(len, pieces))
+    gaps_max = ALIGNMENT * max(0, len(nested.arrays) - 1)  # the gaps between arrays do not count
+    if size > BULK_BYTES_MAX + gaps_max and not stays_here:
+        found = f"the arrays and Bulk of a {type(value).__name__} have {size:,} bytes"
+        raise TooLarge(f"{found}; at most {BULK_BYTES_MAX:,} (1 GiB) travel in one message: send them in slices")
+    return msgspec.Raw(encoded(body)), pieces
+
+
+def copied_pieces(pieces: Sequence[Piece]) -> tuple[bytes, ...]:
+    """Return pieces as bytes, which the sender cannot change any more."""
+    return tuple([piece.copied() if isinstance(piece, ArrayPiece) else piece for piece in pieces])
+
+
+def packed_alone(pack: Pack, message: Any) -> Any:
+    """Return `pack(message)`, or None if the message has nested arrays that belong into a piece."""
+    nested = ArrayPiece()
+    token = current_piece.set(nested)
+    try:
+        body = pack(message)
+    finally:
+        current_piece.reset(token)
+    return None if nested.size else body
+
 
 def split(value: Any, known_as: Any = None) -> tuple[Any, tuple[bytes, ...]]:
-    """Return the value to encode as the body, and the pieces of bulk. Raises TypeError if the value cannot be sent.
-
-    `known_as` is the type that the reader expects, if that type is not the value's class.
-    """
-    kind = value.__class__
-    if kind is bytes and len(value) > LETTER_BYTES:
-        return b"", (value,)
-    fields = bulk_fields(kind)
-    if not fields:
-        if kind.__name__ == "ndarray" and value.nbytes > LETTER_BYTES and _is_declared(kind, known_as):
-            return arrays.header_of(value) | {"piece": 0}, (_piece_of(value),)
-        return packed(value, known_as or kind), ()
-    if array_fields(kind):
-        return _split_arrays(value, fields) if _is_declared(kind, known_as) else (packed(value, known_as), ())
-    blobs = tuple(getattr(value, name) for name in fields)
-    for name, blob in zip(fields, blobs, strict=True):
-        if blob.__class__ is not bytes:
-            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
-    return packed(_with_fields(value, dict.fromkeys(fields, b"")), kind), blobs
+    """Return the value to encode as the body, and the pieces of its fields. Raises as `take_apart` does."""
+    body, pieces = _fields_apart(value, known_as)
+    if not pieces:
+        return body, ()
+    for piece in pieces:
+        if isinstance(piece, ArrayPiece) and piece.size > ARRAY_BYTES_MAX:
+            raise TooLarge(f"an array has {piece.size} bytes; at most {ARRAY_BYTES_MAX} travel here: send it in slices")
+    return body, copied_pieces(pieces)
 
 
 def split_answer(value: Any, message: Any) -> tuple[Any, tuple[bytes, ...]]:
     """Split an answer into body and bulk. `message` is the class of the answered message, or None if unknown."""
     return split(value, None if message is None else message.answer)
+
+
+def put_together(
+    decode: Callable[[Any], Any],
+    body: bytes | msgspec.Raw,
+    blobs: tuple[Any, ...],
+    places: tuple[int | None, ...] | None = None,
+) -> Any:
+    """Decode a body with `decode`, and give the value its pieces of bulk. Raises ValueError, and what `decode` raises.
+
+    `places` has the piece for each `Bulk` field, if another version of the class has written the body.
+    """
+    has_nested = bool(blobs) and mentions_piece(body) is not None
+    token = current_piece.set(blobs[-1] if has_nested else None)
+    try:
+        value = decode(body)
+    finally:
+        current_piece.reset(token)
+    if places:
+        blobs = arranged(blobs, places)
+    elif has_nested and len(blobs) == len(bulk_fields(value.__class__)) + 1 and not arrays.is_array(value):
+        blobs = blobs[:-1]
+    return unsplit(value, blobs)
+
+
+def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[bytes, ...]:
+    """Return pieces of bulk in the order of this class's fields."""
+    return tuple(b"" if place is None else blobs[place] for place in places)
 
 
 def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
@@ -68,31 +137,41 @@ def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
     return value
 
 
-def _piece_of(array: Any) -> bytes:
-    """Return the bytes of an array. Raises `TooLarge` before copying, since a small view may stand for gigabytes."""
-    # An array that has arrived in a message is encoded for the recording. Within a process it may have any size.
-    has_arrived = array.base.__class__ is bytes
-    if array.nbytes > ARRAY_BYTES_MAX and not has_arrived:
-        raise TooLarge(f"an array has {array.nbytes} bytes; at most {ARRAY_BYTES_MAX} travel in one message")
-    return arrays.bytes_of(array)
+def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
+    """Return the packed body of a value, and a piece for each field that is bulk."""
+    kind = value.__class__
+    if kind is bytes and len(value) > LETTER_BYTES:
+        return b"", (value,)
+    fields = bulk_fields(kind)
+    if not fields:
+        if kind.__name__ == "ndarray" and value.nbytes > LETTER_BYTES and _is_declared(kind, known_as):
+            return arrays.header_of(value) | {"piece": 0}, (ArrayPiece({0: value}, value.nbytes),)
+        return packed(value, known_as or kind), ()
+    if array_fields(kind):
+        return _arrays_apart(value, fields) if _is_declared(kind, known_as) else (packed(value, known_as), ())
+    blobs = tuple(getattr(value, name) for name in fields)
+    for name, blob in zip(fields, blobs, strict=True):
+        if blob.__class__ is not bytes:
+            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
+    return packed(_with_fields(value, dict.fromkeys(fields, b"")), kind), blobs
 
 
-def _split_arrays(value: Any, fields: tuple[str, ...]) -> tuple[Any, tuple[bytes, ...]]:
-    """Split a struct into a body with its arrays' headers, and the arrays' bytes as pieces of bulk.
+def _arrays_apart(value: Any, fields: tuple[str, ...]) -> tuple[Any, tuple[Piece, ...]]:
+    """Split a struct into a body with its arrays' headers, and a piece for each array.
 
     A field that is None gets a piece, too, so all messages of a class take one lane.
     """
     headers = {}
-    blobs = []
+    pieces: list[Piece] = []
     for place, name in enumerate(fields):
         array = getattr(value, name)
         try:
             headers[name] = None if array is None else arrays.header_of(array) | {"piece": place}
         except Unkeepable as problem:
             raise Unkeepable(f"{type(value).__name__}.{name}: {problem}") from None
-        blobs.append(b"" if array is None else _piece_of(array))
+        pieces.append(b"" if array is None or not array.nbytes else ArrayPiece({0: array}, array.nbytes))
     without_arrays = packed(_with_fields(value, dict.fromkeys(fields)), value.__class__)
-    return _with_fields(without_arrays, headers), tuple(blobs)
+    return _with_fields(without_arrays, headers), tuple(pieces)
 
 
 def _is_declared(kind: type, known_as: Any) -> bool:

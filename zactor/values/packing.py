@@ -28,8 +28,10 @@ from msgspec.msgpack import Ext
 
 from zactor.units import Duration, Nanoseconds
 from zactor.values import arrays, models, stored
+from zactor.values.array_pieces import ArrayPiece
 from zactor.values.classes import attributes_in, field_names, is_shipped, may_change_when_made, without_imports
 from zactor.values.comparing import COLLECTIONS, fits, same
+from zactor.values.nested_arrays import current_piece
 from zactor.values.origins import module_for_receiver
 from zactor.values.plain import (
     PLAIN,
@@ -159,7 +161,7 @@ class _PackBuilder:
         if is_model(own):
             return functools.partial(self._model, kind)
         if arrays.is_array_type(own):
-            return lambda value: None if value is None else arrays.as_map(value)
+            return lambda value: None if value is None else arrays.as_sent(value)
         if own in (datetime.datetime, datetime.date, datetime.time) or (own is kind and _is_path(own)):
             return functools.partial(self._text, kind)
         return functools.partial(self._other, kind)
@@ -302,12 +304,23 @@ class _PackBuilder:
                 if is_of_user and isinstance(value, own):
                     return self._exact(kind, value)
                 return packed(value, value.__class__) if is_struct(value.__class__) else value
-            plain = _with_fields(fields, value)
-            if is_of_user and (may_differ or attributes_in(value)) and not self._comes_back(kind, plain, value):
-                return self._exact(kind, value)
-            return plain
+            if is_of_user and (may_differ or attributes_in(value)):
+                return self._plain_or_exact(kind, fields, value)
+            return _with_fields(fields, value)
 
         return pack_object
+
+    def _plain_or_exact(self, kind: Any, fields: list[tuple[str, Pack]], value: Any) -> Any:
+        """Prepare an object in its plain form if that form comes back, and else in the stored form."""
+        piece = current_piece.get()
+        if not isinstance(piece, ArrayPiece):
+            piece = ArrayPiece()
+        before = piece.size, piece.body_bytes
+        plain = _with_fields(fields, value)
+        if self._comes_back(kind, plain, value):
+            return plain
+        piece.rewind(*before)  # else the object's arrays would travel twice
+        return self._exact(kind, value)
 
     def _comes_back(self, kind: Any, plain: Any, value: Any) -> bool:
         """Return whether the receiver would decode `plain`, as the type `kind`, to the same value as `value`."""

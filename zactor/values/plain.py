@@ -29,7 +29,7 @@ NAME_LENGTH_MAX = 255
 UNDECODABLE = (msgspec.MsgspecError, ValueError, RecursionError, OverflowError)
 """The exceptions that decoding bad bytes can raise."""
 
-# Recordings use the extensions 1 to 3, `stored.py` has 6, and `reading.py` has 7 and 8.
+# Recordings use the extensions 1 to 3 and 9, `stored.py` has 6, and `reading.py` has 7 and 8.
 INTEGER = 4
 """The extension for a whole number beyond 64 bits."""
 

@@ -57,7 +57,7 @@ Bulk = typing.Annotated[bytes, msgspec.Meta(description="travels on the bulk lan
 """The type of a field with many bytes: `content: Bulk`. The field's value is plain `bytes`.
 
 A message with such a field travels on a separate connection, so it does not delay small messages. The encoder does not
-copy the bytes.
+copy the bytes. The `Bulk` fields and arrays of a message may have 1 GiB together.
 """
 
 

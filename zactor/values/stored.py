@@ -213,7 +213,9 @@ class ValueWriter:
         if is_secret(value) and hasattr(value, "_secret_value"):
             return _TAGS["object"], *self._name(kind), self._packed(self._secret(value.get_secret_value())), {}
         if arrays.is_array(value):
-            return _TAGS["array"], arrays.as_map(value), value.flags.writeable and not self._is_sent
+            if self._is_sent:
+                return _TAGS["array"], arrays.as_sent(value), False
+            return _TAGS["array"], arrays.as_map(value), value.flags.writeable
         if classes.can_be_derived(value):
             more = self._packed_more(self._attributes(value))
             return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more

@@ -95,9 +95,12 @@ def test_the_setting_idempotent_lets_a_failed_request_go_to_another_worker(virtu
 def test_the_setting_queue_bytes_counts_the_bulk_of_a_request(virtual):
     stage = counting_pool(virtual, queue_bytes=1 << 20)
 
-    stage.ask("pool", Load(content=bytes(1 << 19)))
+    stage.ask("pool", Load(content=bytes(1 << 21)))  # an empty queue takes any size
+    first, second = (stage.start_ask("pool", Load(content=bytes(1 << 19))) for _ in range(2))
+
+    first.result()
     with pytest.raises(Overloaded):
-        stage.ask("pool", Load(content=bytes(1 << 20)))
+        second.result()
 
 
 def test_requests_keep_their_order_when_their_handler_gets_a_queue_of_its_own(virtual):

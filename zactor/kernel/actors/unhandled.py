@@ -16,9 +16,10 @@ from zactor.errors import AskTimeout, Unhandled
 from zactor.kernel.actors.tasks import call
 from zactor.kernel.cell import FAILURES, Cell, Mail
 from zactor.kernel.formats.layouts import layout_of
-from zactor.kernel.formats.wire import split
+from zactor.kernel.formats.wire import opaque_parts
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, Opaque, format_id
+from zactor.values.bulk import copied_pieces, take_apart
 from zactor.values.codec import encoded
 
 if TYPE_CHECKING:
@@ -43,10 +44,11 @@ def convert(cell: Cell, mail: Mail) -> bool:
     message = mail.message
     try:
         if Opaque in cell.handlers:
-            body, blobs = split(message)
+            body, pieces = take_apart(message, stays_here=True)
+            body, blobs = opaque_parts(cell.kind, Raw(encoded(body)), copied_pieces(pieces))
             mail.message = Opaque(
                 name=message.wire,
-                body=Raw(encoded(body)),
+                body=body,
                 blobs=blobs,
                 is_idempotent=message.idempotent,
                 layout=layout_of(message.__class__),

@@ -253,6 +253,7 @@ class Waits:
             elif wait.target.cell is self._kernel.routing.cell:  # an ask for an entity: the router picks the error
                 self._kernel.routing.router().expire(wait)
             else:
+                self._kernel.peers.withdraw_large(wait, "expired")
                 self._kernel.settle(wait, None, _timeout_of(wait, wait.target))
         for number, task in list(self._kernel.serving.items()):
             ask = task.mail.ask

@@ -43,11 +43,12 @@ from zactor.kernel.asking.forwarding import post_answer, post_ask
 from zactor.kernel.asking.jobs import unheard
 from zactor.kernel.cell import BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
 from zactor.kernel.formats.layouts import answer_layout
-from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, split_answer
+from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, opaque_parts
 from zactor.kernel.versions import read_answer
 from zactor.message import Message, Opaque, Ref, answer_copier, format_id
 from zactor.tracing.current import outgoing
 from zactor.tracing.w3c import FLAGS_AT, SAMPLED
+from zactor.values.bulk import copied_pieces, take_apart
 from zactor.values.codec import SCALARS, encoded
 from zactor.values.copying import copied
 from zactor.values.shapes import is_array
@@ -303,13 +304,17 @@ def _converted(ask: Wait, value: Any) -> tuple[object, BaseException | None]:
         if value.__class__ is not Opaque:
             cell = None if ask.target is None else ask.target.cell
             handler = None if cell is None else cell.wires.get(message.name)
-            body, blobs = split_answer(value, None if handler is None else handler.message)
+            body, pieces = take_apart(value, None if handler is None else handler.message.answer, stays_here=True)
+            body, blobs = opaque_parts(ask.cell.kind, Raw(encoded(body)), copied_pieces(pieces))
             layout = None if handler is None else answer_layout(handler.message)
             load = None if cell is None else cell.load()
-            value = Opaque(name="", body=Raw(encoded(body)), blobs=blobs, load=load, layout=layout)
+            value = Opaque(name="", body=body, blobs=blobs, load=load, layout=layout)
         elif message.__class__ is not Opaque:
             mark = "" if value.layout is None else value.layout.mark
             value = read_answer(message.__class__, value.body, value.blobs, mark, value.layout)
+        elif value.blobs:
+            body, blobs = opaque_parts(ask.cell.kind, value.body, value.blobs)
+            value = Opaque(name=value.name, body=body, blobs=blobs, load=value.load, layout=value.layout)
     except Exception as problem:
         return None, Unhandled(f"the answer of {ask.target and ask.target.name}: {problem}")
     return value, None

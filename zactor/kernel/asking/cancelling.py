@@ -40,9 +40,10 @@ from zactor.kernel.cell import (
     RemoteAsk,
     Task,
     Wait,
+    lane_of_ask,
     without_ask,
 )
-from zactor.kernel.formats.wire import ENDLESS_NS, JOB, lane_of
+from zactor.kernel.formats.wire import ENDLESS_NS, JOB
 from zactor.message import format_id
 from zactor.world import Call, InThread
 
@@ -73,11 +74,14 @@ def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
     asker = wait.cell.name
     if target is None or (link := target.peer) is None:
         return
+    if (withdraws or not wait.flags & JOB) and kernel.peers.withdraw_large(wait, TAKEN_BACK):
+        kernel.settle(wait, None, NotBegun(f"{format_id(wait.id)} was taken back before {target.name} began"))
+        return
     if not withdraws:
         kernel.mailroom.post_control(link, "$cancel", target.name, asker, None, wait.id)
         return
     # The letter follows its ask on the same lane: on control it could arrive first, and find nothing to cancel.
-    lane = link.lanes[lane_of(wait.message)]
+    lane = link.lanes[lane_of_ask(wait)]
     if not (link.has_said_bye or link.is_over):
         lane.post("$cancel", target.name, asker, (wait.id, 0, 0, kernel.hlc), True)
         kernel.peers.touch(link)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from msgspec import Raw, Struct
 
 from zactor.errors import TooLarge
+from zactor.kernel.connections.fragments import Departure, frame_of
 from zactor.kernel.connections.window import WINDOW_FRAMES, Window
 from zactor.kernel.formats.wire import (
     ANSWERS,
@@ -33,10 +34,12 @@ from zactor.kernel.formats.wire import (
     CallBundle,
     Letter,
     decode_frame,
+    is_large,
     unbundled,
     unfolded,
 )
 from zactor.message import MESSAGE_SIZE_MAX, Load, encode
+from zactor.values.nested_arrays import inlined
 from zactor.values.plain import Unkeepable, encoded
 
 if TYPE_CHECKING:
@@ -63,6 +66,9 @@ OUTBOX_MESSAGES = 10_000
 OUTBOX_BYTES = 16 << 20
 """Messages and bytes that may wait on one lane before `tell` raises `Overloaded`."""
 
+ENVELOPE_BYTES = 16 << 10
+"""An upper bound for the size of an envelope. A message this close to the size limit gets a separate letter."""
+
 _COUNTS = tuple(b"\xdd" + count.to_bytes(4, "big") for count in range(FRAME_LETTERS + 1))
 """The first bytes of an array of so many elements: msgpack's array 32."""
 
@@ -81,6 +87,7 @@ class ClosedFrame(Struct, gc=False):
     size: int
     last_ask: int  # the id of the lane's last ask, up to this frame
     repeats: int  # the messages among them that their protocol repeats
+    departure: Departure | None = None  # of a large message, which is alone in its frame; `size` is what has not left
 
 
 class SentFrame(Struct, gc=False):
@@ -146,7 +153,8 @@ class FrameBuilder:
                 size = len(letter)
             if size > size_max:
                 what = f"{kind} to {target}" if target else "it"  # an answer has no target
-                raise TooLarge(f"{what} has {size} bytes; at most {size_max} travel in one message")
+                limit = f"at most {size_max} travel in one message"
+                raise TooLarge(f"{what} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
         except OverflowError:
             self.forget_names(known)
             if body.__class__ is Raw:
@@ -240,6 +248,22 @@ def greeting(session: int, kind: str, body: object, protocol: int = PROTOCOL_VER
     return frame(session, 0, (0, 0, 0), batch.close(), protocol)
 
 
+def with_arrays_inlined(content: bytes, blobs: list[bytes]) -> tuple[bytes, list[bytes]]:
+    """Rewrite the names, letters and blobs of a frame for a process that knows nested arrays only within bodies."""
+    whole = decode_frame(frame_of(content))
+    kept: list[bytes] = []
+    first = 0
+    for letter in whole.letters:
+        pieces = tuple(blobs[first : first + letter.blobs])
+        first += letter.blobs
+        letter.body, pieces = inlined(letter.body, pieces)
+        letter.blobs = len(pieces)
+        kept += pieces
+    if len(kept) == len(blobs):
+        return content, blobs
+    return encode((whole.names, whole.letters))[1:], kept
+
+
 def _asking(ask: Asked, left_ns: int) -> Asking:
     """Return the fields of an ask that was decoded, with another remaining time."""
     fields = left_ns, ask.chain, ask.is_idempotent, ask.wants_load
@@ -274,6 +298,7 @@ class Lane:
         "waiters",
         "weight",
         "window",
+        "withheld_bytes",
     )
 
     def __init__(self, number: int) -> None:
@@ -301,6 +326,7 @@ class Lane:
         self.unacknowledged_bytes = 0
         self.received = 0  # the sequence of the last frame that came
         self.granted = 0  # the sequence that we acknowledge; behind `received` while this process is too full
+        self.withheld_bytes = 0  # of the frames between the two
 
     @property
     def messages(self) -> int:
@@ -324,6 +350,10 @@ class Lane:
     def full(self) -> bool:
         """Return whether the outbox refuses further messages. Answers and control letters are never refused."""
         return self.messages >= OUTBOX_MESSAGES or self.size >= OUTBOX_BYTES
+
+    def has_large(self) -> bool:
+        """Return whether a large message has not wholly left."""
+        return any(closed.departure is not None for closed in self.frames)
 
     def has_capacity(self) -> bool:
         """Return whether the outbox could take another whole frame."""
@@ -349,6 +379,14 @@ class Lane:
     ) -> int:
         """Add a letter, and return its size; `numbers` are id, cause, root and HLC. Raises `TooLarge`, TypeError."""
         batch = self.batch
+        large_pieces: tuple[bytes, ...] = ()
+        if blobs and is_large(body, blobs):
+            large_pieces = blobs
+            blobs = (b"",) * len(blobs)
+            if batch.letters:
+                self.close()
+        elif blobs:  # `is_large` does not know the envelope
+            size_max += ENVELOPE_BYTES
         size = batch.add(kind, target, sender, *numbers, body, ask, blobs, size_max, load, trace)
         if not is_message:
             self.controls += 1
@@ -358,9 +396,47 @@ class Lane:
                 self.repeats += 1
             if ask is not None:
                 self.last_ask = numbers[0]
+        if large_pieces:
+            return self._close_large(large_pieces)
         if batch.count >= self.letters_max or batch.size >= FRAME_BYTES:
             self.close()
         return size
+
+    def _close_large(self, pieces: tuple[bytes, ...]) -> int:
+        """Close the open frame, which has the letter of a large message. Return the size of the message."""
+        closed = self._sealed()
+        closed.departure = Departure(closed.content, pieces, closed.size)
+        closed.blobs = list(pieces)
+        closed.size += sum(map(len, pieces))
+        self.keep(closed, is_last=True)
+        return closed.size
+
+    def advance(self, large: ClosedFrame, size: int) -> None:
+        """Note that a frame with `size` bytes of a large message has left, and keep the rest to be sent next."""
+        assert large.departure is not None
+        large.departure.advance()
+        large.size -= size
+        self.keep(large)
+
+    def withdraw_large(self, is_meant: Callable[[Letter], bool]) -> list[tuple[str, str, str, Letter]]:
+        """Remove large messages, also one that has begun to leave. Return each with kind, target and sender."""
+        withdrawn = []
+        frames = self.frames
+        self.frames = deque()
+        for closed in frames:
+            departure = closed.departure
+            whole = None if departure is None or departure.is_abandoned else decode_frame(frame_of(closed.content))
+            if departure is None or whole is None or not is_meant(whole.letters[0]):
+                self.frames.append(closed)
+                continue
+            letter = whole.letters[0]
+            withdrawn.append((whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender], letter))
+            self._closed_messages -= closed.messages
+            self._closed_bytes -= closed.size
+            if departure.has_begun:
+                departure.abandon()
+                self.frames.append(ClosedFrame(EMPTY, [], 0, 0, closed.last_ask, 0, departure))
+        return withdrawn
 
     def make_room(self, count: int) -> int:
         """Begin a new frame if a bundle of so many would not fit into the open one. Return how many fit."""
@@ -398,7 +474,7 @@ class Lane:
     def _sealed(self) -> ClosedFrame:
         batch = self.batch
         messages = batch.count - self.controls
-        blobs = batch.blobs
+        blobs = batch.blobs or []  # the batch goes on with its list if that is empty
         size = batch.size
         repeats = self.repeats
         self.controls = 0
@@ -418,7 +494,9 @@ class Lane:
         """Take out the next frame, or return None if the window is full. `keep` puts a frame back."""
         if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
             self.acknowledge(acknowledged)
-            if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
+            is_full = len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes
+            departure = self.frames[0].departure if self.frames else None
+            if is_full and not (departure is not None and departure.is_abandoned):  # that frame frees the receiver
                 return None
         if not whole_frames:
             self.letters_max = LETTERS_FIRST
@@ -442,12 +520,17 @@ class Lane:
         """
         if self.batch.letters:
             self.close()
+        expired = self.withdraw_large(lambda letter: letter.ask is not None and left_ns(letter.id) <= 0)
         frames = self.frames
         self.frames = deque()
         self._closed_messages = 0
         self._closed_bytes = 0
-        expired = []
+        self.last_ask = self.asked  # else an ask would count as sent with the first frame
         for closed in frames:
+            if closed.departure is not None and closed.departure.has_begun:  # its letter has left
+                self.last_ask = closed.last_ask
+                self.keep(closed, is_last=True)
+                continue
             whole = decode_frame(frame(0, 0, (0, 0, 0), closed.content))
             first = 0
             for letter in unfolded(whole.letters):

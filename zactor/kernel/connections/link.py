@@ -16,7 +16,7 @@ states. `delivery/peers.py` connects the links to sockets and actors.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -32,15 +32,20 @@ from zactor.kernel.connections.lane import (
     SentFrame,
     frame,
     greeting,
+    with_arrays_inlined,
 )
+from zactor.kernel.connections.lane import ENVELOPE_BYTES as ENVELOPE_BYTES
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.connections.window import WINDOW_BYTES_MAX
 from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
 from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
     FRAME_BYTES,
+    GATEWAY,
     KEY_FORMAT,
     LANES,
+    LARGE_PROTOCOL,
     LETTER_BYTES,
     MAIL,
     PROTOCOL_VERSION,
@@ -51,6 +56,7 @@ from zactor.kernel.formats.wire import (
     Welcome,
 )
 from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
+from zactor.values.bulk import packed_alone
 from zactor.values.packing import without_objects
 
 if TYPE_CHECKING:
@@ -91,12 +97,13 @@ THEIRS: dict[str, dict[str, str]] = {
 OLD = "old session"
 REPEATED = "repeated"
 GAP = "gap"
+OVERRUN = "overrun"
+
+WITHHELD_BYTES_MAX = 2 * WINDOW_BYTES_MAX
+"""The most bytes that a lane takes without acknowledging them: more than the largest window with one more frame."""
 
 LAYOUTS_MAX = 4096
 """The most layouts that a link remembers, so that another process cannot fill the memory with layouts."""
-
-ENVELOPE_BYTES = 16 << 10
-"""An upper bound for the size of an envelope. A message this close to the size limit gets a separate letter."""
 
 Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 """`World.send`: process, lane, frame, blobs."""
@@ -596,9 +603,12 @@ class PeerLink:
         like = (hlc, cause, root, wire, target, sender, ask, trace)
         count = batch.count + 1
         try:
+            body = packed_alone(pack, message)
+            if body is None:
+                return 0
             if id == batch.next and like == batch.like:
-                return self._tell_alike(pack(message), id, ask is not None, wire)
-            lane.post(wire, target, sender, (id, cause, root, hlc), pack(message), ask, (), trace, is_message=True)
+                return self._tell_alike(body, id, ask is not None, wire)
+            lane.post(wire, target, sender, (id, cause, root, hlc), body, ask, (), trace, is_message=True)
         except Exception:  # `post` raises it again with the reason
             return 0
         if batch.letters:
@@ -651,23 +661,35 @@ class PeerLink:
                     self._awaits_window = True
                     break
                 content = leaving.content
+                blobs = leaving.blobs
+                size = leaving.size
+                step = None
+                if leaving.departure is not None:
+                    step = leaving.departure.next_step()
+                    content, blobs, size, _ = step
+                elif blobs and self.protocol < LARGE_PROTOCOL:
+                    content, blobs = with_arrays_inlined(content, blobs)
                 sequence = lane.sequence + 1
                 if not self.reads_objects:  # names and letters are two values, and so an array of two
                     content = without_objects(b"\x92" + content)[1:]
                 whole = frame(self.session, sequence, granted, content, self.protocol)
-                if not send(self.process, lane.number, whole, leaving.blobs):
+                if not send(self.process, lane.number, whole, blobs):
                     lane.keep(leaving)
                     break
                 lane.sequence = sequence
-                lane.asked = leaving.last_ask
-                losable = leaving.messages - leaving.repeats
-                lane.unacknowledged.append(SentFrame(sequence, leaving.size, losable, leaving.last_ask))
-                lane.unacknowledged_bytes += leaving.size
-                lane.sent_bytes += leaving.size
+                losable = 0
+                if step is None or step.is_last:
+                    lane.asked = leaving.last_ask
+                    losable = leaving.messages - leaving.repeats
+                    shipped += leaving.messages
+                else:
+                    lane.advance(leaving, step.size)
+                lane.unacknowledged.append(SentFrame(sequence, size, losable, lane.asked))
+                lane.unacknowledged_bytes += size
+                lane.sent_bytes += size
                 if lane is bulk:
                     bulk.acknowledge(self._acknowledged[BULK])
                     bulk.window.sent(sequence, bulk.unacknowledged_bytes, now_ns)
-                shipped += leaving.messages
                 self.owed = 0  # each frame carries the acknowledgements
         if not (mail.quota or whole_frames):
             self._open_fast_path()
@@ -682,12 +704,14 @@ class PeerLink:
         if self.is_open and send(self.process, lane, frame(self.session, 0, granted, EMPTY, self.protocol), []):
             self.owed = 0
 
-    def grant(self) -> bool:
+    def grant(self, *, with_bulk: bool = True) -> bool:
         """Release the acknowledgements that `take` has held back. Return whether there were any."""
-        if all(lane.granted == lane.received for lane in self.lanes):
+        lanes = self.lanes if with_bulk else self.lanes[:BULK]
+        if all(lane.granted == lane.received for lane in lanes):
             return False
-        for lane in self.lanes:
+        for lane in lanes:
             lane.granted = lane.received
+            lane.withheld_bytes = 0
         self.owed = max(self.owed, OWED_MAX)
         return True
 
@@ -720,6 +744,11 @@ class PeerLink:
         lane.received = sequence
         if has_capacity or lane.number == CONTROL:
             lane.granted = sequence
+            lane.withheld_bytes = 0
+        else:
+            lane.withheld_bytes += size
+            if lane.withheld_bytes > WITHHELD_BYTES_MAX:
+                return OVERRUN
         size *= lane.weight
         self.owed += size if size > OWED_FRAME else OWED_FRAME
         if self.owed >= OWED_MAX:
@@ -748,3 +777,18 @@ class PeerLink:
             "silent_ms": (now_ns - self.heard_ns) // 1_000_000 if self.is_welcome else None,
             "late_ms": self.late_ns / 1e6,
         }
+
+
+def objection_to_large(link: PeerLink) -> str:
+    """Return why the other side takes no message above 8 MiB, or "". Before its greeting, that is not known."""
+    if link.process.startswith(GATEWAY):
+        return f"a gateway takes at most {MESSAGE_SIZE_MAX} bytes (8 MiB)"
+    if link.protocol < LARGE_PROTOCOL and (link.is_open or link.is_welcome):
+        return f"{link.process} has zactor 0.4.0 or older, and takes at most {MESSAGE_SIZE_MAX} bytes: upgrade it"
+    return ""
+
+
+def large_unsent_bytes(links: Iterable[PeerLink]) -> int:
+    """Return the bytes that wait in the bulk lanes in which a large message can still leave."""
+    lanes = [link.lanes[BULK] for link in links if link.needs_goodbye()]
+    return sum(lane.size for lane in lanes if lane.has_large())

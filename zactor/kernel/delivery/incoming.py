@@ -37,11 +37,11 @@ from zactor.kernel.formats.wire import (
     Frame,
     Letter,
     Several,
+    opaque_parts,
     unbundled,
     unfolded,
-    unsplit,
 )
-from zactor.kernel.versions import arranged, decoder_of_several, find_handler, other_sort, read_answer
+from zactor.kernel.versions import decoder_of_several, find_handler, other_sort, read_answer, read_for
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque, decoder
 from zactor.values.classes import without_imports
 from zactor.values.codec import read
@@ -139,13 +139,13 @@ class IncomingMail:
                     ask.message = handler.message
                     if letter.ask.is_stream is not handler.message._is_stream:  # type: ignore[union-attr]
                         raise TypeError(other_sort(handler.message))
-                try:
-                    message = handler.decode(letter.body)
-                except ValidationError:
-                    message = read(handler.decode, handler.message, letter.body)
-                mail.message = message
                 if bulk or handler.is_bulk:
-                    mail.message = unsplit(message, arranged(bulk, handler.places) if handler.places else bulk)
+                    mail.message = read_for(handler, letter.body, bulk)
+                else:
+                    try:
+                        mail.message = handler.decode(letter.body)
+                    except ValidationError:
+                        mail.message = read(handler.decode, handler.message, letter.body)
             except Exception as problem:  # a message may check itself, with its own code and errors
                 mail.message = _unread(link, kind, letter)
                 kernel.dead_letter(
@@ -161,7 +161,8 @@ class IncomingMail:
                 mail.message = _unread(link, kind, letter)
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))
                 return False
-            mail.message = _opaque(link, kind, name, letter.body, bulk, letter.ask)
+            body, bulk = opaque_parts(cell.kind, letter.body, bulk) if bulk else (letter.body, bulk)
+            mail.message = _opaque(link, kind, name, body, bulk, letter.ask)
 
         # Queue the message, unless it is an ask that would wait for itself or finds the mailbox full.
         if ask is not None and cell.held:
@@ -325,7 +326,8 @@ class IncomingMail:
         kind: Any = wait.message.__class__
         layout = link.layouts.get(name)
         if kind is Opaque:
-            answer = Opaque(name="", body=letter.body, blobs=bulk, load=letter.load, layout=layout)
+            body, bulk = opaque_parts(wait.cell.kind, letter.body, bulk) if bulk else (letter.body, bulk)
+            answer = Opaque(name="", body=body, blobs=bulk, load=letter.load, layout=layout)
             self._kernel.settle(wait, answer, None)
             return
         try:

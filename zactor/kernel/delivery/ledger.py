@@ -17,12 +17,12 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from zactor.kernel.addresses import ROUTED, WhoLeads, sort_in
-from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, sender_name
+from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, lane_of_ask, sender_name
 from zactor.kernel.connections.lane import Lane
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.formats.layouts import MARK
-from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
+from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, targets_of
 from zactor.message import Message, format_id, is_repeated
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
     for ask in asks:
         if ask.message is None or is_repeated(ask.message):
             continue
-        lane = lanes[lane_of(ask.message)]
+        lane = lanes[lane_of_ask(ask)]
         was_in_flight = lane.arrived < ask.id <= lane.asked
         if was_in_flight and reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK:
             count += 1

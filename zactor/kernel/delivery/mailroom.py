@@ -27,22 +27,26 @@ from zactor.errors import (
     ConnectionLost,
     Failure,
     Overloaded,
+    TooLarge,
 )
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
 from zactor.kernel.asking.cancelling import post_cancel, take_out
 from zactor.kernel.asking.numbered import answered_here
-from zactor.kernel.cell import MAILBOX_BYTES, Cell, Mail, RemoteAsk, Wait, WaitingSender, asking
-from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.cell import LARGE_ASK, MAILBOX_BYTES, Cell, Mail, RemoteAsk, Wait, WaitingSender, asking
+from zactor.kernel.connections.lane import Lane
+from zactor.kernel.connections.link import PeerLink, objection_to_large
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
 from zactor.kernel.formats.layouts import answer_layout, layout_of, signed
 from zactor.kernel.formats.wire import (
+    BULK,
     CHAIN_LENGTH_MAX,
     CONTROL,
     IsDurable,
+    forwards_bulk,
+    is_large,
     lane_of,
-    split,
-    split_answer,
+    size_of,
     unwrap,
 )
 from zactor.kernel.queries import capacity
@@ -52,6 +56,7 @@ from zactor.message import (
     Ref,
     detached,
 )
+from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import SCALARS
 from zactor.values.text import readable
 
@@ -155,24 +160,33 @@ class Mailroom:
         if link.is_leaving:
             kernel.dead_letter("stopped", mail, target.name, ActorStopped(f"{target.name}: {link.process} stops"))
             return None
-        if target.name in link.paused:
+        message = mail.message
+        # A balancer holds the bytes of a request anyway, and limits how many requests a worker gets.
+        is_limited = message.__class__ is Opaque and message.blobs and forwards_bulk(mail.sender.kind)
+        if target.name in link.paused and not is_limited:
             return f"the mailbox of {target.name} is full"
-        lane = link.lanes[lane_of(mail.message)]
-        if lane.full() and kernel.world.now_ns() - lane.renewed_ns > RENEW_NS:
-            kernel.peers.renew(link)
-        if lane.waiters or lane.full():
+        lane = link.lanes[lane_of(message)]
+        if (lane.waiters or lane.full()) and not is_limited and self._stays_full(link, lane):
             return f"the outbox for process {link.process} is full"
         asked = None if wait is None else asking(wait, kernel.world.now_ns())
-        message = mail.message
         kernel.peers.touch(link)  # also if this message fails: the fields of its kind may have been posted
         try:
+            pieces: tuple[Piece, ...]
             if message.__class__ is Opaque:
-                kind, body, blobs = unwrap(message)
+                kind, body, pieces = unwrap(message)
                 layout = message.layout
             else:
                 kind = message.wire
-                (body, blobs) = split(message)
+                (body, pieces) = take_apart(message)
                 layout = None if kind[:1] == "$" else layout_of(message.__class__)
+            if pieces and is_large(body, pieces):
+                _check_large(link, f"{kind} to {target.name}", size_of(body, pieces))
+                if lane.number != BULK and self._stays_full(link, link.lanes[BULK]):
+                    return f"the outbox for process {link.process} is full"
+                lane = link.lanes[BULK]
+                if wait is not None:
+                    wait.flags |= LARGE_ASK
+            blobs = copied_pieces(pieces) if pieces else ()
             if layout is not None:
                 kind += layout.mark
                 if kind not in lane.kinds:
@@ -186,6 +200,12 @@ class Mailroom:
         if lane.frames:  # a whole frame is ready: let the other side begin with it
             kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         return None
+
+    def _stays_full(self, link: PeerLink, lane: Lane) -> bool:
+        """Return whether an outbox takes no message, even without the asks that nobody waits for any more."""
+        if lane.full() and self._kernel.world.now_ns() - lane.renewed_ns > RENEW_NS:
+            self._kernel.peers.renew(link)
+        return bool(lane.waiters) or lane.full()
 
     def _find_peer(self, target: Ref[Any]) -> PeerLink | None:
         if len(target.name) <= NAME_LENGTH_MAX:  # no actor has a longer name, and a frame with it would be refused
@@ -219,13 +239,16 @@ class Mailroom:
             try:
                 body = value
                 layout = None
-                blobs: tuple[bytes, ...] = ()
+                pieces: tuple[Piece, ...] = ()
                 if value.__class__ is Opaque:
-                    _, body, blobs = unwrap(value)
+                    _, body, pieces = unwrap(value)
                     layout = value.layout
                 elif value.__class__ not in SCALARS:
-                    body, blobs = split_answer(value, ask.message)
+                    body, pieces = take_apart(value, None if ask.message is None else ask.message.answer)
                     layout = None if ask.message is None else answer_layout(ask.message)
+                if pieces and is_large(body, pieces):
+                    _check_large(link, "it", size_of(body, pieces))
+                blobs = copied_pieces(pieces) if pieces else ()
                 large_bytes = link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
                 error = unsendable_answer(sender, problem, cell, ask.message)
@@ -260,7 +283,10 @@ class Mailroom:
             queue = self._kernel.routing.router().waiters(target)
         else:
             link = target.peer
-            queue = link.paused.get(target.name, link.lanes[lane_of(mail.message)].waiters)
+            lane = link.lanes[lane_of(mail.message)]
+            if not (lane.waiters or lane.full()):  # then the size of the message has chosen the lane
+                lane = link.lanes[BULK]
+            queue = link.paused.get(target.name, lane.waiters)
             link.hold()
         wait.value = queue  # for `give_up`
         queue.append((wait, target, mail))
@@ -337,6 +363,12 @@ class Mailroom:
             take_out(kernel, cell, wait.id, "")
         elif wait.target.peer is not None:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
+
+
+def _check_large(link: PeerLink, what: str, size: int) -> None:
+    """Raise `TooLarge` if the other side of a link takes no large message."""
+    if objection := objection_to_large(link):
+        raise TooLarge(f"{what} has {size} bytes; {objection}")
 
 
 def show_local_mail(kernel: Kernel, on_mail: Callable[[int, object], None]) -> None:

@@ -21,19 +21,22 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.clocks.hlc import merge
-from zactor.errors import ActorStopped, ConnectionLost
+from zactor.errors import ActorStopped, ConnectionLost, TooLarge
 from zactor.kernel.asking.cancelling import process_gone
-from zactor.kernel.cell import Mail, Wait, WaitingSender
+from zactor.kernel.cell import LARGE_ASK, Mail, Wait, WaitingSender, lane_of_ask
+from zactor.kernel.connections.fragments import TRANSFER_KINDS, TransferBlobs, frame_of
 from zactor.kernel.connections.lane import Lane, greeting
 from zactor.kernel.connections.link import (
     CLOSED,
     GAP,
     OLD,
+    OVERRUN,
     ControlFrame,
     Event,
     LocalIdentity,
     PeerLink,
     SessionLost,
+    objection_to_large,
 )
 from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
@@ -51,7 +54,6 @@ from zactor.kernel.formats.wire import (
     Frame,
     Letter,
     decode_frame,
-    lane_of,
 )
 from zactor.message import UNDECODABLE, Opaque, decoder
 
@@ -223,7 +225,10 @@ class Peers:
                     self.send_greeting(source, greeting(0, "$forgotten", None))
             return False
         kernel = self._kernel
-        has_capacity = kernel.held_bytes < PROCESS_BYTES and (kernel.backlogs.takes_bulk or lane.number != BULK)
+        has_capacity = kernel.held_bytes < PROCESS_BYTES
+        is_bulk = lane.number == BULK
+        if is_bulk and (link in kernel.arrivals.held_back or not kernel.backlogs.takes_bulk):
+            has_capacity = False
         problem = link.take(lane, frame, size, kernel.world.now_ns(), has_capacity=has_capacity)
         if link.needs_flush:
             self.touch(link)
@@ -231,6 +236,9 @@ class Peers:
             self._not_taken(link, lane, frame, problem)
         elif frame.sequence:
             kernel.bytes_received += size
+            if is_bulk and frame.names and frame.names[0] in TRANSFER_KINDS:
+                kernel.arrivals.take(link, frame, blobs)
+                return True
             if kernel.tap is not None:
                 kernel.tap.received(link.process, link.heard_ns, data, blobs)
             letters = frame.letters
@@ -251,6 +259,11 @@ class Peers:
         if problem == OLD:
             if frame.letters:
                 self.note_rejection(link.name, problem, f"session {frame.session}, this is {link.session}")
+            return
+        if problem == OVERRUN:
+            detail = f"{lane.withheld_bytes:,} bytes on {LANES[lane.number]} without an acknowledgement"
+            self.note_rejection(link.name, "beyond its window", detail)
+            self.lose(link, f"{link.process} sends more than this process has room for")
             return
         known = f"frame {frame.sequence} on {LANES[lane.number]} does not follow {lane.received}"
         self.note_rejection(link.name, "frame out of place", known)
@@ -297,7 +310,10 @@ class Peers:
         kernel = self._kernel
         is_sent = kernel.world.send(process, lane, frame, blobs)
         if is_sent and kernel.tap is not None:
-            kernel.tap.sent(process, frame, blobs)
+            if not isinstance(blobs, TransferBlobs):
+                kernel.tap.sent(process, frame, blobs)
+            elif (whole := blobs.whole) is not None:
+                kernel.tap.sent(process, frame_of(whole.content), whole.pieces, whole.checksums)
         return is_sent
 
     def writable(self, process: str) -> None:
@@ -308,9 +324,11 @@ class Peers:
 
     def relieved(self) -> None:
         """Send the acknowledgements that were held back while this process had too many waiting bytes."""
+        arrivals = self._kernel.arrivals
         for link in self.links.values():
-            if link.grant():
+            if link.grant(with_bulk=link not in arrivals.held_back):
                 self.touch(link)
+        arrivals.look_soon()
 
     def outbox_messages(self) -> int:
         """Return the number of messages that were not sent yet, including the messages of waiting senders."""
@@ -350,6 +368,8 @@ class Peers:
         self.warned_of.discard(link.process)
         if link.protocol < STREAMS_PROTOCOL:
             kernel.streams.refuse_unsent(link, self._asks_of(link))
+        if objection := objection_to_large(link):
+            self._refuse_large(link, objection)
         self.renew(link)
         if self.us.process.startswith("@"):  # a client is answered by the connections that it opens
             link.acknowledge(kernel.world.send, MAIL)
@@ -357,6 +377,16 @@ class Peers:
         kernel.watching.opened(link)
         kernel.subscribing.renew()
         self.touch(link)
+
+    def _refuse_large(self, link: PeerLink, because: str) -> None:
+        """Fail the large messages that have waited for the greeting of a process that does not take them."""
+        kernel = self._kernel
+        for kind, target, sender, letter in link.lanes[BULK].withdraw_large(lambda _letter: True):
+            if kind[:1] != "$":
+                mail = Mail(Opaque(name=kind, body=letter.body), letter.id, letter.cause, letter.root, 0, sender)
+                mail.ask = kernel.pending.get(letter.id)
+                error = TooLarge(f"a message to {target} is too large: {because}")
+                kernel.dead_letter("too large", mail, target, error)
 
     def _further_lane(self, source: str) -> tuple[PeerLink, Lane] | None:
         """Return the link and lane of a new connection: a further lane of a welcomed process, or None."""
@@ -414,7 +444,7 @@ class Peers:
             self._count_losses(link, lost, asks, is_parting=is_parting)
         for wait in asks:
             assert wait.target is not None
-            sent = "sent" if wait.id <= lost.lanes[lane_of(wait.message)].asked else "not sent"
+            sent = "sent" if wait.id <= lost.lanes[lane_of_ask(wait)].asked else "not sent"
             kernel.settle(wait, None, ConnectionLost(f"{wait.target.name}: {because}", sent))
         if lost.stays:  # the process never greeted, so the outbox is kept, without the asks that have just failed
             self.renew(link, "peer lost")
@@ -467,6 +497,7 @@ class Peers:
         for source in lost.sources:
             self.sources.pop(source, None)
         self._kernel.backlogs.forget(link)
+        self._kernel.arrivals.forget(link)
         self._kernel.watching.forget(link.process)
         self._turn_away(lost.waiters, reason, error)
         if lost.waiting:
@@ -498,6 +529,18 @@ class Peers:
                 mail = Mail(message, letter.id, letter.cause, letter.root, 0, sender)
                 kernel.dead_letter(reason_of_unsent(reason, lane, kind, letter), mail, target)
 
+    def withdraw_large(self, wait: Wait, reason: str) -> bool:
+        """Make a dead letter of a large ask that has not wholly left. Return whether the ask was one."""
+        if not wait.flags & LARGE_ASK or wait.target is None:
+            return False
+        link = wait.target.peer
+        withdrawn = link.lanes[BULK].withdraw_large(lambda letter: letter.ask is not None and letter.id == wait.id)
+        for kind, target, sender, letter in withdrawn:
+            mail = Mail(Opaque(name=kind, body=letter.body), letter.id, letter.cause, letter.root, 0, sender)
+            self._kernel.dead_letter(reason_of_unsent(reason, link.lanes[BULK], kind, letter), mail, target)
+            self.touch(link)
+        return bool(withdrawn)
+
     def _asks_of(self, link: PeerLink) -> list[Wait]:
         """Return the asks that wait for an answer from that process."""
         pending = self._kernel.pending.values()
@@ -516,9 +559,9 @@ class Peers:
                 self._let_go(link, f"{self.us.process} stops")
 
     def give_up(self) -> None:
-        """Stop waiting for processes that have not answered our HELLO. Messages for them become dead letters."""
+        """Stop waiting for processes that answer no HELLO, or take no large message. Their mail is dead letters."""
         for link in list(self.links.values()):
-            if not link.is_open:
+            if not link.is_open or link.lanes[BULK].has_large():
                 self._let_go(link, f"{self.us.process} stops")
 
     def _let_go(self, link: PeerLink, because: str, *, is_over: bool = False) -> None:

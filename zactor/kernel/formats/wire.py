@@ -13,7 +13,7 @@ Processes of two releases work side by side, so the structs of this file grow on
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from typing import Any, NamedTuple
 
 import msgspec
@@ -33,8 +33,9 @@ from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES
 from zactor.values.bulk import split as split
 from zactor.values.bulk import split_answer as split_answer
 from zactor.values.bulk import unsplit as unsplit
+from zactor.values.nested_arrays import inlined, mentions_piece
 
-PROTOCOLS = (3, 5)
+PROTOCOLS = (3, 6)
 """The lowest and the highest version of the protocol that this kernel speaks.
 
 Two kernels agree on the highest common version in their greetings.
@@ -47,6 +48,9 @@ STREAMS_PROTOCOL = 4
 
 BUNDLES_PROTOCOL = 5
 """The first version that has bundles of calls and of answers."""
+
+LARGE_PROTOCOL = 6
+"""The first version that has large messages (`fragments.py`), and nested arrays beside the body."""
 
 ENDLESS_NS = 1 << 61
 """A deadline of 73 years or more means "no deadline". Streams have such asks, which their readers cancel."""
@@ -75,6 +79,9 @@ A socket just drops the connection, so this limit is above `FRAME_SIZE_MAX`, whe
 BOOK = "$book"
 """The kind of a greeting by which a client asks for the book, before it knows any process by name."""
 
+GATEWAY = "@gateway-"
+"""The prefix of the names of gateways. A tell has no flags, so `is_shielded` knows a gateway's tell by this prefix."""
+
 PART = "$part"
 CREDIT = "$credit"
 """The kinds of the letters of a stream: see `stream_parts.py`."""
@@ -83,8 +90,9 @@ CONTROL, MAIL, BULK = range(3)
 LANES = ("control", "mail", "bulk")
 """The lanes of a connection.
 
-Control has the kernels' own letters and small answers, mail has messages, and bulk has large answers and messages with
-a `Bulk` field. Order holds only within a lane, so a flood of mail delays no answer.
+Control has the kernels' own letters and small answers, and mail has messages. Bulk has large answers, messages with a
+field that is `Bulk` or an array, and all messages above 8 MiB. Order holds only within a lane, so a flood of mail
+delays no answer.
 """
 
 
@@ -152,13 +160,41 @@ def unwrap(message: Opaque) -> tuple[str, msgspec.Raw, tuple[bytes, ...]]:
 
 
 def lane_of(message: Any) -> int:
-    """Return the lane for a message."""
+    """Return the lane for a message. A message whose nested arrays make it large leaves the mail lane after all."""
     kind = message.__class__
     if kind is Opaque:
-        return BULK if message.blobs else MAIL
+        if not message.blobs:
+            return MAIL
+        is_only_nested = len(message.blobs) == 1 and mentions_piece(message.body)
+        return MAIL if is_only_nested and not is_large(message.body, message.blobs) else BULK
     if kind is Inspect:
         return CONTROL
     return BULK if bulk_fields(kind) else MAIL
+
+
+def size_of(body: object, pieces: Sequence[Sized]) -> int:
+    """Return the bytes of a message's pieces, and of its body if that is encoded."""
+    return sum(map(len, pieces)) + (len(body) if isinstance(body, msgspec.Raw) else 0)
+
+
+def is_large(body: object, pieces: Sequence[Sized]) -> bool:
+    """Return whether a message with pieces of bulk fits into no frame, and so travels in fragments."""
+    return bool(pieces) and size_of(body, pieces) > MESSAGE_SIZE_MAX
+
+
+def forwards_bulk(actor: type) -> bool:
+    """Return whether a class of actors is a balancer, which reads no message, and limits what its workers get."""
+    return getattr(actor, "_forwards_bulk", False) is True
+
+
+def opaque_parts(actor: type, body: msgspec.Raw, blobs: tuple[bytes, ...]) -> tuple[msgspec.Raw, tuple[bytes, ...]]:
+    """Return body and pieces for an `Opaque` that an actor of this class gets.
+
+    Gateways and users' code may read the body, so it holds the nested arrays where they fit. A balancer only forwards.
+    """
+    if not blobs or forwards_bulk(actor) or is_large(body, blobs):
+        return body, blobs
+    return inlined(body, blobs)
 
 
 # --- letters and frames

@@ -21,9 +21,9 @@ from zactor.actor import Actor, describe
 from zactor.errors import TooLarge
 from zactor.kernel.cell import GATEWAY, Cell, Mail, Published
 from zactor.kernel.connections.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
-from zactor.kernel.connections.link import ENVELOPE_BYTES, PeerLink
+from zactor.kernel.connections.link import ENVELOPE_BYTES, PeerLink, objection_to_large
 from zactor.kernel.formats.layouts import layout_of, signed
-from zactor.kernel.formats.wire import AND, FRAME_BYTES, Letter, audiences, lane_of, split, targets_of
+from zactor.kernel.formats.wire import AND, BULK, FRAME_BYTES, Letter, audiences, is_large, lane_of, targets_of
 from zactor.kernel.topics.audience import Audience
 from zactor.kernel.topics.missed import (
     DROPPED,
@@ -57,6 +57,7 @@ from zactor.topics import (
     wants,
 )
 from zactor.tracing.current import outgoing
+from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import encoded, packer
 
 if TYPE_CHECKING:
@@ -117,7 +118,7 @@ class _KeptMessage(msgspec.Struct):
     topic: str
     mail: Mail
     body: bytes
-    blobs: tuple[bytes, ...]
+    pieces: tuple[Piece, ...]
 
 
 class _PublisherState(Audience):
@@ -171,13 +172,16 @@ class Publishing:
         state = self._states.get(cell.name) or self._state_of(cell)
         subject = (topic.name, message.__class__, key_of(message) if state.keyed else "")
         fan = state.fans.get(subject) or self._find_fan(cell, state, subject, message)
-        value, blobs = (message, ()) if fan.is_plain else split(message)
+        value, pieces = (message, ()) if fan.is_plain else take_apart(message)
         body = encoded(value)
-        size = len(body) + sum(map(len, blobs)) if blobs else len(body)
+        size = len(body)
         if size > MESSAGE_SIZE_MAX - ENVELOPE_BYTES:
-            raise TooLarge(
-                f"{message.wire} has {size} bytes; at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
-            )
+            limit = f"at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
+            raise TooLarge(f"{message.wire} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
+        if pieces and (fan.cells or topic.name in state.kept):  # one copy of each array then serves all receivers
+            message = detached(message)
+            value, pieces = take_apart(message)
+            body = encoded(value)
         number = kernel.sequence + 1
         kernel.sequence = number
         kernel.unsent += 1  # the books count one message for each receiver instead
@@ -191,10 +195,11 @@ class Publishing:
         mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell, None, 0, trace)
         if topic.name in state.kept:
             kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
-            state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, blobs), size)
-        self.spread(fan, mail, body, blobs)
+            size += sum(map(len, pieces))
+            state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, pieces), size)
+        self.spread(fan, mail, body, pieces)
 
-    def spread(self, fan: _FanOut, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
+    def spread(self, fan: _FanOut, mail: Mail, body: bytes, pieces: tuple[Piece, ...]) -> None:
         """Give a message to all receivers. In a burst, a further message for a process costs no Python call here."""
         kernel = self._kernel
         number = mail.id
@@ -211,6 +216,9 @@ class Publishing:
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()
+        if pieces:
+            self._spread_bulk(fan.routes, mail, body, pieces)
+            return
         for route in fan.routes:
             lane = route.lane
             batch = lane.batch
@@ -221,18 +229,38 @@ class Publishing:
                 batch.size += len(body)
                 if batch.count >= lane.letters_max or batch.size >= FRAME_BYTES:
                     lane.close()
-            elif route.blocked_in == kernel.hlc or not self._post(route, mail, body, blobs):
+            elif route.blocked_in != kernel.hlc and self._has_capacity(route, lane):
+                self._post(route, lane, mail, body, ())
+            else:
                 route.dropped += 1
                 route.last_dropped = number
                 continue
             route.sent += 1
             kernel.unsent -= 1
 
-    def _post(self, route: _Route, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> bool:
-        """Begin a letter. Return False if the outbox is too full, or the process is away."""
+    def _spread_bulk(self, routes: list[_Route], mail: Mail, body: bytes, pieces: tuple[Piece, ...]) -> None:
+        """Give a message with pieces of bulk to other processes. Its arrays are copied once, if anybody takes them."""
+        is_too_long = is_large(msgspec.Raw(body), pieces)
+        takers = []
+        for route in routes:
+            lane = route.link.lanes[BULK] if is_too_long and route.link is not None else route.lane
+            if is_too_long and route.link is not None and objection_to_large(route.link):
+                self._note_loss(route, "too large")
+            elif route.blocked_in != self._kernel.hlc and self._has_capacity(route, lane):
+                takers.append((route, lane))
+                continue
+            route.dropped += 1
+            route.last_dropped = mail.id
+        blobs = copied_pieces(pieces) if takers else ()
+        for route, lane in takers:
+            self._post(route, lane, mail, body, blobs)
+            route.sent += 1
+            self._kernel.unsent -= 1
+
+    def _has_capacity(self, route: _Route, lane: Lane) -> bool:
+        """Return whether a lane takes a message. If the outbox is too full or the process is away, block the route."""
         kernel = self._kernel
         link = route.link
-        lane = route.lane
         if link is None or link.is_over:
             return self._block(route, "peer lost")
         if link.is_leaving or link.has_said_bye:
@@ -241,6 +269,12 @@ class Publishing:
             kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         if lane.messages * SHARE >= OUTBOX_MESSAGES or lane.size * SHARE >= OUTBOX_BYTES - 2 * FRAME_BYTES:
             return self._block(route, "full")
+        return True
+
+    def _post(self, route: _Route, lane: Lane, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
+        """Begin a letter."""
+        link = route.link
+        assert link is not None
         if route.has_untold:
             self._tell_of_losses(route, link)
         if route.kind not in lane.kinds:
@@ -260,16 +294,18 @@ class Publishing:
         if lane.batch.letters and not blobs:
             lane.batch.next = mail.id + 1
             lane.batch.like = (route, mail.hlc, mail.cause, mail.root, mail.trace)
-        kernel.peers.touch(link)
-        return True
+        self._kernel.peers.touch(link)
 
     def _block(self, route: _Route, reason: str) -> bool:
-        """Drop the messages of a route for the rest of this turn. Return False, for `_post`."""
+        """Drop the messages of a route for the rest of this turn. Return False, for `_has_capacity`."""
         route.blocked_in = self._kernel.hlc
+        self._note_loss(route, reason)
+        return False
+
+    def _note_loss(self, route: _Route, reason: str) -> None:
         route.reason = reason
         route.has_untold = route.link is not None and route.link.is_client
         self._log_soon()
-        return False
 
     def _tell_of_losses(self, route: _Route, link: PeerLink) -> None:
         """Tell the clients of a route how many messages were dropped, ahead of the next message."""
@@ -416,7 +452,7 @@ class Publishing:
             mail = kept.mail
             subject = (kept.topic, mail.message.__class__, key_of(mail.message))
             if mail.id > after and wants(interests, *subject) and not wants(had, *subject):
-                self.spread(self._fan(publisher, state, [name], mail.message), mail, kept.body, kept.blobs)
+                self.spread(self._fan(publisher, state, [name], mail.message), mail, kept.body, kept.pieces)
                 count += 1
         return count
 

@@ -19,13 +19,12 @@ from zactor.actor import Handler
 from zactor.kernel.cell import MAILBOX_BYTES, Cell, Mail, Published
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.formats.layouts import MARK, Layout
-from zactor.kernel.formats.wire import Letter, targets_of, unfolded, unsplit
+from zactor.kernel.formats.wire import Letter, opaque_parts, targets_of, unfolded
 from zactor.kernel.topics.missed import MissedCount, PublishedSoFar
 from zactor.kernel.topics.publishing import REPORT_NS
-from zactor.kernel.versions import arranged, decoder_of_several, find_handler
+from zactor.kernel.versions import decoder_of_several, find_handler, read_for
 from zactor.message import Opaque, decoder, may_change
 from zactor.topics import Interests
-from zactor.values.codec import read
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -207,7 +206,10 @@ class Subscribing:
         if cell.waiters or (cell.bytes and self._kernel.held_bytes >= HELD_BYTES):
             return 0
         deferred = 0 if cell.deferred is None else cell.deferred.count
-        return max(0, min(cell.capacity - len(cell.mailbox) - deferred, (MAILBOX_BYTES - cell.bytes) // size))
+        by_size = (MAILBOX_BYTES - cell.bytes) // size
+        if not cell.bytes:  # an empty mailbox takes one message of any size
+            by_size = max(1, by_size)
+        return max(0, min(cell.capacity - len(cell.mailbox) - deferred, by_size))
 
     def _deliver(self, feed: SubscriptionFeed, mail: list[Mail], size: int) -> None:
         cell = feed.cell
@@ -302,11 +304,9 @@ def _decode_one(
     handler: Handler | None, kind: str, layout: Layout | None, body: msgspec.Raw, bulk: tuple[bytes, ...]
 ) -> object:
     if handler is None:
+        body, bulk = opaque_parts(object, body, bulk)  # all subscribers here get the same `Opaque`
         return Opaque(name=kind.partition(MARK)[0], body=body, blobs=bulk, layout=layout)
     try:
-        message = read(handler.decode, handler.message, body)
-        if bulk or handler.is_bulk:
-            return unsplit(message, arranged(bulk, handler.places) if handler.places else bulk)
+        return read_for(handler, body, bulk)
     except Exception:  # a message may check itself, with its own code and errors
         return None
-    return message

@@ -72,10 +72,9 @@ class PublishedOffers:
             if isinstance(asked.error, Unhandled):
                 self._older_term = term
 
-        offer = _offer_of(self._memory.messages)
         try:
-            ask_instance(self._cell, name, offer).notify = on_answer
-        except TooLarge:  # a message at the limit of size; it stays here, until this process leads or stops
+            ask_instance(self._cell, name, _offer_of(self._memory.messages)).notify = on_answer
+        except TooLarge:  # a message of 8 MiB or more; it stays here, until this process leads or stops
             self._older_term = term
 
 

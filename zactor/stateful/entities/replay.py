@@ -14,6 +14,7 @@ import pdb
 import re
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from itertools import zip_longest
 from typing import Any
 
@@ -34,7 +35,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
 from zactor.recording.entities import Deed, EntityInput, EntityStay
 from zactor.recording.objects import Needed
-from zactor.recording.values import LostValue, NotRecordable, thaw
+from zactor.recording.values import ElidedBytes, ElidedPiece, LostValue, NotRecordable, thaw
 from zactor.stateful.durable.delivery import KnownReceivers
 from zactor.stateful.durable.durable_asks import AskAnswered, DurableAsk
 from zactor.stateful.durable.entries import ATTRIBUTES, RNG, ROW, TIMER
@@ -46,6 +47,7 @@ from zactor.stateful.entities.runtime import EntityRuntime
 from zactor.stateful.entities.shard import Shard, ShardParked
 from zactor.stateful.feeds.messages import FeedItem
 from zactor.table import Table
+from zactor.values.bulk import put_together
 from zactor.values.codec import decode_any, read
 from zactor.values.event_names import BY_USER
 from zactor.values.secret import Secret, blanked
@@ -255,8 +257,10 @@ class EntityReplay(EntityTap):
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
         if each.mark and not is_own and each.mark != layout_of(handler.message).mark:
             raise Differs("an input", what, "it has other fields in this source: replay it with the recorded code")
+        if any(isinstance(piece, ElidedBytes | ElidedPiece) for piece in each.pieces):
+            raise _NotKept(f"the recording has only length and checksum of the arrays of {what}")
         try:
-            message: Message[Any] = read(handler.decode, handler.message, each.body)
+            message: Message[Any] = put_together(partial(read, handler.decode, handler.message), each.body, each.pieces)
         except Exception as problem:
             raise Differs("an input", what, f"it cannot be decoded: {problem}") from None
         return message
