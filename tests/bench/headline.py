@@ -46,6 +46,7 @@ ROWS = (
     Headline("kernel", "tell by socket file", "tell across processes, ipc", "pyzmq PUSH/PULL", 0.7),
     Headline("kernel", "ask by socket file, median", "ask across processes, ipc, median", "pyzmq by FD", 1),
     Headline("kernel", "ask by tcp, median", "ask across processes, tcp, median", "pyzmq by FD", 1 / 1.4),
+    Headline("kernel", "array of 6 MB by socket file, CPU", "array of 6 MB, ask, ipc, CPU", "pyzmq, copy=False", 1.2),
     Headline("raft", "synced puts, 256 clients", "durable puts, 256 clients", "etcd", 4),
     Headline("raft", "synced put, one client, median", "durable puts, 1 client, p50", "etcd", 1),
     Headline("raft", "leader killed, until the next put", "leader killed, to the next put", "etcd, 30/200 ms", 1),

@@ -20,6 +20,7 @@ from typing import Any
 
 from tests.bench.bench import BLOCK_BYTES, RING, Breed, Crowd, Flood, Ping
 from tests.bench.harness import Bench, Measure, Peer, Row, Scale, Unit, figure_of, median_us, p99_us
+from tests.bench.kernel import arrays
 from tests.bench.peers import dora
 from tests.bench.running import CASE_S, CROWD, started, topology, zactor
 from zactor import Message
@@ -250,6 +251,7 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
     async with (
         topology(HERE / "kernel.yaml", "bench-kernel") as client,
         topology(HERE / "topics.yaml", "bench-topics", ("waiting", "blocking")) as topics,
+        topology(arrays.TOPOLOGY, "bench-arrays") as cameras,
     ):
         rows = [*_local(client, scale), *_across(client, "ipc", scale), *_across(client, "tcp", scale), *_up()]
         rows = [row for row in (*rows, *_publishes(topics, 320 * RING * scale)) if wanted.wants(row.case)]
@@ -258,7 +260,7 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
                 await row.measure()  # once unmeasured: connections open, and code is warm
             if row.variant is not None:
                 await row.variant.measure()
-        yield rows
+        yield [*rows, *arrays.rows(cameras, scale)]
 
 
 BENCH = Bench(_open, wants_quiet=True)
